@@ -320,14 +320,14 @@ _FIXED_REASONS: dict[type[BaseException], str] = {
 }
 
 
-def reason_of(error: BaseException) -> str:
+def reason_for_trace(error: BaseException) -> str:
     """Return why a call has ended with an error, for traces. The text has no key and no value.
 
     Some messages may quote a bad argument, or come from the caller's own code or from a node of an
     earlier release. Their errors get a fixed text.
     """
     if isinstance(error, BatchError) and error.errors:
-        return reason_of(next(iter(error.errors.values())))
+        return reason_for_trace(next(iter(error.errors.values())))
     if type(error) in _ABOUT_THE_CLUSTER:
         return str(error)[:REASON_CHARS_MAX]
     if not isinstance(error, Exception):

@@ -91,7 +91,9 @@ class _Connecting(NotConnected):
         return self._in_block
 
     async def __aexit__(self, *_: object) -> None:
-        cache, self._in_block, self._is_open = self._in_block, None, False
+        cache = self._in_block
+        self._in_block = None
+        self._is_open = False
         assert cache is not None, "it was entered"
         await cache.close()
 

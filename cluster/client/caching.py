@@ -227,6 +227,8 @@ class _Results(Generic[P]):
         return self._keys.keys_to_delete(*args, **kwargs)
 
     async def _get(self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache) -> Any:
+        """Return the cached result of a call, or load it. Without a cluster, just make the call."""
+
         async def call() -> Any:
             value = self._function(*args, **kwargs)
             return await value if self.is_async else value
@@ -235,7 +237,7 @@ class _Results(Generic[P]):
             try:
                 return await call()
             except ClusterError as error:
-                raise _OwnError(error) from error
+                raise _OwnError(error) from error  # the function has failed, not its cache
 
         wanted = self._wanted(args, kwargs, load) if self._is_kept else None
         if wanted is None:

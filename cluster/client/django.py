@@ -101,7 +101,7 @@ class Cache(BaseCache):
         return self._get(self._made_key(key, version), default, is_deciding=False)
 
     def _get(self, made: str, default: Any, *, is_deciding: bool) -> Any:
-        stored = self._bearing(
+        stored = self._call_tolerantly(
             lambda: self._store.get(made, default, is_deciding=is_deciding), default
         )
         return default if stored is default else loaded(self._objects, stored, default)
@@ -113,9 +113,9 @@ class Cache(BaseCache):
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         if ttl == 0:
-            self._bearing(lambda: self._store.delete_many([made]), None)
+            self._call_tolerantly(lambda: self._store.delete_many([made]), None)
         else:
-            self._bearing(lambda: self._store.set(made, stored, ttl), None)
+            self._call_tolerantly(lambda: self._store.set(made, stored, ttl), None)
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -125,7 +125,8 @@ class Cache(BaseCache):
         Of concurrent callers in the whole cluster one succeeds.
         """
         made, ttl = self._made_key(key, version), self._ttl(timeout)
-        stored, store = self._objects.stored(value), self._store
+        stored = self._objects.stored(value)
+        store = self._store
         added = store.client.add(made, stored, ttl or None, timeout=store.left_s) is not None
         if added and ttl == 0:
             store.delete_many([made])
@@ -137,12 +138,14 @@ class Cache(BaseCache):
         if ttl == 0:
             return self.delete(key, version)
         store = self._store
-        return self._bearing(lambda: store.client.expire(made, ttl, timeout=store.left_s), False)
+        return self._call_tolerantly(
+            lambda: store.client.expire(made, ttl, timeout=store.left_s), instead=False
+        )
 
     def delete(self, key: Any, version: int | None = None) -> bool:
         """Delete a key; returns whether it existed. Concurrent callers may get the same answer."""
         made = self._made_key(key, version)
-        return self._bearing(lambda: self._store.delete(made), instead=False)
+        return self._call_tolerantly(lambda: self._store.delete(made), instead=False)
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Add to the integer that a key holds, in one atomic step; returns the sum.
@@ -151,7 +154,9 @@ class Cache(BaseCache):
             ValueError: the key is absent.
             WrongValue: the value is not an integer.
         """
-        made, ttl, store = self._made_key(key, version), self._ttl(DEFAULT_TIMEOUT), self._store
+        made = self._made_key(key, version)
+        ttl = self._ttl(DEFAULT_TIMEOUT)
+        store = self._store
         if store.deciding_entry(made, store.left_s) is None:
             raise ValueError("the key is not there")
         # If the key expires just now, this counts from 0, and the new key must expire, too.
@@ -186,7 +191,11 @@ class Cache(BaseCache):
             if value is not _ABSENT:
                 return value
             made_key = self._made_key(key, version)
-            miss = None if ttl == 0 else self._bearing(lambda: store.begin_miss(made_key), None)
+            miss = (
+                None
+                if ttl == 0
+                else self._call_tolerantly(lambda: store.begin_miss(made_key), instead=None)
+            )
             if miss is not None:  # another caller may have just stored the value
                 value = loaded(self._objects, store.value_in(miss, _ABSENT), _ABSENT)
             left_s = store.left_s
@@ -198,7 +207,7 @@ class Cache(BaseCache):
             value = default() if callable(default) else default
             stored = self._objects.stored(value)
         with store.within(left_s):  # the time that `default` took does not count
-            if self._bearing(lambda: store.fill(miss, stored, ttl), instead=True):
+            if self._call_tolerantly(lambda: store.fill(miss, stored, ttl), instead=True):
                 return value
             return self._get(made_key, value, is_deciding=True)  # another caller was faster
 
@@ -208,7 +217,7 @@ class Cache(BaseCache):
         """Return the values of those keys that have one, read in one batch."""
         asked = {self._made_key(key, version): key for key in keys}
         nothing: dict[str, Any] = {}
-        found = self._bearing(lambda: self._store.get_many(asked), nothing)
+        found = self._call_tolerantly(lambda: self._store.get_many(asked), nothing)
         objects = {made: loaded(self._objects, found[made], _ABSENT) for made in found}
         return {asked[made]: value for made, value in objects.items() if value is not _ABSENT}
 
@@ -238,7 +247,7 @@ class Cache(BaseCache):
     def delete_many(self, keys: Iterable[Any], version: int | None = None) -> None:
         """Delete several keys in one batch."""
         made = [self._made_key(key, version) for key in keys]
-        self._bearing(lambda: self._store.delete_many(made), None)
+        self._call_tolerantly(lambda: self._store.delete_many(made), None)
 
     def clear(self) -> None:
         """Delete all keys with this `KEY_PREFIX`, of every version."""
@@ -265,7 +274,7 @@ class Cache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(0, seconds_of(seconds))
 
-    def _bearing(self, call: Callable[[], R], instead: R) -> R:
+    def _call_tolerantly(self, call: Callable[[], R], instead: R) -> R:
         """Return the result of a call, or `instead` if it fails and errors are ignored."""
         try:
             return call()

@@ -93,7 +93,9 @@ class Cache(BaseCache):
 
         Of concurrent callers in the whole cluster one succeeds.
         """
-        stored, ttl, store = self._objects.stored(value), self._ttl(timeout), self._store
+        stored = self._objects.stored(value)
+        ttl = self._ttl(timeout)
+        store = self._store
         return store.client.add(self._front + key, stored, ttl, timeout=store.left_s) is not None
 
     def set_many(self, mapping: dict[str, Any], timeout: Timeout = None) -> list[Any]:

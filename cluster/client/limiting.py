@@ -128,10 +128,15 @@ class RateLimit(Generic[H]):
             raise InvalidValue(f"a limit is a number of hits from 0 up, not {limit!r:.80}")
         if not ttl_to_ms(per, "per"):
             raise InvalidValue("a limit is for so many seconds: give per")
-        self._cache, self._name = cache, encode_key(name)
-        self._suffix = SUFFIX + (b"%d" % len(self._name) if b":" in self._name else b"")
-        self._limit, self._per_s = limit, seconds_of(per)
-        self._strict, self._timeout_s = strict, check_timeout(timeout)
+        self._cache = cache
+        self._name = encode_key(name)
+        self._suffix = SUFFIX
+        if b":" in self._name:  # then only its length tells where the name ends in a key
+            self._suffix += b"%d" % len(self._name)
+        self._limit = limit
+        self._per_s = seconds_of(per)
+        self._strict = strict
+        self._timeout_s = check_timeout(timeout)
 
     def hit(self, who: Key = "-", cost: int = 1) -> H:
         """Count a hit, whether it is allowed or not; await it unless the cache is one for threads.

@@ -106,7 +106,8 @@ def text_of(value: Any) -> str:
         return f"{'-' if value.days < 0 else ''}PT{seconds}{fraction}S"
     if isinstance(value, dt.datetime | dt.time):
         zone = value.tzinfo.key if isinstance(value.tzinfo, ZoneInfo | MissingZone) else None
-        return value.isoformat() + (f"[{zone}]" if zone else "") + _FOLD * value.fold
+        text = f"{value.isoformat()}[{zone}]" if zone else value.isoformat()
+        return text + _FOLD if value.fold else text
     return str(value)
 
 

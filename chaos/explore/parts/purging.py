@@ -16,8 +16,8 @@ from chaos.explore.node import Extension, NodeHost
 from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.anti_entropy import digest_queries as queries
-from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.differences import PurgeAges
+from cluster.core.anti_entropy.digest_queries import is_plausible
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.messages import digests
 from cluster.core.messages.operations import Origin

@@ -134,7 +134,9 @@ def _invalidate(method: Any, /, *args: Any, **kwargs: Any) -> Any:
     """
     instance = method.__self__
     is_given = bool(args) and args[0] is instance and _receiver_of(method.__func__) != "self"
-    return method.invalidate(*(args if is_given else (instance, *args)), **kwargs)
+    if is_given:
+        return method.invalidate(*args, **kwargs)
+    return method.invalidate(instance, *args, **kwargs)
 
 
 async def _invalidate_async(method: Any, /, *args: Any, **kwargs: Any) -> Any:

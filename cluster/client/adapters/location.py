@@ -88,12 +88,13 @@ class Location:
         return self._store
 
     def _check(self, shared: Startable) -> None:
+        """Start the shared node unless it runs, and connect anew if its address or token is new."""
         try:
             node = shared.start()
-            address, token = reached_by = node.address, node.token
+            reached_by = node.address, node.token
             if reached_by != self._reached_by:
                 # Values are unpickled: whoever else gets this port must not pass for the node.
-                self._client = self._connect([address], token=token, mutual_auth=True)
+                self._client = self._connect([node.address], token=node.token, mutual_auth=True)
             self._reached_by, self._mistake = reached_by, ""
             self._store.use(self._client)
         except (ConfigError, TypeError) as error:  # the second: `connect` has no such option

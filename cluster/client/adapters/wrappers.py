@@ -37,6 +37,7 @@ def _uses_of_arguments(steps: list[_Step]) -> int:
 
 
 def _steps_of(wrapper: Any) -> Iterator[_Step]:
+    """Yield the bytecode of a wrapper, with the roles of its variables in place of their names."""
     code: CodeType = wrapper.__code__
     roles = dict(zip(code.co_varnames, ("*", "**"), strict=False))
     for name, cell in zip(code.co_freevars, wrapper.__closure__ or (), strict=True):

@@ -147,15 +147,18 @@ class KeyListing:
         """
         ring = self._ring or await self._control("ring")
         while ring is not None:
-            owners, copies = [each["id"] for each in ring["nodes"]], copies_per_key(ring)
+            owners = [each["id"] for each in ring["nodes"]]
+            copies = copies_per_key(ring)
             if not owners:
                 raise Unavailable("the cluster has no ring yet; hypercache status says why")
             _, partition, _ = place_of(cursor)
             if not 0 <= partition < partitions_of(ring):
                 raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
-            self._ring, answers = ring, dict[str, Any]()
+            self._ring = ring
+            answers = dict[str, Any]()
             limit = min(limit, max(LISTED_KEYS_MAX, self._limit_max * copies // len(owners)))
-            spared, ask = copies - quorum(copies), partial(self._ask, answers, cursor, limit)
+            spared = copies - quorum(copies)
+            ask = partial(self._ask, answers, cursor, limit)
             whole, errors = await self._poll(owners, spared, ask)
             has_gap = len(whole) < len(owners) - spared and not _is_covered(ring, answers)
             ring = await self._newer_ring(answers, has_gap=has_gap)
@@ -173,7 +176,7 @@ class KeyListing:
             ends=[place_of(each["cursor"]) for each in answers.values()],
             after=min((each["cursor"] for each in answers.values()), key=place_of),
             partitions=partitions_of(self._ring),
-            witnesses=quorum(copies) + spared * is_behind,
+            witnesses=copies if is_behind else quorum(copies),
             silent=silent,
             gap=gap,
         )
@@ -204,11 +207,16 @@ class KeyListing:
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
         """Look for a later ring if an answer names one or none (0.1.0), or owners may have left."""
-        epoch, failure = self._ring["epoch"], None
+        epoch = self._ring["epoch"]
+        failure = None
         ahead = [node for node, each in answers.items() if each.get("epoch", math.inf) > epoch]
-        for node in (None, *ahead) if ahead or has_gap else ():
+        if not ahead and not has_gap:
+            return None
+        any_node = None
+        for node in (any_node, *ahead):
             try:
-                if (ring := await self._control("ring", node=node))["epoch"] > epoch:
+                ring = await self._control("ring", node=node)
+                if ring["epoch"] > epoch:
                     return ring
             except ClusterError as error:
                 failure = error
@@ -230,8 +238,11 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
 def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
     """Return the keys of an answer, without those of copies that do not vote."""
     keys: list[Any] = answer["keys"]
-    if (types := set(map(type, keys))) != {bytes}:  # bytes are a node's own
-        keys = [*map(str.encode, keys)] if types == {str} else [*map(bytes_of, keys)]
+    types = set(map(type, keys))
+    if types == {str}:  # the same as `bytes_of`, but quicker
+        keys = [*map(str.encode, keys)]
+    elif types != {bytes}:  # a node gets its own keys as bytes
+        keys = [*map(bytes_of, keys)]
     if answer.get("epoch") != ring["epoch"] or not (answer["recovering"] or ring.get("change")):
         return keys
     votes, shift = int(answer["voting"], base=16), partition_shift(partitions_of(ring))

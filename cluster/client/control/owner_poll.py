@@ -35,7 +35,9 @@ class OwnerPoll:
         self, owners: Sequence[str], spared: int, ask: AskOwner
     ) -> tuple[list[str], dict[str, ClusterError]]:
         """Return the owners that have answered, and why others that were asked have not."""
-        late, asks_all = self._late, self._first is None
+        late = self._late
+        asks_all = self._first is None
+        # The preferred owner comes first, and those that were late most recently come last.
         left = deque(sorted(owners, key=lambda n: (n != self._first, late.get(n, -math.inf))))
         answers, errors, awaited = list[str](), dict[str, ClusterError](), set[str]()
         hung = {n for n, at in late.items() if trio.current_time() < at + HUNG_S}
@@ -43,8 +45,9 @@ class OwnerPoll:
         # These two refer to each other, so they must not hold `ask`, which holds the keys.
         def ask_next(count: int, ask: AskOwner) -> None:
             for _ in range(min(count, len(left))):
-                awaited.add(left[0])
-                nursery.start_soon(ask_one, left.popleft(), ask)
+                owner = left.popleft()
+                awaited.add(owner)
+                nursery.start_soon(ask_one, owner, ask)
 
         async def ask_one(owner: str, ask: AskOwner) -> None:
             try:
@@ -65,7 +68,8 @@ class OwnerPoll:
                 await trio.sleep(HEDGE_S)
                 late.update(dict.fromkeys(awaited, trio.current_time()))
                 ask_next(len(left), ask)
-        late.update(dict.fromkeys(awaited - hung if asks_all else errors, trio.current_time()))
+        newly_late = awaited - hung if asks_all else errors
+        late.update(dict.fromkeys(newly_late, trio.current_time()))
         for owner in answers:
             late.pop(owner, None)
         return answers, errors | {owner: Timeout("no answer in time") for owner in sorted(awaited)}

@@ -207,6 +207,7 @@ class IdleWatch:
             self._start()
 
     def _start(self) -> None:
+        """Start the thread, unless it runs or is not wanted now."""
         if self.is_running or self._is_paused or self._has_ended:
             return
         if self._thread is not None and self._thread.is_alive() and not self._is_over.is_set:

@@ -79,6 +79,7 @@ class _Block(AbstractContextManager["_Block"]):
         error: BaseException | None,
         trace: TracebackType | None,
     ) -> bool:
+        """Swallow the cancellation of this block, unless others have cancelled the task, too."""
         self._is_over = True
         if not self._is_cancelled:
             return False

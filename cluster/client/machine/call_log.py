@@ -34,7 +34,7 @@ from cluster.core.telemetry.calls import (
     Call,
     Step,
 )
-from cluster.errors import ClusterError, reason_of
+from cluster.errors import ClusterError, reason_for_trace
 
 PERIOD_S: Final = 10.0
 SLOWEST: Final = 5
@@ -312,4 +312,4 @@ def note_outcome(call: Call, error: BaseException | None) -> None:
         return
     name = re.sub(r"(?<=[a-z])(?=[A-Z])", "_", type(error).__name__).lower()
     call.outcome = name if isinstance(error, Exception) else CANCELLED
-    call.reason = reason_of(error)
+    call.reason = reason_for_trace(error)

@@ -102,7 +102,9 @@ class Coordinators:
         keeps_one = now >= self.together_until and all(
             link.request_tag_max >= TELLS_FROM_TAG for link in links
         )
-        if lost or not self._gone.isdisjoint(steady) or (keeps_one and not self._keeps_one):
+        has_any_returned = not self._gone.isdisjoint(steady)
+        begins_to_keep_one = keeps_one and not self._keeps_one
+        if lost or has_any_returned or begins_to_keep_one:  # keys get other coordinators
             self._blind_until = now + TRACE_S if self._asked else now
         self._gone = (self._gone | lost) - steady.keys()
         self._links, self._steady, self._keeps_one = links, steady, keeps_one

@@ -206,7 +206,8 @@ class ClientLink:
 
     def has_missed_messages(self, sent_count: int) -> bool:
         """Whether messages were lost, if the node has sent so many; 0: it does not tell."""
-        return sent_count not in (0, self.heard_count)
+        has_told_count = sent_count > 0
+        return has_told_count and sent_count != self.heard_count
 
     def is_steady(self, now: float) -> bool:
         """Whether the node is not silent, and avoided at most because it was late."""
@@ -390,11 +391,12 @@ class Links:
     def lost(self, link: ClientLink, reason: str, now: float) -> None:
         """Handle a failed or ended connection: a new link takes its place."""
         was_dialled = link.state is LinkState.DIALLING
-        if not was_dialled:
+        if was_dialled:  # a node outside the ring gets only one attempt
+            for node_id, address in list(self.outsiders.items()):
+                if address == link.address:
+                    del self.outsiders[node_id]
+        else:
             self._lost_at = now
-        for node_id, address in list(self.outsiders.items()) if was_dialled else ():
-            if address == link.address:
-                del self.outsiders[node_id]
         self.withdraw(link)
         link.state, link.lost_at, link.reason = LinkState.DOWN, now, reason
         delay_s = 0.0 if link.was_forgotten else link.backoff.next_delay()

@@ -118,18 +118,13 @@ class Feed:
         }
         new = asked - self._followed
         known = self._at.get(link)
-        is_full = known is not None and known.in_vain > IN_VAIN_MAX
-        if not new and not is_full:
+        hears_too_much = known is not None and known.in_vain > IN_VAIN_MAX
+        if not new and not hears_too_much:
             return ()
         if known is None:
             known = self._at[link] = _Followed()
-        if is_full:
-            known.in_vain = 0
-            idle = known.partitions - asked - {hashed >> shift for _, hashed in self.watches()}
-            idle -= self._held(self._partitions) if self._held else set()
-            known.partitions -= idle
-            self._followed -= idle
-            self._on_missed(idle, self._partitions)  # the answer to a read may be under way
+        if hears_too_much:
+            self._leave_idle_partitions(known, asked)
         known.partitions |= new
         self._followed |= new
         bits = bytearray(bytes_for_bits(self._partitions))
@@ -137,6 +132,18 @@ class Feed:
             byte, bit = divmod(partition, BITS_PER_BYTE)
             bits[byte] |= 1 << bit
         return (Follow(bytes(bits)),)
+
+    def _leave_idle_partitions(self, known: _Followed, asked: set[int]) -> None:
+        """Stop following the partitions at a node in which no key is asked, watched or cached."""
+        known.in_vain = 0
+        shift = partition_shift(self._partitions)
+        watched = {hashed >> shift for _, hashed in self.watches()}
+        idle = known.partitions - asked - watched
+        if self._held:
+            idle -= self._held(self._partitions)
+        known.partitions -= idle
+        self._followed -= idle
+        self._on_missed(idle, self._partitions)  # the answer to a read may be under way
 
     def met(self, nodes: AbstractSet[str], view: "RingView") -> None:
         """Note which nodes answer now; they may own partitions that are followed elsewhere.

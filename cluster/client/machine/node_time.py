@@ -83,7 +83,9 @@ class NodeTime:
 
         def rank(member: NodeId) -> tuple[bool, float]:
             link = up.get(member)
-            return (True, inf) if link is None else (not link.is_healthy(now), -link.heard_at)
+            is_unhealthy = link is None or not link.is_healthy(now)
+            heard_at = -inf if link is None else link.heard_at
+            return is_unhealthy, -heard_at
 
         members = sorted(self._links.members, key=rank)[:ASKED_MAX]
         return [(member, member in up) for member in members]

@@ -309,7 +309,8 @@ class AtomicOperation(BatchOperation):
         """Make an `Atomic`."""
         keys, bodies, conditions = self.keys, self.bodies, self.conditions
         if indices is not None:
-            keys, bodies = rows(keys, indices), bodies and rows(bodies, indices)
+            keys = rows(keys, indices)
+            bodies = bodies and rows(bodies, indices)
             conditions = conditions and rows(conditions, indices)
         return Atomic(
             request_id, self.level, self.deadline, keys, self.kind, bodies, conditions, self.ttl_ms,
@@ -382,7 +383,8 @@ class NodePart:
 
     def own_indices(self) -> Sequence[int]:
         """Return the indices of the keys for which no other node was asked."""
-        elsewhere, indices = self.elsewhere, self.all_indices()
+        elsewhere = self.elsewhere
+        indices = self.all_indices()
         return [index for index in indices if index not in elsewhere] if elsewhere else indices
 
 

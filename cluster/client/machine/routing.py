@@ -109,13 +109,16 @@ class Router:
                 was one; None: use the new ring at once.
         """
         table = self._table if self._view is None else self.table
-        self.ring, self._view, self._making = ring, None, None
+        self.ring = ring
+        self._view = None
+        self._making = None
         if now is None or table is None or table.partitions != ring.virtual_nodes:
             self._table = None
         else:
             from cluster.core.ring.ring import RingView  # noqa: PLC0415 - as in `view`
 
-            self._making, self._behind_until = RingView.making(ring), now + BEHIND_S
+            self._making = RingView.making(ring)
+            self._behind_until = now + BEHIND_S
         self.is_behind = self._making is not None
         self._shift = partition_shift(ring.virtual_nodes)
         self._routes = [None] * ring.virtual_nodes
@@ -206,12 +209,11 @@ class Router:
         whole = len(indices) == len(keys)
         batches: list[NodeKeys] = []
         if level is Level.LINEARIZABLE:
-            bundles, keys_max = self._by_coordinator(keys, indices, tried), ROUND_KEYS_MAX
+            bundles = self._by_coordinator(keys, indices, tried)
+            keys_max = ROUND_KEYS_MAX
         else:
-            bundles, keys_max = (
-                self._bundles(keys, indices, healthy, level),
-                CLIENT_REQUEST_KEYS_MAX,
-            )
+            bundles = self._bundles(keys, indices, healthy, level)
+            keys_max = CLIENT_REQUEST_KEYS_MAX
         for members, candidates in bundles:
             chunks = split(members, keys_max, sizes, bytes_max)
             for number, chunk in enumerate(chunks):
@@ -314,13 +316,15 @@ def split(
         steps = range(0, len(indices), keys_max)
         return [indices[start : start + keys_max] for start in steps]
     pieces: list[Sequence[int]] = []
-    start, total = 0, 0
+    start = 0
+    total = 0
     for position, index in enumerate(indices):
         size = sizes[index]
         full = total + size > bytes_max or position - start == keys_max
         if full and position > start:
             pieces.append(indices[start:position])
-            start, total = position, 0
+            start = position
+            total = 0
         total += size
     pieces.append(indices[start:])
     return pieces

@@ -197,7 +197,8 @@ class AtomicCache(DataCache):
                 await self._runner.run(reading, "update")
                 if has_value(record := single(reading.outcomes)):
                     value = function(self._values.decode(record))
-                    kind, condition = change, has_stamp(stamp_of(record))
+                    kind = change
+                    condition = has_stamp(stamp_of(record))
                 else:
                     value = function(None)
                     kind, condition = AtomicKind.ADD, NO_LOCK

@@ -271,7 +271,9 @@ class Cache(AtomicCache):
         level, _ = self._level_and_deadline(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
         with one_call(self._driver, "clear"):
-            await self._listed(prefix, "", timeout, with_claims=True).delete(delete_many)
+            await self._listed(prefix, match="", timeout=timeout, with_claims=True).delete(
+                delete_many
+            )
 
     def _listed(
         self, prefix: Key, match: Key, timeout: Duration | None, *, with_claims: bool = False
@@ -331,5 +333,6 @@ class Cache(AtomicCache):
         """Return the client's counters and the state of every connection."""
         loads = attrs.evolve(self._load_statistics)
         near = None if self._near is None else self._near.statistics()
-        found, failed = self._driver.statistics(), self._failed_watch_reads
+        found = self._driver.statistics()
+        failed = self._failed_watch_reads
         return attrs.evolve(found, loads=loads, near=near, failed_watch_reads=failed)

@@ -69,6 +69,8 @@ such tasks in an outage.
 CALL_S_MIN: Final = 0.001
 """Timeout in seconds of an operation on a lease that is about to expire: 0 is not allowed."""
 
+_NO_BODY: Final = b""
+
 _RESERVED: Final = lease_body(0)
 
 _CLOSED: Final = "its client was closed"
@@ -189,6 +191,11 @@ class Lease:
             raise
 
     async def _attempt(self, replaced: bytes) -> bool:
+        """Try once to take the lease; returns whether it is held.
+
+        Args:
+            replaced: the condition on which it replaces another value; empty: the key is absent.
+        """
         asked_at = self._now()
         was_in_doubt, self._in_doubt = self._in_doubt, True
         self._taking_until = asked_at + self._call_timeout_s
@@ -441,11 +448,11 @@ class Lease:
 
     async def _give_up(self, answer_s: float, waiting: Waiting) -> bytes:
         """Delete the lease, or leave a reservation; returns as `_if_held`."""
-        stamp = await self._if_unmarked(AtomicKind.DELETE, b"", min(answer_s, waiting.left_s))
+        stamp = await self._if_unmarked(AtomicKind.DELETE, _NO_BODY, min(answer_s, waiting.left_s))
         if stamp is None:
             stamp = await self._reserve(answer_s, waiting)
         if stamp is None:
-            stamp = await self._if_held(AtomicKind.DELETE, b"", min(answer_s, waiting.left_s))
+            stamp = await self._if_held(AtomicKind.DELETE, _NO_BODY, min(answer_s, waiting.left_s))
         return stamp
 
     async def _reserve(self, answer_s: float, waiting: Waiting) -> bytes | None:

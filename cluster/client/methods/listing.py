@@ -179,6 +179,7 @@ class KeyIterator(AsyncIterator[Any]):
             raise
 
     async def _delete_pages(self, delete_many: Callable[[list[bytes]], Awaitable[None]]) -> None:
+        """Delete the keys of all pages as far as possible, and then raise the first failure."""
         failure = ""
         while self._cursor is not None:
             keys: list[bytes] = []

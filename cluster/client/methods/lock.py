@@ -130,6 +130,7 @@ async def hold(
 
 
 async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
+    """Try to take a lock until it is held; `waiting` raises the last obstacle once time is up."""
     while True:
         try:
             if await line.try_take(lease, waiting):

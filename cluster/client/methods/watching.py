@@ -52,6 +52,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
     _retry_s: float = PAUSE_S
 
     async def __anext__(self) -> Entry | None:
+        """Read the key whenever that is due, until its state differs from the last one shown."""
         driver = self._driver
         deadline = driver.deadline(self._timeout_s)
         while True:
@@ -80,13 +81,15 @@ class KeyWatch(AsyncIterator[Entry | None]):
 
     def _follow(self) -> WatchedKey:
         """Have the feed of the present session tell of changes from now on."""
-        core, feed = self._driver.core, Feed()
+        core = self._driver.core
+        feed = Feed()
         if self._near is not None:
             self._near.join()
         core.feed = core.feed or feed
         watched = self._watched = self._watched or WatchedKey(self._key)
         if watched.event is None or watched.event.is_set():
-            watched.event, self._retry_s = self._driver.new_event(), PAUSE_S
+            watched.event = self._driver.new_event()
+            self._retry_s = PAUSE_S
         core.feed.watch(watched)
         return watched
 
@@ -111,7 +114,9 @@ class KeyWatch(AsyncIterator[Entry | None]):
         """Wait until the next read is due."""
         if self._watched is None:
             return
-        driver, event, until = self._driver, self._watched.event, min(self._due_at, deadline)
+        driver = self._driver
+        event = self._watched.event
+        until = min(self._due_at, deadline)
         catch_up = getattr(driver, "catch_up", None)  # without calls, no thread reads the sockets
         await driver.sleep(max(0.0, min(self._began + PAUSE_S, deadline) - driver.now()))
         while not (event.is_set() or driver.is_closed) and (left_s := until - driver.now()) > 0:

@@ -175,7 +175,7 @@ class NearStore:
         """
         self.sequence += 1
         asked_at = asked.at
-        stamp = b"" if record is None else record[:STAMP_BYTES]
+        stamp = NO_STAMP if record is None else record[:STAMP_BYTES]
         hashed = hash_of(key)
         slot = hashed >> _SLOT_SHIFT
         if not stamp:
@@ -192,20 +192,26 @@ class NearStore:
             if asked_at >= known.ends_at:
                 self.ended.by_lease += 1
             self._drop(key, known)
-        told_at, told = self._told[slot]
-        if (
-            not is_newest
-            or asked_at <= self._since[slot]
-            or (stamp and asked.sequence < self._absent_sequence[slot])
-            or (asked_at <= told_at and stamp < told)
-            or (has_forgotten and asked.sequence < self._left_sequence)
-            or not self._put(key, record, stamp, asked_at, life_s, chance)
-        ):
+        may_keep = is_newest and not self._is_overtaken(
+            slot, stamp, asked, has_forgotten=has_forgotten
+        )
+        if not may_keep or not self._put(key, record, stamp, asked_at, life_s, chance):
             if stamp or known is not None:
                 self._left_sequence = self.sequence
             return
         self._keys[hashed] = key
         self._make_room()
+
+    def _is_overtaken(self, slot: int, stamp: bytes, asked: Asked, *, has_forgotten: bool) -> bool:
+        """Whether something has happened since a request that may have outdated its answer."""
+        if asked.at <= self._since[slot]:  # invalidations may have been missed
+            return True
+        if stamp and asked.sequence < self._absent_sequence[slot]:  # a key was found absent
+            return True
+        invalidated_at, invalidated_below = self._told[slot]
+        if asked.at <= invalidated_at and stamp < invalidated_below:
+            return True
+        return has_forgotten and asked.sequence < self._left_sequence
 
     def saw(self, key: bytes, stamp: bytes) -> None:
         """Note that the session has seen a record with this stamp; empty: that the key is absent.

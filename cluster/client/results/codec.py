@@ -136,7 +136,7 @@ class ResultCodec(LoadCodec):
     def _form_named(self, name: str) -> Form:
         form = STANDARD_FORMS.get(name) or self._returned.get(name) or self._declared.get(name)
         if form is None or self._holders.get(name) is not _holder_of(form):
-            shown = name.partition("#")[0]
+            shown, _, _fingerprint = name.partition("#")
             raise InvalidValue(
                 f"a stored result has the class {shown!r:.200}, which has changed, or which the "
                 "return annotation does not lead to"

@@ -112,6 +112,7 @@ def _is_of_pydantic_1(kind: type) -> bool:
 
 
 def _field_names(kind: Any) -> list[str]:
+    """Return the fields that a class declares, by whichever library has made it."""
     if is_named_tuple(kind):
         return list(kind._fields)
     if _is_of_pydantic(kind):

@@ -148,6 +148,7 @@ class _TreeWriter:
         return _ObjectKey(tree) if type(tree) is tuple else tree
 
     def _branch_of(self, value: Any) -> tuple[Any, ...]:
+        """Return the position of a value's form in `forms`, followed by the trees of its parts."""
         kind = type(value)
         if kind not in self._positions:
             form = form_of_value(value)
@@ -170,6 +171,7 @@ class _TreeWriter:
 
 
 def _remedy(kind: type) -> str:
+    """Return the advice in the error about a result of this type that cannot be stored."""
     if hasattr(kind, "get_secret_value"):
         return "every client could read the secret. Leave it out of the result"
     if (is_model(kind) or is_named_tuple(kind)) and has_own_way_to_copy(kind):

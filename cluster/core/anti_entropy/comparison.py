@@ -315,7 +315,9 @@ class Comparison:
         """Compare the differing leaves again, and repair the keys that are still behind."""
         second = DifferencesFound(among=first.apart)
         yield from self._differences(list(first.leaves), second)
-        apart, pull, push = second.apart, list[int](), list[int]()
+        apart = second.apart
+        pull = list[int]()
+        push = list[int]()
         key_hashes = iter(apart)
         while some := list(islice(key_hashes, PAIRS_AT_ONCE)):
             if self._is_pause_due(len(some)):
@@ -329,7 +331,8 @@ class Comparison:
 
     def _pull(self, key_hashes: Sequence[int], apart: dict[int, DifferingKey]) -> _Flow:
         """Fetch the records that are newer at the peer, and merge them."""
-        before, chunks = self._result.bytes_in, hash_chunks(key_hashes, apart)
+        before = self._result.bytes_in
+        chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
         while not self.full_here and (some := self._next(todo, chunks)):
             if self._result.bytes_in - before > self._limits.bytes:
@@ -344,7 +347,8 @@ class Comparison:
 
     def _push(self, key_hashes: Sequence[int], apart: dict[int, DifferingKey]) -> _Flow:
         """Push the records that are newer here."""
-        before, chunks = self._result.bytes_out, hash_chunks(key_hashes, apart)
+        before = self._result.bytes_out
+        chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
         while not self.full_there and (some := self._next(todo, chunks)):
             if self._result.bytes_out - before > self._limits.bytes:

@@ -113,12 +113,12 @@ def compare_pairs(
     held, offered = dict(own), dict(theirs)
     found: dict[int, DifferingKey] = {}
     is_lacking = False
-    for key_hash in sorted({**held, **offered}):
+    for key_hash in sorted(held.keys() | offered.keys()):
         mine, other = held.get(key_hash, ABSENT), offered.get(key_hash, ABSENT)
         if mine == other:
             continue
         apart = DifferingKey(leaf, mine, other)
-        if min(mine, other) == ABSENT and limits.is_purgeable(apart.newest, wall_ms):
+        if ABSENT in (mine, other) and limits.is_purgeable(apart.newest, wall_ms):
             is_lacking = is_lacking or is_ballot(apart.newest)
             continue
         found[key_hash] = apart
@@ -176,7 +176,8 @@ def still_behind(
     pull: list[int] = []
     push: list[int] = []
     for key_hash in among:
-        before, now = first[key_hash], second.get(key_hash)
+        before = first[key_hash]
+        now = second.get(key_hash)
         if now is None:
             continue
         if now.own < now.theirs and now.own < before.newest:

@@ -19,6 +19,7 @@ from cluster.core.messages.digests import (
     RECORDS_MAX,
     ROOT_LEVEL,
     Answer,
+    Compared,
     DigestReply,
     DigestRequest,
     Question,
@@ -148,7 +149,8 @@ def _portions(
         partitions.add(partition_of(item))
         if len(portion) >= most or len(partitions) > LEAF_PARTITIONS_MAX:
             yield portion
-            portion, partitions = [], {partition_of(item)}
+            portion = []
+            partitions = {partition_of(item)}
         portion.append(item)
     if portion:
         yield portion
@@ -214,3 +216,23 @@ def _check_records(question: RecordsRequest, answer: RecordsReply) -> None:
     hashes = [hash_of(key) for key in keys]
     if any(each not in asked for each in hashes):
         raise InvalidAnswerError("a record that was not asked for")
+
+
+def is_plausible(told: Compared, shared: frozenset[int], wall_ms: int, offset_max_ms: int) -> bool:
+    """Whether the result of a comparison that a peer has begun, and now reports, is plausible.
+
+    It has to be about partitions that both nodes own, and no later than now, as far as clocks may
+    differ.
+
+    Args:
+        told: the peer's report.
+        shared: partitions that this node and the peer own.
+        wall_ms: this node's wall clock.
+        offset_max_ms: how far the peer's clock may be ahead.
+    """
+    if told.at_ms > wall_ms + offset_max_ms:
+        return False
+    leaves = [*told.except_leaves, *(told.lacking_leaves or ())]
+    return shared.issuperset(told.partitions) and shared.issuperset(
+        leaf // LEAVES for leaf in leaves
+    )

@@ -179,6 +179,7 @@ class RepairSession:
     # ------------------------------------------------------------------ parts
 
     def _on_answer(self, answer: Answer, *, own: bool) -> list[Action]:
+        """Check and keep an answer of this node or the peer. A bad one ends the session."""
         part = self._open.get(answer.exchange_id)
         if self.has_ended or part is None or part.request is None:
             return []

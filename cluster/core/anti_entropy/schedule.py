@@ -196,7 +196,8 @@ class RepairSchedule:
         begun: list[tuple[NodeId, list[int]]] = []
         for _, node in sorted(due)[: max(0, SESSIONS_MAX - under_way)]:
             peer = self._peers[node]
-            peer.in_session, peer.forced = True, False
+            peer.in_session = True
+            peer.forced = False
             marked, peer.marked = peer.marked, {}
             begun.append((node, list(marked)))
         self._was_full = under_way + len(begun) >= SESSIONS_MAX
@@ -221,9 +222,12 @@ class RepairSchedule:
             if not compared:
                 self._away.setdefault(node, {}).update(dict.fromkeys(marked))
             return
-        peer.in_session, peer.root = False, root
+        peer.in_session = False
+        peer.root = root
         if compared:
-            peer.compared_at, peer.session_at, peer.failures = now, now, 0
+            peer.compared_at = now
+            peer.session_at = now
+            peer.failures = 0
             shorter = outcome in {"repaired", "partial"}
             peer.gap_s = self._shortest_s if shorter else peer.gap_s * 2
         else:
@@ -236,7 +240,9 @@ class RepairSchedule:
         """Note that a peer has reported a comparison with this node, which the peer began."""
         peer = self._peers.get(node)
         if peer is not None and not peer.in_session:
-            peer.compared_at, peer.failures, peer.gap_s = now, 0, self._interval_s
+            peer.compared_at = now
+            peer.failures = 0
+            peer.gap_s = self._interval_s
             peer.session_at, peer.root = now, root
             if not peer.marked:
                 self._set_due(node, peer, now)

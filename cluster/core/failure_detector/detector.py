@@ -138,73 +138,73 @@ class Swim:
 
     def introduce(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
         """Add a member, in this boot or a later one."""
-        t = self._time(now)
+        own_now = self._time(now)
         self.members.introduce(node_id, boot)
-        return self._output(t)
+        return self._output(own_now)
 
     def linked(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
         """Note that there is a connection to a member in this boot, and probe the member."""
-        t = self._time(now)
+        own_now = self._time(now)
         self.members.introduce(node_id, boot)
         member = self.members.met(node_id, boot)
         if member is not None:
             member.linked = True
             if not self.members.leaving:
-                self._prober.probe(member, t)
+                self._prober.probe(member, own_now)
                 self._sender.digest_to(node_id)
-        return self._output(t)
+        return self._output(own_now)
 
     def unlinked(self, node_id: NodeId, now: float) -> SwimOutput:
         """Note that the connection to a member is down, and probe it at once through others."""
-        t = self._time(now)
+        own_now = self._time(now)
         member = self.members.known.get(node_id)
         if member is not None and member.linked:
             member.linked = False
             if not self.members.leaving:
-                self._prober.probe(member, t)
-        return self._output(t)
+                self._prober.probe(member, own_now)
+        return self._output(own_now)
 
     def forget(self, node_id: NodeId, now: float) -> SwimOutput:
         """Remove a member."""
-        t = self._time(now)
+        own_now = self._time(now)
         self._prober.forget(node_id)
         self.members.forget(node_id)
-        return self._output(t)
+        return self._output(own_now)
 
     def probe_now(self, node_id: NodeId, now: float) -> SwimOutput:
         """Probe a member, since another part of this node doubts that it answers."""
-        t = self._time(now)
+        own_now = self._time(now)
         member = self.members.known.get(node_id)
         if member is not None and not self.members.leaving:
-            self._prober.on_request(member, t)
-        return self._output(t)
+            self._prober.on_request(member, own_now)
+        return self._output(own_now)
 
     def leave(self, now: float) -> SwimOutput:
         """Tell all members that this node leaves.
 
         `has_left` is set once each of them has acknowledged it or timed out.
         """
-        t = self._time(now)
+        own_now = self._time(now)
         if self._farewells is None:
             self.members.leave()
             self._farewells = {}
             for member in self.members.known.values():
                 if member.linked and not member.gone:
                     seq = self._sender.next_seq()
-                    self._farewells[seq] = t + LEAVE_TIMEOUT_S
+                    self._farewells[seq] = own_now + LEAVE_TIMEOUT_S
                     self._sender.ping(member, seq)
-        return self._output(t)
+        return self._output(own_now)
 
     def wake(self, now: float) -> SwimOutput:
         """Do what is due at the time that the last output named."""
-        t = self._time(now)
-        for indirect in self._indirect_probes.due_nacks(t):
+        own_now = self._time(now)
+        for indirect in self._indirect_probes.due_nacks(own_now):
             self._sender.send(indirect.requester, Nack(indirect.their_seq))
         if self._farewells is not None:
-            self._farewells = {seq: at for seq, at in self._farewells.items() if at > t}
+            self._farewells = {seq: at for seq, at in self._farewells.items() if at > own_now}
         else:
-            self._run(t)
-        return self._output(t)
+            self._run(own_now)
+        return self._output(own_now)
 
     def on_message(
         self, sender: NodeId, boot: BootId, message: Any, now: float, wall_ms: int
@@ -218,53 +218,54 @@ class Swim:
             now: the time in seconds.
             wall_ms: the wall clock, against which boots are judged.
         """
-        t = self._time(now)
+        own_now = self._time(now)
         self.counters.messages_received += 1
         news = getattr(message, "news", ())
         if len(news) > NEWS_MAX:
             self.counters.news_refused += 1
-            return self._output(t)
+            return self._output(own_now)
         member = self.members.met(sender, boot, getattr(message, "counter", None))
         if member is not None:
             for each in news:
-                self.members.hear(each, sender, t, wall_ms)
+                self.members.hear(each, sender, own_now, wall_ms)
             react = self._reactions.get(type(message))
             if react is not None:
-                react(member, message, t, wall_ms)
+                react(member, message, own_now, wall_ms)
             if not self.members.leaving:
-                self._prober.probe_suspects(t)
-        return self._output(t)
+                self._prober.probe_suspects(own_now)
+        return self._output(own_now)
 
     # ------------------------------------------------------------------ messages
 
-    def _on_ping(self, sender: KnownMember, ping: Ping, t: float, _wall_ms: int) -> None:
+    def _on_ping(self, sender: KnownMember, ping: Ping, own_now: float, _wall_ms: int) -> None:
         news = self._sender.news_for(sender)
         self._sender.send(sender.node_id, Ack(ping.seq, self.members.counter, news))
         early_s = EARLY * self._settings.probe_interval_s
-        if t >= self._next_probe - early_s and not self.members.leaving:
-            self._begin_interval(t)
+        if own_now >= self._next_probe - early_s and not self.members.leaving:
+            self._begin_interval(own_now)
 
-    def _on_ack(self, member: KnownMember, ack: Ack, t: float, _wall_ms: int) -> None:
+    def _on_ack(self, member: KnownMember, ack: Ack, own_now: float, _wall_ms: int) -> None:
         if self._farewells is not None:
             self._farewells.pop(ack.seq, None)
             return
         indirect = self._indirect_probes.done(ack.seq, member.node_id)
         if indirect is None:
-            self._prober.on_ack(member, ack, t)
+            self._prober.on_ack(member, ack, own_now)
         else:
             word = IndirectAck(indirect.their_seq, member.node_id, member.boot, ack.counter)
             self._sender.send(indirect.requester, word)
 
     def _on_request(
-        self, requester: KnownMember, request: PingRequest, t: float, _wall_ms: int
+        self, requester: KnownMember, request: PingRequest, own_now: float, _wall_ms: int
     ) -> None:
+        """Probe a member for another one that cannot reach it: SWIM's indirect probe."""
         target = self.members.known.get(request.target)
         if target is None or not target.linked:
             self._sender.send(requester.node_id, Nack(request.seq))
             return
         seq = self._sender.next_seq()
         who, timeout_s = requester.node_id, self._settings.probe_timeout_s
-        if self._indirect_probes.take(seq, who, request.seq, request.target, t, timeout_s):
+        if self._indirect_probes.take(seq, who, request.seq, request.target, own_now, timeout_s):
             self._sender.ping(target, seq)
         else:
             self.counters.news_refused += 1
@@ -279,14 +280,17 @@ class Swim:
             states = StateList(self.members.all_news(), answer=True)
             self._sender.send(sender.node_id, states)
 
-    def _on_list(self, sender: KnownMember, message: StateList, t: float, wall_ms: int) -> None:
+    def _on_list(
+        self, sender: KnownMember, message: StateList, own_now: float, wall_ms: int
+    ) -> None:
+        """Merge the whole view of a member, and send back what it lacks if it asks for that."""
         if len(message.members) > self._settings.members_max + 1:
             self.counters.news_refused += 1
             return
         theirs = {}
         for news in message.members:
             theirs[news.node_id] = precedence(news)
-            self.members.hear(news, sender.node_id, t, wall_ms)
+            self.members.hear(news, sender.node_id, own_now, wall_ms)
         if message.answer:
             lacking = [
                 news
@@ -300,38 +304,40 @@ class Swim:
 
     def _time(self, now: float) -> float:
         """Return the time on the node's own clock; if the node is late, adjust its health score."""
-        t, late_s = self._clock.read(now)
+        own_now, late_s = self._clock.read(now)
         if late_s >= LATE_S:
             self.members.health.worsen()
         if late_s >= PAUSE_S:
-            self._quiet_until = t + QUIET_INTERVALS * self._settings.probe_interval_s
-        return t
+            self._quiet_until = own_now + QUIET_INTERVALS * self._settings.probe_interval_s
+        return own_now
 
-    def _run(self, t: float) -> None:
+    def _run(self, own_now: float) -> None:
+        """Do what is due: probe, declare suspects dead, and gossip."""
         members = self.members
-        quiet = t < self._quiet_until
-        self._prober.run(t, quiet=quiet)
-        if t >= self._next_probe:
-            self._begin_interval(t)
+        quiet = own_now < self._quiet_until
+        self._prober.run(own_now, quiet=quiet)
+        if own_now >= self._next_probe:
+            self._begin_interval(own_now)
         if not quiet:
-            for member in [each for each in members.suspects.values() if _ends_at(each) <= t]:
-                members.declare_dead(member, t)
-        if members.gossip_queue and t >= self._next_gossip:
-            self._next_gossip = t + GOSSIP_INTERVAL_S
+            for member in [each for each in members.suspects.values() if _ends_at(each) <= own_now]:
+                members.declare_dead(member, own_now)
+        if members.gossip_queue and own_now >= self._next_gossip:
+            self._next_gossip = own_now + GOSSIP_INTERVAL_S
             self._sender.gossip()
 
-    def _begin_interval(self, t: float) -> None:
+    def _begin_interval(self, own_now: float) -> None:
         """Probe the members that are due, and now and then compare views with a random member."""
-        self._next_probe = t + self._settings.probe_interval_s
-        self._prober.begin_interval(t)
-        if t >= self._next_sync:
-            self._next_sync = t + SYNC_INTERVAL_S
+        self._next_probe = own_now + self._settings.probe_interval_s
+        self._prober.begin_interval(own_now)
+        if own_now >= self._next_sync:
+            self._next_sync = own_now + SYNC_INTERVAL_S
             for node in self._sender.others(1):
                 self._sender.digest_to(node)
 
-    def _wake_at(self, t: float) -> float:
+    def _wake_at(self, own_now: float) -> float:
+        """Return when something is due next, on the clock of `OwnTime`."""
         if self._farewells is not None:
-            return min((*self._farewells.values(), t + SYNC_INTERVAL_S))
+            return min((*self._farewells.values(), own_now + SYNC_INTERVAL_S))
         times = [self._next_probe]
         if self.members.gossip_queue:
             times.append(self._next_gossip)
@@ -341,13 +347,15 @@ class Swim:
         times += [max(_ends_at(each), self._quiet_until) for each in self.members.suspects.values()]
         return min(times)
 
-    def _output(self, t: float) -> SwimOutput:
-        wake_at = self._clock.sleep_until(self._wake_at(t))
-        verdicts, self.members.verdicts = tuple(self.members.verdicts.values()), {}
+    def _output(self, own_now: float) -> SwimOutput:
+        """Take all that has gathered for the shell since the last output."""
+        wake_at = self._clock.sleep_until(self._wake_at(own_now))
+        verdicts = tuple(self.members.verdicts.values())
+        self.members.verdicts = {}
         times, self._prober.times_s = self._prober.times_s, []
         late, self._prober.late = self._prober.late, []
         has_left = self._farewells is not None and not self._farewells
-        is_shaky = t < self._prober.shaky_until
+        is_shaky = own_now < self._prober.shaky_until
         return SwimOutput(self._sender.take(), verdicts, times, late, is_shaky, has_left, wake_at)
 
 

@@ -63,10 +63,10 @@ class Prober:
 
     # ------------------------------------------------------------------ whom
 
-    def begin_interval(self, t: float) -> None:
+    def begin_interval(self, own_now: float) -> None:
         """Probe the members that are due in this interval."""
         for member in [*self._regular(), *self._watched(), *self._next_dead()]:
-            self.probe(member, t)
+            self.probe(member, own_now)
 
     def _regular(self) -> list[KnownMember]:
         """Pick the next member in turn, or some at random if `sample` is set."""
@@ -83,6 +83,7 @@ class Prober:
         return []
 
     def _watched(self) -> list[KnownMember]:
+        """Return the silent members to probe again. If there are too many, they rotate."""
         silent = [
             each
             for each in self._members.known.values()
@@ -106,10 +107,10 @@ class Prober:
         self._turn_gone += 1
         return [dead[self._turn_gone % len(dead)]]
 
-    def on_request(self, member: KnownMember, t: float) -> None:
+    def on_request(self, member: KnownMember, own_now: float) -> None:
         """Probe a member now, unless it has answered within `REPROBE_AFTER_S`."""
-        if t - self._answered_at.get(member.node_id, -REPROBE_AFTER_S) >= REPROBE_AFTER_S:
-            self.probe(member, t)
+        if own_now - self._answered_at.get(member.node_id, -REPROBE_AFTER_S) >= REPROBE_AFTER_S:
+            self.probe(member, own_now)
 
     def forget(self, node_id: NodeId) -> None:
         """Drop all state about a member that was removed."""
@@ -120,14 +121,14 @@ class Prober:
         if under_way is not None:
             self._probes.end(under_way)
 
-    def probe_suspects(self, t: float) -> None:
+    def probe_suspects(self, own_now: float) -> None:
         """Probe some members that other nodes have just accused, chosen at random."""
         accused, self._members.accused = self._members.accused, []
         for node in accused:
             if self._rng.random() * self._members.count < LOOKERS:
-                self.probe(self._members.known[node], t)
+                self.probe(self._members.known[node], own_now)
 
-    def probe(self, member: KnownMember, t: float) -> None:
+    def probe(self, member: KnownMember, own_now: float) -> None:
         """Begin a probe, unless one of the member's current boot is under way."""
         under_way = self._probes.of(member.node_id)
         if under_way is not None and under_way.boot != member.boot:
@@ -138,35 +139,35 @@ class Prober:
             return
         timeout_s = self._settings.probe_timeout_s * self._members.health.timeout_factor
         seq = self._sender.next_seq()
-        probe = self._probes.begin(seq, member.node_id, member.boot, t, timeout_s)
+        probe = self._probes.begin(seq, member.node_id, member.boot, own_now, timeout_s)
         probe.counter = member.counter
         if not member.linked:
-            probe.ask_at = t
-        self._continue(probe, t)
+            probe.ask_at = own_now
+        self._continue(probe, own_now)
 
     # ------------------------------------------------------------------ a probe
 
-    def run(self, t: float, *, quiet: bool) -> None:
+    def run(self, own_now: float, *, quiet: bool) -> None:
         """Continue or end the probes that are due.
 
         Args:
-            t: the time on this node's own clock.
+            own_now: the time on this node's own clock.
             quiet: whether to ignore failures, since this node itself may be the cause.
         """
-        for probe in self._probes.due(t):
-            if probe.ends_at <= t:
+        for probe in self._probes.due(own_now):
+            if probe.ends_at <= own_now:
                 self._probes.end(probe)
-                self._judge(probe, t, quiet=quiet)
+                self._judge(probe, own_now, quiet=quiet)
             else:
-                self._continue(probe, t)
+                self._continue(probe, own_now)
 
-    def _continue(self, probe: MemberProbe, t: float) -> None:
+    def _continue(self, probe: MemberProbe, own_now: float) -> None:
         member = self._members.known[probe.target]
-        if probe.next_ping <= t:
-            probe.pinged(t)
+        if probe.next_ping <= own_now:
+            probe.pinged(own_now)
             if member.linked:
                 self._sender.ping(member, probe.seq)
-        if not probe.asked and probe.ask_at <= t:
+        if not probe.asked and probe.ask_at <= own_now:
             probe.asked = True
             if not member.gone:
                 self._ask_others(probe, member)
@@ -178,7 +179,7 @@ class Prober:
             request = PingRequest(probe.seq, member.node_id, self._members.counter, news)
             self._sender.send(node, request)
 
-    def _judge(self, probe: MemberProbe, t: float, *, quiet: bool) -> None:
+    def _judge(self, probe: MemberProbe, own_now: float, *, quiet: bool) -> None:
         """Decide whether the member, this node or the connection caused a probe to fail."""
         members = self._members
         member = members.known[probe.target]
@@ -187,7 +188,7 @@ class Prober:
             return
         if member.counter > probe.counter:  # it has refuted, so it is alive: probe it again
             members.counters.probes_void += 1
-            self.probe(member, t)
+            self.probe(member, own_now)
             return
         members.counters.probes_failed += 1
         if not all(probe.helpers.values()):
@@ -196,30 +197,30 @@ class Prober:
             members.counters.probes_indirect += 1
             members.unanswered(member)
         elif member.spoken == member.boot:
-            members.declare_suspect(member, t)
+            members.declare_suspect(member, own_now)
 
     # ------------------------------------------------------------------ answers
 
-    def on_ack(self, member: KnownMember, ack: Ack, t: float) -> None:
+    def on_ack(self, member: KnownMember, ack: Ack, own_now: float) -> None:
         """End the probe that a member has answered. Late and repeated answers have no effect."""
         probe = self._probes.get(ack.seq)
         if probe is None or probe.target != member.node_id:
             return
         self._probes.end(probe)
-        self._answered_at[member.node_id] = t
-        self.times_s.append(t - probe.began)
-        if probe.was_repeated_by(t):
-            self._note_late(member, t)
+        self._answered_at[member.node_id] = own_now
+        self.times_s.append(own_now - probe.began)
+        if probe.was_repeated_by(own_now):
+            self._note_late(member, own_now)
         self._answered_in[member.node_id] = member.boot
         self._members.counters.probes_answered += 1
         self._members.health.improve()
         self._members.answered(member)
 
-    def _note_late(self, member: KnownMember, t: float) -> None:
+    def _note_late(self, member: KnownMember, own_now: float) -> None:
         self.late.append(member.node_id)
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
             return  # The probe has waited for the end of an outage, or for new connections.
-        self._late_at[member.node_id] = t
+        self._late_at[member.node_id] = own_now
         peers = self._members.count - 1
         needed = max(WITNESSES_MIN, peers // 2 + 1)
         times = sorted(self._late_at.values())
@@ -227,7 +228,7 @@ class Prober:
             self.shaky_until = times[-needed] + SHAKY_S
 
     def on_indirect_ack(
-        self, helper: KnownMember, ack: IndirectAck, t: float, wall_ms: int
+        self, helper: KnownMember, ack: IndirectAck, own_now: float, wall_ms: int
     ) -> None:
         """Note that a helper reached the member: it is alive, but may not hear this node."""
         probe = self._probes.get(ack.seq)
@@ -236,7 +237,7 @@ class Prober:
         probe.helpers[helper.node_id] = True
         probe.seen_by_others = True
         news = SwimUpdate(ack.target, ack.boot, ack.target_counter, MemberState.ALIVE)
-        self._members.hear(news, helper.node_id, t, wall_ms)
+        self._members.hear(news, helper.node_id, own_now, wall_ms)
 
     def on_nack(self, helper: KnownMember, seq: int) -> None:
         """Note that a helper has no answer either, but does receive this node's messages."""

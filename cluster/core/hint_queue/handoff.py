@@ -370,7 +370,8 @@ class HintedHandoff:
 
     def take_output(self) -> HintOutput:
         """Return and clear what there is to do since the last call."""
-        output, self._output = self._output, HintOutput()
+        output = self._output
+        self._output = HintOutput()
         return output
 
     def _owners(self, partition: int) -> tuple[NodeId, ...]:

@@ -80,11 +80,15 @@ class ReplayPace:
             self._halve()
         elif count >= self.window:
             self.window = min(self.window + WINDOW_STEP, self.window_max)
+        # With this rest after each batch, the last hint would leave just by `_drained_by`.
         easy_s = (self._drained_by - now) * count / left if left else 0.0
         rest_s = max(min(took_s * REST_FACTOR, REST_MAX_S), min(easy_s, EASY_MAX_S))
         self.next_at = now + rest_s
         each_s = (took_s + rest_s) / count
-        self.hint_s += (each_s - self.hint_s) * (SMOOTHING if self.hint_s else 1.0)
+        if self.hint_s:
+            self.hint_s += (each_s - self.hint_s) * SMOOTHING
+        else:
+            self.hint_s = each_s
 
     def failed(self, now: float) -> None:
         """Register that a batch was refused, or not acknowledged in time."""

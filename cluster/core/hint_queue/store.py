@@ -88,7 +88,9 @@ class HintLedger:
         if self.in_hand is not None:
             nodes[self.in_hand] = None
         self.buckets.clear()
-        held, self.held, self.in_hand = self.held, 0, None
+        held = self.held
+        self.held = 0
+        self.in_hand = None
         return list(nodes), held
 
     def new_token(self) -> int:

@@ -10,6 +10,9 @@ from collections.abc import Container, Iterable, Sequence
 from math import inf
 from typing import Final
 
+_UNKNOWN_ROOT: Final = 0
+_UNKNOWN_SUMS: Final = b""
+
 ROOTS_AHEAD: Final = 64
 """Partitions whose digests are refreshed before a source is asked for them."""
 
@@ -67,6 +70,6 @@ class LocalDigests:
         """Return the digests that a request for these partitions names; see `TransferRead`."""
         roots, sums = self.roots, self._sums
         return (
-            [roots.get(each, 0) for each in partitions] if roots else [],
-            [sums.get(each, b"") for each in partitions[:ROOTS_AHEAD]] if sums else [],
+            [roots.get(each, _UNKNOWN_ROOT) for each in partitions] if roots else [],
+            [sums.get(each, _UNKNOWN_SUMS) for each in partitions[:ROOTS_AHEAD]] if sums else [],
         )

@@ -161,7 +161,8 @@ class DigestResponder:
             return FailureCode.INVALID
         self.work += len(items)
         if items:
-            shared, per = frozenset(self.shared(asker)), _PER_PARTITION[level]
+            shared = frozenset(self.shared(asker))
+            per = _PER_PARTITION[level]
             if any(item // per not in shared for item in items):
                 return FailureCode.NOT_OWNER
         return NOT_REFUSED
@@ -269,7 +270,8 @@ class DigestResponder:
 
     def _leaves(self, leaves: Sequence[int]) -> Iterator[Sequence[Held]]:
         """Yield the records of each leaf, a partition at a time, until the limit is reached."""
-        digests, looked = self._table.digests, 0
+        digests = self._table.digests
+        looked = 0
         for partition, some in groupby(leaves, lambda leaf: leaf // LEAVES):
             if looked >= LOOKED_MAX:
                 break

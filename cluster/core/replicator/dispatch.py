@@ -87,7 +87,8 @@ class Dispatcher:
 
         A report is answered with a whole ring, so there is not one for every frame.
         """
-        seen, now = (digest, own_digest), self._time.now
+        seen = (digest, own_digest)
+        now = self._time.now
         if sender in self._other_rings:
             reported, again_at = self._other_rings[sender]
             if seen == reported and now < again_at:

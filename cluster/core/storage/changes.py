@@ -116,7 +116,8 @@ class KeyChanges(Generic[W]):
             self._followed = _union([bytes(self._size), *self._each()])
         if not waiting:
             return
-        has_missed, self._room = self._room <= 0, WAITING_MAX
+        has_missed = self._room <= 0
+        self._room = WAITING_MAX
         told = {partition: _told(changed) for partition, changed in waiting.items()}
         same: dict[bytes, bytes] = {}
         """Messages by set of partitions: clients that follow the same partitions get the same
@@ -129,7 +130,7 @@ class KeyChanges(Generic[W]):
                 same[partitions] = b"".join(
                     told[partition] for partition in told if _has(partitions, partition)
                 )
-            if has_missed:
+            if has_missed:  # a gap in the numbers tells the client that it has missed changes
                 follower.number += 1
             if same[partitions] or has_missed:
                 follower.number += 1

@@ -216,7 +216,8 @@ class Digests:
     def check_burst(self) -> None:
         """Decide whether there is a burst; called every `BURST_CHECK_S` while `has_news`."""
         rate = self._rate * MEMORY + self._recent if self._recent else 0.0
-        self._rate, self._recent = rate, 0
+        self._rate = rate
+        self._recent = 0
         self.has_news = rate >= FEW_KEYS
         if self._attention:
             self._attention -= 1
@@ -239,7 +240,8 @@ class Digests:
         if True not in stale:
             partitions = islice(partitions, 1)  # one is enough to see that there is a question
         for partition in partitions:
-            self._attention, self._marks = ATTENTION, None
+            self._attention = ATTENTION
+            self._marks = None
             if stale[partition]:
                 self.rebuild(partition)
                 if self.work >= until:
@@ -293,7 +295,8 @@ class Digests:
             partition: the partition.
             leaves: the leaves that are wanted, as `leaf_of` numbers them.
         """
-        records, shift = self._partitions[partition], self._leaf_shift
+        records = self._partitions[partition]
+        shift = self._leaf_shift
         found: dict[int, list[Held]] = {}
         for key, hashed in zip(records, map(hash_of, records), strict=True):
             leaf = hashed >> shift
@@ -307,7 +310,9 @@ class Digests:
 
     def rebuild(self, partition: int) -> None:
         """Compute the digests of a partition from its records."""
-        records, leaf_shift, get = self._partitions[partition], self._leaf_shift, digest_of
+        records = self._partitions[partition]
+        leaf_shift = self._leaf_shift
+        get = digest_of
         leaves = [0] * LEAVES
         for hashed, record in zip(map(hash_of, records), records.values(), strict=True):
             # `version` inlined for ordinary records: this runs once for each held record.

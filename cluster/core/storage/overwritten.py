@@ -26,7 +26,7 @@ from cluster.core.storage.clock import (
     is_final,
     stamp,
 )
-from cluster.core.values import NO_BOOT, Stamp, has_bit, hash_of
+from cluster.core.values import NO_BOOT, NO_STAMP, Stamp, has_bit, hash_of
 
 KEPT_S: Final = 5.0
 """How long an overwritten record is remembered at least, unless there are too many."""
@@ -108,10 +108,12 @@ class Overwritten:
             The part of `higher` that it refuses, and the stamp up to which it may have held such a
             record all the same.
         """
-        refused, forgotten = list[tuple[int, Stamp]](), _LOWEST
+        refused = list[tuple[int, Stamp]]()
+        forgotten = _LOWEST
         for at, held in higher:
             if not is_ballot(held):
-                written, key_hash = records[at][:STAMP_BYTES], hash_of(keys[at])
+                written = records[at][:STAMP_BYTES]
+                key_hash = hash_of(keys[at])
                 if is_final(written):
                     reach(Rare.FINAL_BEHIND)
                     continue
@@ -122,7 +124,7 @@ class Overwritten:
                     reach(Rare.OWNER_REMEMBERS)
                     continue
             refused.append((at, held))
-        return refused, forgotten if refused else b""
+        return refused, forgotten if refused else NO_STAMP
 
     def _has_held(self, key_hash: int, written: Stamp, held: Stamp) -> bool:
         """Whether the value of a record has been here, perhaps with a new expiry.

@@ -42,7 +42,14 @@ from cluster.core.storage.clock import (
     is_no_lock_stamp,
     wall_ms_of,
 )
-from cluster.core.values import COUNTER_BITS, VALUE_BYTES_MAX, WALL_MS_MAX, CoreError, Stamp
+from cluster.core.values import (
+    COUNTER_BITS,
+    NO_STAMP,
+    VALUE_BYTES_MAX,
+    WALL_MS_MAX,
+    CoreError,
+    Stamp,
+)
 
 TOMBSTONE: Final = 0x80
 EXPIRES: Final = 0x40
@@ -423,7 +430,7 @@ def check_many(
         InvalidRecordError: a record is not well formed or exceeds the limit.
     """
     if not records:
-        return b"", b""
+        return NO_STAMP, NO_STAMP
     if len(records) == 1:
         only = check(records[0], value_bytes_max)
         return only, only

@@ -64,7 +64,8 @@ class RetiredRegisters:
 
     def note(self, key: bytes, record: bytes) -> None:
         """Add a retired register by its record, or just its ballot; the highest ballot is kept."""
-        partition, ballot = hash_of(key) >> self._shift, record[:STAMP_BYTES]
+        partition = hash_of(key) >> self._shift
+        ballot = record[:STAMP_BYTES]
         ballots = self._ballots.get(partition)
         if ballots is None:
             ballots = self._ballots[partition] = {}

@@ -425,7 +425,8 @@ class RecordTable:
         sums, roots, leaf_shift = self.digests.open
         overwritten, horizon = self.overwritten, self.overwritten.horizon
         new, others, deleted = version(tombstone), list[int](), list[bytes]()
-        changed, marked = list[int](), [overwritten.highest]
+        changed = list[int]()
+        marked = [overwritten.highest]
         freed_bytes = 0
         for index, (key, hashed) in enumerate(zip(keys, map(hash_of, keys), strict=True)):
             partition = hashed >> shift

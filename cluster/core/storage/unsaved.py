@@ -168,7 +168,8 @@ class Unsaved:
 
 def next_portions(portions: Iterator[Portion]) -> tuple[tuple[Portion, ...], bool]:
     """Take the portions for one message. Also returns whether more may follow."""
-    taken, full = [], 0.0
+    taken = []
+    full = 0.0
     for each in portions:
         taken.append(each)
         size = sum(map(len, each.keys)) + sum(map(len, each.records))
@@ -187,7 +188,8 @@ def _filled(parts: Iterable[Sequence[bytes]], table: Saved, first: Portion) -> I
     portion = first
     for keys in filter(None, parts):
         records, retired = table.states_of(keys)
-        held, start = dict(retired), 0
+        held = dict(retired)
+        start = 0
         for size in _sizes(keys, records):
             end = start + size
             some = keys[start:end]
@@ -196,7 +198,8 @@ def _filled(parts: Iterable[Sequence[bytes]], table: Saved, first: Portion) -> I
             if held:
                 portion.retired.extend((key, held[key]) for key in some if key in held)
             yield portion
-            portion, start = Portion(), end
+            portion = Portion()
+            start = end
     if portion.dropped:
         yield portion
 
@@ -205,7 +208,9 @@ def _sizes(keys: Sequence[bytes], records: Sequence[bytes]) -> list[int]:
     """Return how many states go into each portion; mostly all of them into one."""
     if sum(map(len, keys)) + sum(map(len, records)) < PORTION_BYTES:
         return [len(keys)]
-    sizes, size, count = list[int](), 0, 0
+    sizes = list[int]()
+    size = 0
+    count = 0
     for key, record in zip(keys, records, strict=True):
         size += len(key) + len(record)
         count += 1

@@ -393,7 +393,7 @@ class CommandBatch:
 
     async def _read(self, begun: LocalCall) -> None:
         """Wait for the records of keys, and execute the calls on them, unless that is too much."""
-        keys, records = begun.keys, await self._store.finish(begun, leaves_out=self._leaves_out)
+        keys, records = begun.keys, await self._store.finish(begun, skips_large=self._leaves_out)
         self._reader.note(records)
         if not begun.has_all and LEFT_OUT in records:
             self._leave_out(keys, records)

@@ -20,10 +20,9 @@ from typing import Final, TypeAlias, assert_never
 import attrs
 
 from actors import AskError, Behaviour, Context
-from cluster.core.anti_entropy.compared import is_plausible
 from cluster.core.anti_entropy.comparison import Limits, SessionResult
 from cluster.core.anti_entropy.differences import PurgeAges
-from cluster.core.anti_entropy.digest_queries import Action, Geometry
+from cluster.core.anti_entropy.digest_queries import Action, Geometry, is_plausible
 from cluster.core.anti_entropy.repair_session import RepairSession
 from cluster.core.anti_entropy.schedule import RepairSchedule
 from cluster.core.messages.digests import Compared, Question, shared_with_all

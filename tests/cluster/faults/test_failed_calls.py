@@ -211,7 +211,9 @@ async def test_each_call_of_a_flood_is_listed_or_counted(traces, monkeypatch, no
 
 @virtual()
 async def test_the_node_gives_the_reason_for_a_client_that_reports_none(traces, monkeypatch):
-    monkeypatch.setattr("cluster.client.machine.call_log.reason_of", lambda _: "")  # as 0.4.0
+    monkeypatch.setattr(
+        "cluster.client.machine.call_log.reason_for_trace", lambda _: ""
+    )  # as 0.4.0
     async with traces.cluster(**QUIET) as cluster, warm_client(cluster, direct=False) as cache:
         cluster.kill("n2")
         cluster.kill("n3")

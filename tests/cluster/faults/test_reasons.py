@@ -9,7 +9,7 @@ import trio
 from actors.testing import virtual
 from cluster import errors
 from cluster.client.values import PassOn
-from cluster.errors import BatchError, ClusterError, reason_of
+from cluster.errors import BatchError, ClusterError, reason_for_trace
 from cluster.management.http.app import make_app
 from cluster.management.http.data_endpoints import DataEndpoints
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
@@ -30,8 +30,8 @@ ABOUT_THE_CLUSTER = {
 @pytest.mark.parametrize("kind", [*KINDS, KeyError, KeyboardInterrupt])
 def test_only_the_messages_of_errors_about_the_cluster_are_reasons(kind):
     error = BatchError(KEY, {}, {KEY: errors.InvalidKey(KEY)}) if kind is BatchError else kind(KEY)
-    assert reason_of(error)
-    assert (KEY in reason_of(error)) is (kind.__name__ in ABOUT_THE_CLUSTER)
+    assert reason_for_trace(error)
+    assert (KEY in reason_for_trace(error)) is (kind.__name__ in ABOUT_THE_CLUSTER)
 
 
 def failures_in(*traces):

@@ -29,7 +29,7 @@ async def test_lease_and_claim_leave_only_expired_markers():
             await cache.get_or_load("k", fail)
         now_ms = (await cache.set("now", 1)).wall_ms
         reading = cache._read_operation([b"k", b"k:load"], None, None)
-        await cache._run(reading, "get")
+        await cache._runner.run(reading, "get")
         assert all(rec.is_expired(record, now_ms) for record in reading.outcomes)
 
 

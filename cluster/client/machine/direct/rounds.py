@@ -558,7 +558,8 @@ def body_bytes(operation: BatchOperation) -> int:
 def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) -> list[bytes]:
     """Make the records to write; a coordinator that continues with this stamp makes the same."""
     if isinstance(operation, WriteOperation):
-        bodies, ttl_ms = rows(operation.bodies, indices), operation.ttl_ms
+        bodies = rows(operation.bodies, indices)
+        ttl_ms = operation.ttl_ms
         if not ttl_ms:
             return [at + body for body in bodies]
         expiry_ms = rec.expiry_after(wall_ms_of(at), ttl_ms)

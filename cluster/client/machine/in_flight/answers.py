@@ -30,6 +30,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import (
+    NO_TTL,
     Atomic,
     AtomicKind,
     AtomicReply,
@@ -202,6 +203,7 @@ class ReplyHandler:
         return rule(part, reply)
 
     def _wrote(self, part: NodePart, reply: WriteReply) -> list[RefusedKey]:
+        """Give the keys of a set or delete their stamp; returns those that were refused."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Write or Delete
         if reply.failures or reply.restamped:
             return self._wrote_in_part(part, keys, reply)
@@ -209,7 +211,7 @@ class ReplyHandler:
             raise _unfit(part, reply)
         stamp = reply.stamp
         deleted = type(part.message) is Delete
-        self._session.wrote(keys, stamp, getattr(part.message, "ttl_ms", 0), deleted=deleted)
+        self._session.wrote(keys, stamp, getattr(part.message, "ttl_ms", NO_TTL), deleted=deleted)
         if part.indices is None:
             operation.outcomes = [stamp] * len(keys)
             operation.open = 0
@@ -220,9 +222,11 @@ class ReplyHandler:
     def _wrote_in_part(
         self, part: NodePart, keys: list[bytes], reply: WriteReply
     ) -> list[RefusedKey]:
+        """As `_wrote`, if some keys have failed or have a stamp of their own."""
         failures = _failures(part, reply, len(keys))
         stamps = dict(reply.restamped)
-        deleted, ttl_ms = type(part.message) is Delete, getattr(part.message, "ttl_ms", 0)
+        deleted = type(part.message) is Delete
+        ttl_ms = getattr(part.message, "ttl_ms", NO_TTL)
         for position, key in enumerate(keys):
             stamp = stamps.get(position, reply.stamp)
             if position in failures:
@@ -234,6 +238,7 @@ class ReplyHandler:
         return list(failures.values())
 
     def _read(self, part: NodePart, reply: ReadReply) -> list[RefusedKey]:
+        """Give the keys of a get their records; returns those that were refused."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # a Read
         records = reply.records
         if len(records) != len(keys):
@@ -258,6 +263,7 @@ class ReplyHandler:
     def _read_in_part(
         self, part: NodePart, keys: list[bytes], reply: ReadReply
     ) -> list[RefusedKey]:
+        """As `_read`, key by key: some have failed, or may be older than the session has seen."""
         operation, session = part.operation, self._session
         refusals = _failures(part, reply, len(keys))
         is_at_one = operation.level is Level.ONE
@@ -278,6 +284,7 @@ class ReplyHandler:
         return [left_out(refusal) for refusal in refusals.values()]
 
     def _touched(self, part: NodePart, reply: TouchReply) -> list[RefusedKey]:
+        """Give the keys of a touch or expire their stamps; returns those that were refused."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # Touch or Expire
         if len(reply.stamps) != len(keys) or any(
             len(stamp) not in _STAMP_LENGTHS for stamp in reply.stamps
@@ -299,15 +306,15 @@ class ReplyHandler:
         return list(failures.values())
 
     def _decided(self, part: NodePart, reply: AtomicReply) -> list[RefusedKey]:
+        """Give the keys of an atomic operation their outcomes; returns those that were refused."""
         operation, keys = part.operation, part.message.keys  # type: ignore[union-attr] # an Atomic
         assert isinstance(operation, AtomicOperation), "only these make an Atomic"
         if not len(reply.stamps) == len(reply.records) == len(keys):
             raise _unfit(part, reply)
         outcomes = list(zip(reply.stamps, reply.records, strict=True))
         for stamp, record in outcomes:
-            if len(stamp) not in _STAMP_LENGTHS or (
-                record is not None and len(record) < HEADER_BYTES
-            ):
+            is_cut_off = record is not None and len(record) < HEADER_BYTES
+            if is_cut_off or len(stamp) not in _STAMP_LENGTHS:
                 raise _unfit(part, reply)
         failures = _failures(part, reply, len(keys))
         deleted = operation.kind is AtomicKind.DELETE

@@ -162,10 +162,11 @@ class Bundles:
                 continue
             kind = type(message)
             ttl_ms = message.ttl_ms if kind in _WITH_TTL else NO_TTL
-            like = (kind, message.level, ttl_ms, message.trace, kind is Read and not message.known)
-            bundle = open_.get(like)
+            wants_all_values = kind is Read and not message.known
+            traits = (kind, message.level, ttl_ms, message.trace, wants_all_values)
+            bundle = open_.get(traits)
             if bundle is None or not bundle.fits(message, bytes_max - size_bytes, now):
-                bundle = open_[like] = Bundle(message, message.deadline)
+                bundle = open_[traits] = Bundle(message, message.deadline)
                 packed.append(bundle)
             bundle.add(part, message, size_bytes)
         return [self._leave(each) if type(each) is Bundle else each for each in packed]  # type: ignore[misc] # `is` narrows only one way
@@ -223,7 +224,9 @@ def apart(bundle: Bundle, reply: Any) -> Sequence[tuple[NodePart, Any]]:
         return [(part, reply) for part in members]
     _check(bundle, reply)
     if type(reply) is WriteReply and not reply.failures and len(members) == len(bundle.keys):
-        own, asked, answered = dict(reply.restamped), reply.asked, reply.answered
+        own = dict(reply.restamped)
+        asked = reply.asked
+        answered = reply.answered
         return [
             (part, WriteReply(part.request_id, own.get(at, reply.stamp), [], [], asked, answered))
             for at, part in enumerate(members)
@@ -238,6 +241,7 @@ def apart(bundle: Bundle, reply: Any) -> Sequence[tuple[NodePart, Any]]:
 
 
 def _check(bundle: Bundle, reply: Any) -> None:
+    """Raise `ProtocolError` unless a reply is about exactly the keys of its bundle."""
     count = len(bundle.keys)
     named = [failure.index for failure in reply.failures]
     answers = count

@@ -149,7 +149,8 @@ def left_out(refusal: RefusedKey) -> RefusedKey:
 def refusal_of(index: int, reply: Refused) -> RefusedKey:
     """Return the refusal of one key, for the refusal of a whole request."""
     message = without_key(reply.message)
-    pause_s, is_fine = reply.retry_after_ms / MS_PER_S, reply.code in ONE_IS_BAD
+    pause_s = reply.retry_after_ms / MS_PER_S
+    is_fine = reply.code in ONE_IS_BAD
     return RefusedKey(index, reply.code, message, pause_s, may_be_fine=is_fine, detail=reply.detail)
 
 

@@ -171,8 +171,10 @@ class SlowNodes:
                 return WaitDecision.WAIT, now + late_after_s
             return WaitDecision.CLOSE, inf
         if since + SILENT_AFTER_S <= now:
-            was_silent, link.silent = link.silent, True
-            return WaitDecision.WAIT if was_silent else WaitDecision.HEDGE, since + CLOSE_AFTER_S
+            was_silent = link.silent
+            link.silent = True
+            decision = WaitDecision.WAIT if was_silent else WaitDecision.HEDGE
+            return decision, since + CLOSE_AFTER_S
         if link.is_late and link.lagging_until > since + LAGGING_S:  # by this very silence
             return WaitDecision.WAIT, since + SILENT_AFTER_S
         if was_busy:
@@ -183,10 +185,12 @@ class SlowNodes:
         if not was_late:
             self.mark_late(link, now)
         if since + LAGS_AFTER_S > now:
-            return WaitDecision.WAIT if was_late else WaitDecision.HEDGE, since + LAGS_AFTER_S
+            decision = WaitDecision.WAIT if was_late else WaitDecision.HEDGE
+            return decision, since + LAGS_AFTER_S
         link.lag_s = max(link.lag_at(now), now - since)
         link.lagging_until = now + LAGGING_S
-        return WaitDecision.PASS_OVER if was_late else WaitDecision.HEDGE, since + SILENT_AFTER_S
+        decision = WaitDecision.PASS_OVER if was_late else WaitDecision.HEDGE
+        return decision, since + SILENT_AFTER_S
 
     def mark_late(self, link: ClientLink, now: float) -> None:
         """Mark a node as late, so that other nodes are asked first for a while."""

@@ -17,6 +17,9 @@ from cluster.client.typed_values import name_of_type
 
 _Pairs: TypeAlias = Iterable[tuple[Any, Any]]
 
+_PICKLE_PROTOCOL: Final = 4
+"""Later protocols wrap buffers in objects without a state."""
+
 _SCALARS: Final = frozenset((str, bytes, int, float, bool))
 
 
@@ -31,6 +34,7 @@ def difference(value: Any, copy: Any) -> str:
 
 
 def _first_difference(value: Any, copy: Any) -> str:
+    """Say where a copy differs from its value; empty: nowhere. The search is depth first."""
     pending = [iter([(value, copy)])]
     compared: dict[tuple[int, int], object] = {}  # holds the objects, so that their ids stay theirs
     while pending:
@@ -112,5 +116,5 @@ def _are_equal(one: Any, other: Any) -> bool:
 
 def _state_of(value: Any) -> list[Any]:
     """Return the parts from which pickle and `copy` would make an object again."""
-    parts = value.__reduce_ex__(4)  # later protocols wrap buffers in objects without a state
+    parts = value.__reduce_ex__(_PICKLE_PROTOCOL)
     return [list(part) if isinstance(part, Iterator) else part for part in parts]

@@ -244,7 +244,8 @@ class PendingRequest:
 
         A key that was written did exist, even if it has expired since.
         """
-        written, record = (self.restamped or {}).get(index, NO_STAMP), self.records[index]
+        written = (self.restamped or {}).get(index, NO_STAMP)
+        record = self.records[index]
         if self.op == EXPIRE and written:
             return written
         if rec.has_value(record) and (written or rec.is_visible(record, wall_ms)):
@@ -255,7 +256,8 @@ class PendingRequest:
         """Keep the reply smaller than a frame; the client asks again for the rest."""
         if self.known:
             self.records = rec.without_known(self.records, self.known)
-        size, records = 0, list(self.records)
+        size = 0
+        records = list(self.records)
         written = self.restamped or {}
         for index, record in enumerate(records):
             if index in written:

@@ -43,7 +43,8 @@ def pieces(
         more = len(keys[index]) + record_bytes + ITEM_BYTES
         if at > start and size + more > bytes_max:
             found.append((indices[start:at], size))
-            start, size = at, 0
+            start = at
+            size = 0
         size += more
     found.append((indices[start:], size))
     return found

@@ -246,7 +246,8 @@ class Evictor:
         """Evict some records, in one slice of the work; returns how many."""
         wall_ms = self._time.wall_ms
         self._look_at_ring()
-        memory_limit, found = self._memory_limit, self._send_queued_markers()
+        memory_limit = self._memory_limit
+        found = self._send_queued_markers()
         if memory_limit.is_undersized:
             return found
         wanted = min(
@@ -406,7 +407,8 @@ class Evictor:
     def _look_at_ring(self) -> None:
         """Find the partitions that this node decides for, and those that it only holds."""
         routes = self._routes
-        view, reachable = routes.view, routes.reachable()
+        view = routes.view
+        reachable = routes.reachable()
         assert view is not None, "nothing is evicted until a ring is in force"
         seen = (reachable, routes.recovering_changes)
         if view is self._view and seen == self._seen:

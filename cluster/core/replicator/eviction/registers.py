@@ -131,7 +131,8 @@ class RegisterEvictions:
         if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
-        table, live = self._table, list[bool]()
+        table = self._table
+        live = list[bool]()
         looked = 0
         for _ in range(table.partitions):
             records = list(islice(table.partition(self._next_partition).values(), SAMPLED))

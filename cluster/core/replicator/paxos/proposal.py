@@ -356,7 +356,10 @@ class Proposal:
             if not told.promised:
                 version = rec.version(told.record) if told.record else nothing
                 votes.setdefault(version, {})[node] = told.record
-        return next((max(held.values()) for held in votes.values() if self._is_enough(held)), None)
+        for records_by_voter in votes.values():
+            if self._is_enough(records_by_voter):
+                return max(records_by_voter.values())
+        return None
 
     def _looked(self, newest: bytes, wall_ms: int, *, is_all: bool) -> Next:
         """Decide after a quorum has answered a look, in which `newest` is the highest record.

@@ -51,7 +51,6 @@ from cluster.core.reserved_keys import reserved_prefix
 from cluster.core.storage import record as rec
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.watermarks import is_watermark
-from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT
 from cluster.core.values import BootId, NodeId, Stamp, quorum
 
 SILENCE_MAX_S: Final = 0.05
@@ -148,7 +147,9 @@ class PaxosRound(Round):
             records = self.share(node, self.records)
             ancestries = self.share(node, self.ancestries)
             return RegisterAccept(self.round_id, self.deadline, keys, records, ancestries, chains)
-        versions = [rec.version(held) if held else b"" for held in self.share(node, self.held)]
+        versions = [
+            rec.version(held) if held else rec.NO_VERSION for held in self.share(node, self.held)
+        ]
         # An owner that is full of promises still makes those that clear an abandoned one.
         settles = int(any(step.act is Act.SETTLE for step in steps))
         ballots = self.share(node, self.ballots)
@@ -187,7 +188,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         joint = proposal.joint
         accepts = bool(record)
         has_limit = self._copies.memory_limit is not None
-        frees_memory = has_limit and accepts and not record[FLAGS_AT] & ENCODING_MASK
+        frees_memory = has_limit and accepts and not rec.has_value(record)
         reserved = reserved_prefix(proposal.key)
         bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
         if accepts:  # `told` has the answers to a prepare, if there was one
@@ -257,7 +258,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return others, ()
         # The ids after this node's come first, then those before it.
         following = sorted(others, key=lambda node: (node < own, node))
-        order = latency.order(following, 0)
+        order = latency.order(following, turn=0)
         spared = order[needed:] if round_.shares is None else round_.shares.spare(order, own, need)
         asked = [node for node in order if node not in spared]
         # Now and then a slow owner is asked as well, to see whether it is quick again.
@@ -395,11 +396,10 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         another owner still holds a value.
         """
         held = [told.record for told in proposal.held.values() if told.record]
-        if (
-            len(held) > 1
-            and is_watermark(newest := max(held))
-            and any(record[FLAGS_AT] & ENCODING_MASK for record in held)
-        ):
+        if len(held) <= 1:
+            return
+        newest = max(held)
+        if is_watermark(newest) and any(map(rec.has_value, held)):
             table.evictions.note(proposal.key, newest, self._time.now)
 
     def _ask_remaining(self, round_: PaxosRound) -> None:

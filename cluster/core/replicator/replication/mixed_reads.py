@@ -26,7 +26,7 @@ from cluster.core.replicator.replication.quorum import ReadRound, RequestRound
 from cluster.core.replicator.replication.rounds import RequestHandler, why_late
 from cluster.core.replicator.replication.shares import MixedRead
 from cluster.core.storage.memory.watermarks import without_watermarks
-from cluster.core.storage.record import version
+from cluster.core.storage.record import NO_VERSION, version
 from cluster.core.values import BootId, NodeId
 
 
@@ -62,11 +62,11 @@ class MixedReadRound(RequestRound):
         """The message for a node: the keys that it is asked for and has not answered."""
         positions = self.read.rest(node)
         keys = [self.keys[position] for position in positions]
-        versions = [version(copy) if (copy := self.copies[at]) else b"" for at in positions]
+        versions = [version(copy) if (copy := self.copies[at]) else NO_VERSION for at in positions]
         after = self.read.covered.get(node, 0)
         return ReplicaRead(
-            self.round_id, self.deadline, keys, versions, self.chains(positions), after, [],
-            self.stamps_only,
+            self.round_id, self.deadline, keys, versions, self.chains(positions), after,
+            stamps_only=self.stamps_only,
         )  # fmt: skip
 
     def void(self, node: NodeId, boot: BootId) -> bool:  # noqa: ARG002 - see the docstring

@@ -49,7 +49,8 @@ class ContainerLimit(MemoryLimit):
     def follow(self, spare: Spare) -> None:
         """Set the limits by a new measurement."""
         self._spare = spare
-        held, step = self.held_bytes, spare.reserve_bytes // STEP_SHARE
+        held = self.held_bytes
+        step = spare.reserve_bytes // STEP_SHARE
         if spare.above_reserve >= 0:
             self._proven_bytes = max(self._proven_bytes, held)
         refilled = min(self._proven_bytes, held + min(step, spare.free_bytes // 2))

@@ -105,7 +105,8 @@ class EvictingTable(RecordTable):
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
         """The states of keys for the journal; an evicted key has the marker of its watermark."""
         records, retired = super().states_of(keys)
-        marker, pairs = self.watermarks.marker, zip(keys, records, strict=True)
+        marker = self.watermarks.marker
+        pairs = zip(keys, records, strict=True)
         return [record or marker(key) for key, record in pairs], retired
 
     def watermarks_of(self, partition: int) -> bytes:

@@ -207,7 +207,8 @@ class MemoryLimit:
         Each is judged by itself: it has room beside those before it, and beside all other writes
         that have begun and are not in the table yet.
         """
-        table, grows = self._table, self._table.growth(keys, records)
+        table = self._table
+        grows = self._table.growth(keys, records)
         if grows <= 0 or self.held_bytes + self.begun + grows <= self.bytes_max:
             self.begun += max(grows, 0)
             return range(len(keys))

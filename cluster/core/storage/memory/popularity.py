@@ -19,11 +19,13 @@ The sketch takes `_ROWS` bytes for each counter of a row, and no memory for each
 clock, has no randomness, and decides nothing.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
-from cluster.core.values import hash_of
+from cluster.core.messages.popularity import PopularKeys
+from cluster.core.ring.ring import RingView
+from cluster.core.values import NodeId, hash_of
 
 NOTED_MAX: Final = 1024
 """Uses that are noted before they are counted; counting them takes about 0.1 ms."""
@@ -111,7 +113,8 @@ class Popularity:
 
     def of(self, key: bytes) -> int:
         """How popular a key is: 0 to 255, on a scale of this sketch."""
-        hashed, mask = hash_of(key), self._mask
+        hashed = hash_of(key)
+        mask = self._mask
         first = self._first[hashed & mask]
         second = self._second[(hashed >> _ROW_SHIFT) & mask]
         return min(first, second)
@@ -154,9 +157,22 @@ class Popularity:
         self._owed += uses * self._pace
         due, self._owed = divmod(self._owed, USES_PER_KEY)
         due = min(due, len(self._first))
-        start, end = self._aged_to, self._aged_to + due
+        start = self._aged_to
+        end = self._aged_to + due
         self._aged_to = end & self._mask
         for row in (self._first, self._second):
             row[start:end] = row[start:end].translate(_HALVES)
             if end > len(row):
                 row[: end - len(row)] = row[: end - len(row)].translate(_HALVES)
+
+
+def reports_for(view: RingView, risen: Mapping[int, int]) -> dict[NodeId, PopularKeys]:
+    """Return a report for each owner of these keys, which are given as counts by hash."""
+    hashes: dict[NodeId, list[int]] = {}
+    for hashed in risen:
+        for owner in view.rows[hashed >> view.shift]:
+            hashes.setdefault(owner, []).append(hashed)
+    return {
+        owner: PopularKeys(some, bytes(risen[each] for each in some))
+        for owner, some in hashes.items()
+    }

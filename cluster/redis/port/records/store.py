@@ -35,7 +35,7 @@ from cluster.errors import (
     Unauthorized,
     Unavailable,
     ValueTooLarge,
-    reason_of,
+    reason_for_trace,
 )
 from cluster.gateway.own_client import ClientStore
 from cluster.redis.core.commands.answers import ErrorCause, Problem
@@ -69,7 +69,7 @@ def problem_of(error: ClusterError) -> Problem:
     """The answer to a command that the cluster could not execute."""
     call = RUNNING.get()
     if call is not None:
-        call.last_error = str(error).encode(errors="replace"), reason_of(error)
+        call.last_error = str(error).encode(errors="replace"), reason_for_trace(error)
     if isinstance(error, ValueTooLarge):
         return Problem(
             f"ERR string exceeds maximum allowed size (proto-max-bulk-len): {error}",
@@ -77,7 +77,7 @@ def problem_of(error: ClusterError) -> Problem:
         )
     text = f"{CODES.get(type(error), 'ERR')} {error}"
     if isinstance(error, Timeout | Unavailable | Overloaded) and call is not None:
-        chain = call.fail(type(error).__name__.lower(), reason_of(error))
+        chain = call.fail(type(error).__name__.lower(), reason_for_trace(error))
         text += f" (chain {chain:x})"
     return Problem(text, error.effect, cause=_cause_of(error))
 
@@ -148,30 +148,44 @@ class RecordStore(ClientStore):
         """Begin to delete the keys of one request; the outcomes are stamps."""
         return self.local.begin_alone(LocalCall(Delete, self.write_level, keys))
 
-    async def finish(self, call: LocalCall, *, leaves_out: bool = False) -> Sequence[Any]:
-        """Wait for the outcomes of a call; the client does what this node could not.
+    async def finish(self, call: LocalCall, *, skips_large: bool = False) -> Sequence[Any]:
+        """Wait for the outcomes of a call, and complete the keys that have got none.
 
-        Records that are `LEFT_OUT` are read again one after the other, unless `leaves_out` is set.
+        Args:
+            call: has begun.
+            skips_large: whether records that did not fit into the reply stay `LEFT_OUT`.
         """
         outcomes = call.outcomes or await call.wait()
         add_steps(call.steps)
         if call.has_all:
             return outcomes
         outcomes = list(outcomes)
+        if not skips_large:
+            await self._read_large_records(call, outcomes)
+        await self._pass_on_unserved(call, outcomes)
+        return outcomes
+
+    async def _read_large_records(self, call: LocalCall, outcomes: list[Any]) -> None:
+        """Fill in the records that did not fit into the reply, by reading each alone."""
         for at, key in enumerate(call.keys):
-            if outcomes[at] is LEFT_OUT and not leaves_out:
+            if outcomes[at] is LEFT_OUT:
                 again = self.local.begin_alone(LocalCall(Read, call.level, (key,)), call.deadline)
                 (outcomes[at],) = await again.wait()
                 add_steps(again.steps)
-        if left := [at for at, outcome in enumerate(outcomes) if outcome is ELSEWHERE]:
-            found = await self._elsewhere(call, left)
-            if call.kind in (Write, Delete):
-                self.local.own.wrote([call.keys[at] for at in left], found)
-            for at, outcome in zip(left, found, strict=True):
-                outcomes[at] = outcome
-        return outcomes
+
+    async def _pass_on_unserved(self, call: LocalCall, outcomes: list[Any]) -> None:
+        """Fill in the outcomes of keys that this node could not coordinate, by asking others."""
+        unserved = [at for at, outcome in enumerate(outcomes) if outcome is ELSEWHERE]
+        if not unserved:
+            return
+        found = await self._elsewhere(call, unserved)
+        if call.kind in (Write, Delete):
+            self.local.own.wrote([call.keys[at] for at in unserved], found)
+        for at, outcome in zip(unserved, found, strict=True):
+            outcomes[at] = outcome
 
     async def _elsewhere(self, call: LocalCall, places: Sequence[int]) -> Sequence[Any]:
+        """Execute a call for some of its keys by the node's own client, and trace its steps."""
         made, since = list[BatchOperation](), trio.current_time()
 
         def make(deadline: float) -> BatchOperation:

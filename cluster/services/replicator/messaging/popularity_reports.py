@@ -11,8 +11,8 @@ import attrs
 from actors import Context
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.owners.routes import Routes
-from cluster.core.replicator.eviction.reports import reports_for
 from cluster.core.storage.memory.evicting_table import EvictingTable
+from cluster.core.storage.memory.popularity import reports_for
 from cluster.core.storage.table import RecordTable
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
