@@ -30,14 +30,20 @@ SHOWN_MAX: Final = 3
 """Failures of one seed and rule that are shrunk and shown; each has another setup."""
 
 _FORMS: Final = {
-    **dict.fromkeys(("caller", "name", "peer", "sender", "receiver", "driver"), "[nc][1-9]"),
+    **dict.fromkeys(("caller", "name", "peer", "driver"), "[nc][1-9]"),
+    **dict.fromkeys(("sender", "receiver"), "[nck][1-9]"),
+    "keeper": "k[1-4]",
+    "keepers": "[1-4]+",
+    "founders": "first|[2-4]",
+    "storage": "memory|disks",
+    "change": "cancel|[1-4]+",
     **dict.fromkeys(("ms", "after", "value"), "-?[0-9]+"),
     "keys": "[xyz]+",
     "key": "[xyz]",
     "level": "[OQAL]",
     "code": "FULL|OVERLOADED",
     "origin": "REPAIR|HINT",
-    "decision": "finish|cancel|[1-9]+|void[1-9]*",
+    "decision": "finish|cancel|return|[1-9]+|void[1-9]*",
 }
 """The forms of the arguments of steps, by their names."""
 

@@ -9,6 +9,7 @@ import attrs
 from chaos.explore.calls import EPOCH_MS, KEYS, PlayedCall
 from chaos.explore.network import Host, Network, QueuedFrame, Signal
 from chaos.explore.schedule import Setup
+from cluster.core.membership.agreed_time import AgreedTime
 from cluster.core.messages import operations as messages
 from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.transfer import (
@@ -24,10 +25,12 @@ from cluster.core.rebalancer.wanted import Pulled
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.replication.admission import RETRY_AFTER_MS
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT
 from cluster.core.ring.ring import RingView
+from cluster.core.ring_keeper.ring_tracker import follows
 from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT, HybridClock
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
 from cluster.redis.core.register_steps import KEY_COMMANDS
@@ -72,14 +75,28 @@ class NodeHost:
         self.network, self.name, self.boot, self.skew_ms = network, name, boot, skew_ms
         self.view, self.wake_at, self._options = view, inf, setup.options
         told: dict[str, Any] = {k: value for k, value in setup.options.items() if k in _SETTINGS}
-        settings = Settings(name, boot, commands=KEY_COMMANDS, **told)
+        self.clock_error_ms = 0
+        """How far the clock of its machine is wrong. Unlike `skew_ms`, that must have no effect."""
+        offset_max_ms = setup.options.get("offset_max_ms", OFFSET_MAX_MS_DEFAULT)
+        self.agreed_time = AgreedTime(name, offset_max_ms, lambda: network.now, self.machine_ms)
+        """It follows other clocks only once a part has told it the members."""
+        settings = Settings(
+            name,
+            boot,
+            clock_doubt=self.agreed_time.why_unsure,
+            is_clock_learned=self.agreed_time.is_learned,
+            commands=KEY_COMMANDS,
+            **told,
+        )
         self.table = make_table(view.virtual_nodes, settings.memory_max, evicts=settings.evicts)
         limit = make_memory_limit(self.table, settings.memory_max, evicts=settings.evicts)
-        clock = HybridClock(setup.options.get("offset_max_ms", OFFSET_MAX_MS_DEFAULT))
+        clock = HybridClock(offset_max_ms)
         self.coordinator = Coordinator(settings, clock, self.table, network.new_id, limit)
         ttl_ms = setup.options.get("tombstone_ttl_ms", TOMBSTONE_TTL_MS_DEFAULT)
         self.dispatcher = Dispatcher(self.coordinator, tombstone_ttl_ms=ttl_ms)
         self.voting, self.recovery = self.dispatcher.voting, self.dispatcher.recovery
+        has_disk = bool(setup.options.get("disks"))
+        self.clock_trust = ClockTrust(self.voting, self.coordinator, has_disk=has_disk)
         self.links: dict[str, NodeHost] = {}
         """The peers that this node takes for reachable."""
         self.refusal: FailureCode | None = None
@@ -97,7 +114,12 @@ class NodeHost:
     @property
     def wall_ms(self) -> int:
         """What the wall clock of this node shows now."""
-        return EPOCH_MS + int(self.network.now * 1000) + self.skew_ms - self.network.rewound_ms
+        return self.agreed_time.wall_ms()
+
+    def machine_ms(self) -> int:
+        """Return the clock of its machine, right or wrong."""
+        true_ms = EPOCH_MS + int(self.network.now * 1000) - self.network.rewound_ms
+        return true_ms + self.skew_ms + self.clock_error_ms
 
     def timed(self) -> "NodeHost":
         """Give the cores the current time."""
@@ -124,6 +146,9 @@ class NodeHost:
 
     def peer_up(self, peer: "NodeHost") -> None:
         """Take a peer for reachable."""
+        if self._options.get("disks"):  # as the handshake does
+            self.agreed_time.on_reading(peer.name, peer.machine_ms(), self.network.now)
+            self.timed()
         self.peer_down(peer.name)
         self.links[peer.name] = peer
         self.dispatcher.peer_up(peer.name, peer.boot)
@@ -157,9 +182,9 @@ class NodeHost:
         if not isinstance(sender, NodeHost):
             self._take_client(frame)
         elif type(first) is RingView:
-            if first.epoch > self.view.epoch:
+            if follows(first, self.view):
                 self.adopt(first, confirmed=self.voting.confirmed)
-            elif first.epoch < self.view.epoch:
+            elif follows(self.view, first):
                 self.send(sender, [self.view])
         elif type(first) is not Signal:
             self._take_peer(sender, frame)

@@ -1,5 +1,6 @@
 """The trace of a replay: one line for each step, delivered message and outcome."""
 
+import struct
 from collections.abc import Callable
 from typing import Any, Final
 
@@ -12,10 +13,13 @@ from chaos.explore.schedule import Step
 from chaos.explore.world import World, WorldPart
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
+from cluster.core.ring.messages import RingAccept, RingAccepted, RingPrepare, RingPromise
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, is_ballot, is_final
 from cluster.core.storage.record import expiry_of
 from cluster.core.values import COUNTER_BITS
+
+_Vote = RingPrepare | RingPromise | RingAccept | RingAccepted
 
 _LEFT_OUT: Final = frozenset((
     "ancestries", "answered", "asked", "bodies", "boot", "boots", "bytes_max", "chains", "covered",
@@ -46,7 +50,18 @@ class Trace(WorldPart):
     def _delivered(self, frame: QueuedFrame) -> None:
         for message in frame.messages:
             if not isinstance(message, WarmBits | WarmBitsHeard):
-                self._line(f"    {frame.sender.name} > {frame.receiver.name}  {_brief(message)}")
+                text = _brief_vote(message) if isinstance(message, _Vote) else _brief(message)
+                self._line(f"    {frame.sender.name} > {frame.receiver.name}  {text}")
+
+
+def _brief_vote(vote: _Vote) -> str:
+    """Describe a message about the next ring. Its ballots are no stamps, but `count/boot`."""
+    words = [type(vote).__name__, f"epoch={vote.epoch}"]
+    for field, value in attrs.asdict(vote, recurse=False).items():
+        if isinstance(value, bytes) and value:
+            count, boot = struct.unpack(">QQ", value)
+            words.append(f"{field}={count}/{boot}")
+    return " ".join(words)
 
 
 def _brief(item: Any, field: str = "") -> str:

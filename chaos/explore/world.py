@@ -3,7 +3,8 @@
 A step is a call such as `set n1 x`, or names a `do_` method of the world, its network or a part.
 After each step, frames move until only held links have any, and the parts check their invariants.
 
-The steps stand in for membership, the consensus on rings, and the timers of pulls and repairs.
+The steps stand in for membership, and for the timers of pulls and repairs. The step `ring` decides
+at once if it has a majority; the part `keepers` plays the votes, and the founding.
 """
 
 import contextlib
@@ -36,6 +37,7 @@ from cluster.core.ring import decisions
 from cluster.core.ring.placement import limits
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring_keeper.ring_consensus import is_majority
 from cluster.core.ring_tenders import absence
 from cluster.core.storage import overwritten
 from cluster.core.storage.memory.limit import MemoryLimit
@@ -342,17 +344,23 @@ class World:
 
     def do_start(self, name: str, ring_of: str = "") -> None:
         """Restart a killed node, empty. With a peer, it has the ring of that peer, unconfirmed."""
-        if before := self._killed.pop(name, None):
-            self.network.do_wait("2")
-            boot_ms = max(
-                before.timed().coordinator.time.wall_ms, (before.boot >> COUNTER_BITS) + 1
-            )
-            peers, view = list(self.nodes.values()), self.nodes.get(ring_of, self).view
-            node = self._boot(name, boot_ms, before.skew_ms, view).timed()
-            node.adopt(view, confirmed=not ring_of)
+        if name in self._killed:
+            peers = list(self.nodes.values())
+            node = self.boot_again(name, ring_of)
             for peer in peers:
                 node.send(peer, [Signal.OPENED])
                 peer.send(node, [Signal.OPENED])
+
+    def boot_again(self, name: str, ring_of: str = "") -> NodeHost:
+        """Return the next boot of a killed node, with a right clock and without connections."""
+        before = self._killed.pop(name)
+        before.clock_error_ms = 0
+        self.network.do_wait("2")
+        boot_ms = max(before.wall_ms, (before.boot >> COUNTER_BITS) + 1)
+        view = self.nodes.get(ring_of, self).view
+        node = self._boot(name, boot_ms, before.skew_ms, view).timed()
+        node.adopt(view, confirmed=not ring_of)
+        return node
 
     def do_pull(self, name: str, keys: str = "xy", sources: str = "123456789") -> None:
         """Let a node confirm the ring, and pull the partitions of keys from nodes, by digits."""
@@ -381,7 +389,7 @@ class World:
         ready = {
             n: e for n, e in self.nodes.items() if e.view.epoch == view.epoch and e.voting.confirmed
         }
-        has_votes = sum(each.id in ready for each in view.members) >= quorum(len(view.members))
+        has_votes = is_majority(view, ready)
         is_begin = decision not in ("finish", "cancel")
         if not (node and driver in ready and has_votes) or is_begin == view.is_changing:
             return

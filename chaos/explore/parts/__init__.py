@@ -5,7 +5,8 @@ from typing import Final
 from chaos.explore.parts.absence import Absence
 from chaos.explore.parts.ballots import Balloting
 from chaos.explore.parts.eviction import Evicting
-from chaos.explore.parts.expiry import Expiring
+from chaos.explore.parts.expiry import Expiring, Rebooting
+from chaos.explore.parts.keepers import Keepers
 from chaos.explore.parts.ordered import Ordered
 from chaos.explore.parts.purging import Purging
 from chaos.explore.world import WorldPart
@@ -15,6 +16,8 @@ PARTS: Final[dict[str, type[WorldPart]]] = {
     "ballots": Balloting,
     "eviction": Evicting,
     "expiry": Expiring,
+    "keepers": Keepers,
+    "reboots": Rebooting,
     "purging": Purging,
     "ordered": Ordered,
 }
@@ -67,5 +70,7 @@ THEMES: Final[dict[str, tuple[str, str]]] = {
     "five-ballots": ("parts=ballots", "quiet registers five reorder restart ring"),
     "leaders": ("parts=ordered", "quiet"),
     "ordered": ("parts=ordered", "quiet reorder suspect restart ring pause refuse"),
+    "keepers": ("parts=keepers nodes=2 ring=1", "quiet reorder"),
+    "reboots": ("parts=expiry,reboots disks=1 nodes=3 ring=123", "quiet reorder repair"),
 }
 """Their searches by name: words to add to each setup, and the troubles to play beside them."""

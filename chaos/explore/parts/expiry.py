@@ -42,8 +42,8 @@ class Expiring(WorldPart):
     """Lets `x` expire while calls on it are under way."""
 
     def do_sweep(self, name: str) -> None:
-        """Let a node replace its expired values by expiry markers."""
-        if node := self.world.awake(name):
+        """Let a node replace its expired values by expiry markers, if it trusts its clock."""
+        if (node := self.world.awake(name)) and node.clock_trust.is_trusted:
             node.table.expire(node.coordinator.time.wall_ms, _SWEPT_MAX)
             node.settle()
 
@@ -160,6 +160,39 @@ class Expiring(WorldPart):
             undecided = [each.action for each in world.history if not each.is_certain]
             danger = 1 + bool(undecided) + 3 * ("alive" in stages)
             yield ("expired", *stages, is_register, *undecided[-1:]), danger
+
+
+class Rebooting(WorldPart):
+    """Restarts a node with its records and a wrong clock. It needs `disks=1`, and `expiry`."""
+
+    def do_reboot(self, name: str, ms: str) -> None:
+        """Restart a node unconnected, its machine so far ahead, unless another clock is wrong."""
+        world = self.world
+        before = world.nodes.get(name)
+        is_other_wrong = any(
+            each.clock_error_ms for each in world.nodes.values() if each is not before
+        )
+        if before is None or is_other_wrong:
+            return
+        world.do_kill(name)
+        if name in world.nodes:
+            return
+        node = world.boot_again(name)
+        for partition in range(before.table.partitions):
+            records = before.table.partition(partition)
+            node.table.apply_many(list(records), list(records.values()))
+        node.agreed_time.set_members(each.id for each in node.view.members)
+        node.clock_error_ms = int(ms)
+
+    def move(self, rng: random.Random) -> Iterator[Step]:
+        """Restart an owner of a value, whose timers fire before or after it meets a peer."""
+        name, peer = rng.sample(self.world.names, 2)
+        yield "ttl", rng.choice(TTLS_MS)
+        yield rng.choice(("set", "add")), peer, "x"
+        yield "reboot", name, rng.choice(("30000", "4000000"))
+        events = [("sweep", name), ("trust", name, peer), ("trust", peer, name), ("get", name, "x")]
+        yield from rng.sample(events, rng.randint(1, len(events)))
+        yield from (("heal",), ("pull", name), ("get", name, "x"))
 
 
 def _stage_at(node: NodeHost) -> str:

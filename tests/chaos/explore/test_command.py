@@ -63,3 +63,10 @@ def test_jobs_share_the_seeds(monkeypatch, capfd):
     told = capfd.readouterr().out
     assert "seed 4: 10 schedules" in told
     assert "seed 5: 5 schedules" in told
+
+
+@pytest.mark.parametrize(
+    "text", ["ring n3 return", "parts=keepers: deploy 2 disks; meet 12; meet 12; propose k1 123"]
+)
+def test_steps_about_rings_can_be_replayed(text):
+    assert explore("--replay", text) == 0
