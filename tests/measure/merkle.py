@@ -37,7 +37,7 @@ class Owner:
     def __init__(self, name, count):
         self.name, self.table = name, RecordTable()
         self.desk = DigestResponder(name, 7, self.table)
-        self.desk.view = RingView(1, MEMBERS, 1024, 3)
+        self.desk.set_view(RingView(1, MEMBERS, 1024, 3))
         self.write(range(count), 1 << 48)
         self.asked = self.bytes = 0
 

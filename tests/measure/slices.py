@@ -90,7 +90,7 @@ def measure_comparison(one, other):
     desks = []
     for name, table in (("n1", one), ("n2", other)):
         desk = DigestResponder(name, 7, table)
-        desk.view = view_of(3)
+        desk.set_view(view_of(3))
         desks.append(desk)
         fold(table)
     found = sessions = 0

@@ -89,3 +89,14 @@ def test_each_timer_that_goes_by_its_due_time_learns_that_it_has_fired():
     ]
     assert timers
     assert [(name, timer) for name, timer, text in timers if f"{timer}.fired()" not in text] == []
+
+
+def test_the_shell_of_the_replicator_changes_its_cores_by_their_methods():
+    """Only the times and replies of each batch are assigned: calls would cost every request."""
+    assigned = {
+        field
+        for name, text in sources().items()
+        if name.startswith("services/replicator/")
+        for field in re.findall(r"self\.(\w+\.[\w.]+) = ", text)
+    }
+    assert assigned == {"_time.now", "_time.wall_ms", "_output.replies"}

@@ -265,7 +265,7 @@ class _Owner(Extension):
         }
 
     def adopted(self) -> None:
-        self._responder.view = self._node.view
+        self._responder.set_view(self._node.view)
         self.gc.set_view(self._node.view, self._node.coordinator.time.wall_ms)
         self._sessions.clear()
 

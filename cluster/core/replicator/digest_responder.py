@@ -124,8 +124,8 @@ class DigestResponder:
         """The current ring."""
         return self._view
 
-    @view.setter
-    def view(self, view: RingView) -> None:
+    def set_view(self, view: RingView) -> None:
+        """Answer by this ring from now on."""
         self._view = view
         self._shared = shared_with_all(self._node_id, view.rows)
 

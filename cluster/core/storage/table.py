@@ -607,6 +607,10 @@ class RecordTable:
         """The eviction watermarks of a partition for the journal; empty if there are none."""
         return b""
 
+    def report_changes_to(self, changes: KeyChanges[Any] | None) -> None:
+        """Have the keys that change from now on collected there; None ends that."""
+        self.changes = changes
+
     def statistics(self) -> TableStatistics:
         """Exact counts at this moment."""
         return TableStatistics(

@@ -8,6 +8,7 @@ from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.memory.limit import make_memory_limit
+from cluster.core.telemetry.metrics import Counter
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.copy_reader import CopyReader
 from cluster.services.replicator.copy_recovery import CopyRecovery
@@ -15,7 +16,7 @@ from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
 from cluster.services.replicator.mail import PeerMail, ReplyRoutes
-from cluster.services.replicator.memory_manager import MemoryManager
+from cluster.services.replicator.memory_manager import MemoryManager, refusal_counter
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
@@ -51,7 +52,8 @@ class BuiltReplicator:
 def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltReplicator:
     """Return a replicator, with the records that the journal has found, if there is one."""
     ledger = options.journal
-    coordinator = _build_coordinator(node, options)
+    refusals = refusal_counter(node.registry)
+    coordinator = _build_coordinator(node, options, refusals)
     time = coordinator.time
     copies = coordinator.copies
     dispatcher = Dispatcher(coordinator, ledger, tombstone_ttl_ms=options.tombstone_ttl_ms)
@@ -62,7 +64,9 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     readiness = Readiness(coordinator, voting, options.on_serving)
     recovering = CopyRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
     decisions = recovering.decisions  # an actor has one timer for its sums
-    memory = MemoryManager(node, coordinator, copies.table, copies.memory_limit, decisions)
+    memory = MemoryManager(
+        node, coordinator, copies.table, copies.memory_limit, decisions, refusals
+    )
     digests = DigestAnswers(node, coordinator, mail, voting, options)
     popular = PopularityReports(node, copies.table, coordinator.routes, mail)
     timers = ReplicatorTimers(node, coordinator, memory, popular, dispatcher.recovery.clock_trust)
@@ -138,7 +142,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         recovering=recovering,
         memory=memory,
         memory_watch=MemoryWatch(
-            node, time, copies, options.machine, dispatcher.recovery.follow_size
+            node, time, copies, options.machine, dispatcher.recovery.follow_size, refusals
         ),
         popular=popular,
         followers=followers,
@@ -150,7 +154,9 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     return BuiltReplicator(actor, CopyReader(coordinator, metrics, ledger), flush_answers)
 
 
-def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordinator:
+def _build_coordinator(
+    node: NodeContext, options: ReplicatorOptions, refusals: Counter
+) -> Coordinator:
     """Return a coordinator whose table, clock and known boots continue those on the disk."""
     ledger = options.journal
     settings = buggified(options.settings, node.environment)
@@ -159,6 +165,7 @@ def _build_coordinator(node: NodeContext, options: ReplicatorOptions) -> Coordin
         settings.memory_max,
         evicts=settings.evicts,
         uncounted_bytes_max=options.tombstone_max_bytes,
+        refusals=refusals,
     )
     return Coordinator(
         settings,

@@ -185,7 +185,7 @@ class DigestAnswers:
 
     def set_view(self, view: RingView) -> None:
         """Use another ring from now on."""
-        self._responder.view = view
+        self._responder.set_view(view)
         self.purge.set_view(view, self._time.wall_ms)
         peers = filter(self._responder.shared, (each.id for each in view.everyone()))
         self._compared = {node: self._compared.get(node, 0.0) for node in peers}

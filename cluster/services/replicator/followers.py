@@ -82,7 +82,7 @@ class Followers:
         changes = self._table.changes
         if changes is None:  # the first follower: the table begins to record its changes
             changes = KeyChanges[Ref[SendInvalidations]](self._table.partitions)
-            self._table.changes = changes
+            self._table.report_changes_to(changes)
             self._timer.restart(ctx, PAUSE_S)
         changes.follow(session, message.partitions)
         if session not in self._watched:
@@ -102,7 +102,7 @@ class Followers:
         follower_count = len(changes)
         if not follower_count:
             # Stop recording changes, and let the timer end.
-            self._table.changes = None
+            self._table.report_changes_to(None)
             self._unsent = iter(())
             return
         turn = list(islice(self._unsent, AT_ONCE))

@@ -173,7 +173,7 @@ class ReservedReplies:
         from these requests, so their replies need not wait for the disk.
         """
         self.sessions.add(session_id)
-        self._copies.is_disk_stuck = self._held.is_stuck(self._time.now)
+        self._copies.note_disk(is_stuck=self._held.is_stuck(self._time.now))
         if not self._copies.is_disk_stuck:
             self._abstained.clear()  # from now on the own copies may count in open requests, too
             return

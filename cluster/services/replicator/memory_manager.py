@@ -16,7 +16,7 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
-from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.metrics import Counter, Registry
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
@@ -59,6 +59,11 @@ _REFUSED: Final = {
 }
 
 
+def refusal_counter(registry: Registry) -> Counter:
+    """Register the counter of refused writes, whichever limit has refused them."""
+    return registry.counters(_REFUSED)["refusals"]
+
+
 class MemoryManager:
     """Runs eviction and publishes metrics; see the module."""
 
@@ -69,6 +74,7 @@ class MemoryManager:
         table: RecordTable,
         memory_limit: MemoryLimit | None,
         decisions: DecisionSums,
+        refusals: Counter,
     ) -> None:
         """Start without eviction under way.
 
@@ -78,6 +84,7 @@ class MemoryManager:
             table: the node's records.
             memory_limit: the memory limit; None: there is none.
             decisions: those of the replicator.
+            refusals: see `refusal_counter`.
         """
         rng = node.environment.random(f"eviction/{node.node_id}")
         self.evictor: Final[Evictor | None] = (
@@ -91,8 +98,7 @@ class MemoryManager:
         self._has_logged_eviction = False
         self._coordinator: Final = coordinator
         self._decisions: Final = decisions
-        self.refusals: Final = node.registry.counters(_REFUSED)["refusals"]
-        """Counts the refused writes, whichever limit has refused them."""
+        self.refusals: Final = refusals
         self.refusals_recorded = self.refusals.value
         """`record_refusals` is due while this is behind."""
         self._show(node.registry, table)
@@ -115,8 +121,6 @@ class MemoryManager:
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."
         ).follow(lambda: 0 if memory_limit is None else memory_limit.bytes_max)
         registry.follow(self._coordinator, _DELAYED)
-        if memory_limit is not None:
-            memory_limit.refusals = self.refusals  # it counts them itself
         if evictor is None:
             registry.counters(_EVICTED)  # they stay at 0
         else:

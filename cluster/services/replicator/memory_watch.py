@@ -15,7 +15,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.own_copies import OwnCopies
 from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
-from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare, wasted_bytes
+from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
 from cluster.core.telemetry.metrics import Counter
 from cluster.services.decisions import Decision
 from cluster.services.node_context import NodeContext
@@ -58,11 +58,13 @@ class MemoryWatch:
         copies: OwnCopies,
         machine: MachineMemory | None,
         on_size: Callable[[int], None],
+        refusals: Counter,
     ) -> None:
         """Watch a table, given the memory of its process; None: only buggify limits that.
 
         After each measurement, `on_size` gets the size of the node (`owners.memory_sizes`).
         """
+        self._refusals: Final = refusals
         self._on_size: Final = on_size
         self._node: Final = node
         self._time: Final = time
@@ -71,7 +73,6 @@ class MemoryWatch:
         is_simulated = node.environment.is_buggified and self._copies.memory_limit is None
         has_work = machine is not None or is_simulated
         self.look_at = -inf if has_work else inf  # at once, or never
-        self._most_records = 0
         self._has_warned = False
 
     def look(self) -> None:
@@ -90,13 +91,13 @@ class MemoryWatch:
     def _simulate_container(self) -> None:
         """In a simulation, let buggify choose whether the container is full."""
         is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
-        self._limit_by_spare(_FULL if is_full else _EMPTY)
+        self._copies.limit_by_spare(_FULL if is_full else _EMPTY, self._refusals)
         self.look_at = self._time.now + BUGGIFIED_LOOK_S
 
     def _watch_container(self, machine: MachineMemory) -> None:
         """Without `--memory-max`, limit the records by the memory that the system has left."""
         spare = machine.spare()
-        self._limit_by_spare(spare)
+        self._copies.limit_by_spare(spare, self._refusals)
         self._warn_early(spare)
         self.look_at = self._time.now + pause_s(spare)
 
@@ -105,21 +106,6 @@ class MemoryWatch:
         limit.resize(machine.memory_max())
         self._count_waste(limit, machine.resident_bytes())
         self.look_at = self._time.now + LOOK_S
-
-    def _limit_by_spare(self, spare: Spare) -> None:
-        """Update the container's limit. It is made only once memory runs low: it slows writes."""
-        limit = self._copies.memory_limit
-        if isinstance(limit, ContainerLimit):
-            limit.follow(spare)
-        elif is_near(spare):
-            self._copies.memory_limit = ContainerLimit(self._copies.table, spare)
-            self._copies.memory_limit.refusals = self._refusals()
-
-    def _refusals(self) -> Counter:
-        family = self._node.registry.find("hypercache_dist_full_refusals_total")
-        counter = None if family is None else family.labels()
-        assert isinstance(counter, Counter), "the memory manager has made it"
-        return counter
 
     def _warn_early(self, spare: Spare) -> None:
         """Warn once before writes are refused, and again only after memory has recovered."""
@@ -139,8 +125,7 @@ class MemoryWatch:
 
     def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
         """Count against the limit what the process takes beyond its plan, and warn once."""
-        self._most_records = max(self._most_records, len(self._copies.table))
-        limit.wasted = wasted_bytes(limit.bytes_max, resident_bytes, self._most_records)
+        limit.count_waste(resident_bytes)
         if limit.wasted and not self._has_warned:
             self._has_warned = True
             text = (

@@ -25,7 +25,7 @@ class DeskOwner(Owner):
         super().__init__(name, boot)
         self.table = RecordTable(256)
         self.desk = DigestResponder(name, boot, self.table)
-        self.desk.view = RingView(1, MEMBERS, 256, 2)
+        self.desk.set_view(RingView(1, MEMBERS, 256, 2))
 
     def put(self, key, record):
         self.table.apply(key, record)

@@ -38,7 +38,7 @@ class World:
         self.table = RecordTable(256)
         self.table.apply_many(KEYS, [value(1 + number % 7) for number in range(len(KEYS))])
         self.desk = DigestResponder("n1", BOOT, self.table, **options)
-        self.desk.view = VIEW
+        self.desk.set_view(VIEW)
 
     def ask(self, level, items, root=0, asker="n2", same_ring=True):
         fold(self.table)
@@ -258,7 +258,7 @@ def test_every_question_is_charged_whatever_it_finds():
     """Otherwise one turn would answer all 256 questions of a peer if they are empty or refused."""
     empty = World()
     empty.desk = DigestResponder("n1", BOOT, RecordTable(256))
-    empty.desk.view = VIEW
+    empty.desk.set_view(VIEW)
     for level, items in ((0, []), (1, [SHARED[0]]), (3, [SHARED[0] * 256] * 9), (9, [0] * 5000)):
         before = empty.desk.work
         empty.ask(level, items)

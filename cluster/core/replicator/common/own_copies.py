@@ -10,10 +10,13 @@ from cluster.core.owners.routes import Route, Routes
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import hlc_of, is_ballot
+from cluster.core.storage.memory.container import ContainerLimit, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
+from cluster.core.storage.memory.sizing import Spare
 from cluster.core.storage.promises import Promises
 from cluster.core.storage.record import is_lease, value_stamp_of
 from cluster.core.storage.table import RecordTable
+from cluster.core.telemetry.metrics import Counter
 from cluster.core.values import Stamp
 
 KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
@@ -44,6 +47,17 @@ class OwnCopies:
         self._routes: Final = routes
         self._counters: Final = counters
         self._keep_replaced: Final = keep_replaced
+
+    def limit_by_spare(self, spare: Spare, refusals: Counter) -> None:
+        """Update the container's limit. It is made only once memory runs low: it slows writes."""
+        if isinstance(self.memory_limit, ContainerLimit):
+            self.memory_limit.follow(spare)
+        elif is_near(spare):
+            self.memory_limit = ContainerLimit(self.table, spare, refusals)
+
+    def note_disk(self, *, is_stuck: bool) -> None:
+        """Note the state of the disk, for the requests that begin from now on."""
+        self.is_disk_stuck = is_stuck
 
     @property
     def evicts(self) -> bool:

@@ -13,6 +13,7 @@ from typing import Final
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, Spare, records_within
 from cluster.core.storage.table import RecordTable
+from cluster.core.telemetry.metrics import Counter
 
 STEP_SHARE: Final = 4
 """This part of the reserve is a step. The last step of the reserve is for no client's write."""
@@ -39,9 +40,9 @@ class ContainerLimit(MemoryLimit):
 
     __slots__ = ("_proven_bytes", "_spare")
 
-    def __init__(self, table: RecordTable, spare: Spare) -> None:
+    def __init__(self, table: RecordTable, spare: Spare, refusals: Counter | None = None) -> None:
         """Watch a table, beginning with a measurement."""
-        super().__init__(table, spare.limit_bytes, evicts=False)
+        super().__init__(table, spare.limit_bytes, evicts=False, refusals=refusals)
         self._proven_bytes = table.held_bytes
         """The most that the table has held without the reserve."""
         self.follow(spare)

@@ -33,6 +33,7 @@ from cluster.core.reserved_keys import PREFIX, ROOM_PREFIX
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.formerly_evicting_table import FormerlyEvictingTable
 from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.storage.memory.sizing import wasted_bytes
 from cluster.core.storage.memory.watermarks import SLOTS_MAX
 from cluster.core.storage.record import FLAGS_AT, TOMBSTONE
 from cluster.core.storage.sealing import is_seal
@@ -72,6 +73,7 @@ class MemoryLimit:
     __slots__ = (
         "_behind_until",
         "_is_eviction_allowed",
+        "_most_records",
         "_refusals_noticed",
         "_table",
         "begins_max",
@@ -88,13 +90,16 @@ class MemoryLimit:
         "wasted",
     )
 
-    def __init__(self, table: RecordTable, bytes_max: int, *, evicts: bool) -> None:
+    def __init__(
+        self, table: RecordTable, bytes_max: int, *, evicts: bool, refusals: Counter | None = None
+    ) -> None:
         """Watch a table.
 
         Args:
             table: the table whose size is limited.
             bytes_max: the limit, above 0; in terms of `RecordTable.held_bytes`.
             evicts: whether the node evicts records when the limit is reached.
+            refusals: counts the refused writes; None: a new counter.
         """
         self._table: Final = table
         self.resize(bytes_max)
@@ -103,7 +108,7 @@ class MemoryLimit:
         self.evicts = evicts
         self.can_make_room = evicts
         """False if the node may not evict, or is above `bytes_max` and finds nothing to evict."""
-        self.refusals = Counter()
+        self.refusals: Final = Counter() if refusals is None else refusals
         """Number of writes that were refused for lack of memory."""
         self._refusals_noticed = 0.0
         self._behind_until = -inf
@@ -113,6 +118,7 @@ class MemoryLimit:
         """The part of these that writes at level LINEARIZABLE need."""
         self.kept_for_resend = 0
         """Bytes kept free for a write that was refused and will be sent again."""
+        self._most_records = 0
         self.wasted = 0
         """Bytes of the limit that are left unused; see `sizing.wasted_bytes`."""
         self.begun = 0
@@ -125,6 +131,11 @@ class MemoryLimit:
         self.hard_max = bytes_max * HARD_PERMILLE // PERMILLE
         self.begins_max = bytes_max * BEGINS_PERMILLE // PERMILLE
         """Bytes above which a node that evicts lets clients' writes wait (`backlog`)."""
+
+    def count_waste(self, resident_bytes: int) -> None:
+        """Count against the limit what a process of this size takes beyond its plan."""
+        self._most_records = max(self._most_records, len(self._table))
+        self.wasted = wasted_bytes(self.bytes_max, resident_bytes, self._most_records)
 
     def set_undersized(self, is_undersized: bool) -> None:
         """Begin or end the rules for an undersized node."""
@@ -295,7 +306,12 @@ def slots_for(partitions: int, bytes_max: int) -> int:
 
 
 def make_memory_limit(
-    table: RecordTable, bytes_max: int, *, evicts: bool, uncounted_bytes_max: int = 0
+    table: RecordTable,
+    bytes_max: int,
+    *,
+    evicts: bool,
+    uncounted_bytes_max: int = 0,
+    refusals: Counter | None = None,
 ) -> MemoryLimit | None:
     """Create the limit for a table, see `make_table`; None if `bytes_max` is 0.
 
@@ -304,4 +320,4 @@ def make_memory_limit(
     if not bytes_max:
         return None
     table.uncounted_bytes_max = uncounted_bytes_max
-    return MemoryLimit(table, bytes_max, evicts=evicts)
+    return MemoryLimit(table, bytes_max, evicts=evicts, refusals=refusals)
