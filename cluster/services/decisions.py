@@ -15,6 +15,9 @@ from actors import Context, Ref
 from actors.tracing import Kind, TraceLog
 from cluster.services.timer import Timer
 
+NO_PEER: Final = ""
+"""Stands in place of the peer in a decision that concerns none."""
+
 SUM_S: Final = 1.0
 """How long a frequent decision is summed up for one record."""
 
@@ -65,7 +68,7 @@ class DecisionSums:
         """By phrase and peer. The timer runs while this is not empty."""
 
     def add(self, ctx: Context[SumsDue], what: str, peer: str, amount: int) -> None:
-        """Record or count a decision, unless its amount is 0. An empty `peer` stands for none."""
+        """Record or count a decision, unless its amount is 0."""
         if not amount:
             return
         if repeats := self._sums.get((what, peer)):

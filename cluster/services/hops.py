@@ -13,6 +13,7 @@ import xxhash
 from actors import TraceLog
 from actors.calls import HopLog
 from cluster.core.messages.operations import (
+    NOT_REFUSED,
     UNANSWERED,
     ClientReply,
     DirectWrite,
@@ -30,6 +31,9 @@ from cluster.wire.messages import ToPeer
 
 HINT_REPLAY: Final = "hint replay"
 REPAIR: Final = "repair"
+
+NO_SUBJECT: Final = 0
+"""What leads to work that a node begins by itself."""
 
 _BACKGROUND: Final = (Origin.HINT, Origin.REPAIR)
 
@@ -84,7 +88,7 @@ def carry_to_client(
             code = reply.refused
         else:
             number = reply.request_id
-            code = reply.code if isinstance(reply, Refused) else 0
+            code = reply.code if isinstance(reply, Refused) else NOT_REFUSED
         hops.carry(chain_of(session_id, number), _refusal(kind, code) if code else kind.__name__)
 
 
@@ -93,7 +97,7 @@ def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer]) -> None:
     for message in messages:
         kind = type(message)
         if subject := _id_between_nodes(message):
-            code = getattr(message, "refused", 0)
+            code = getattr(message, "refused", NOT_REFUSED)
             hops.carry(subject, _refusal(kind, code) if code else kind.__name__, peer)
         if isinstance(message, ReplicaWrite) and message.origin in _BACKGROUND:
             delivery = next(filter(None, message.chains), subject)  # a read repair has none
@@ -121,7 +125,7 @@ def begin_delivery(hops: HopLog, actor: str, delivery_id: int, delivery: Deliver
         hops.lead(delivery_id, delivery.session_id)
         hops.lead(delivery.session_id, delivery_id)
     else:
-        hops.lead(0, delivery_id, name_of(delivery), delivery.node_id)
+        hops.lead(NO_SUBJECT, delivery_id, name_of(delivery), delivery.node_id)
 
 
 def lead_to_writes(hops: HopLog, done: PendingRequest) -> None:

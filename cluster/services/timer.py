@@ -7,6 +7,9 @@ from actors import Context
 
 M = TypeVar("M")
 
+AT_ONCE_S: Final = 0.0
+"""The delay of work that only lets the other tasks run first."""
+
 
 class Timer(Generic[M]):
     """Sends its actor one message at a time that may move. Each type of message has one timer.

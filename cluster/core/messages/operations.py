@@ -388,6 +388,11 @@ def chain_of(session_id: int, request_id: int) -> int:
     return (session_id & 0xFFFFFFFF) << 32 | (request_id & 0xFFFFFFFF)
 
 
+def client_of(chain: int) -> int:
+    """The part of a chain that all requests of its session have in common."""
+    return chain >> 32
+
+
 ClientRequest: TypeAlias = Write | Delete | Read | Touch | Expire | Atomic
 AboutRequests: TypeAlias = Settled | Inquiry
 """Messages of clients about their earlier requests. They have no keys."""

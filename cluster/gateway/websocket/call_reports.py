@@ -7,7 +7,7 @@ from typing import Final
 
 from actors import Context
 from actors.calls import LEAVES_OUT
-from cluster.core.messages.operations import CallReport, chain_of
+from cluster.core.messages.operations import CallReport, chain_of, client_of
 from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
 from cluster.errors import ProtocolError
 from cluster.services.call_records import note_call
@@ -66,7 +66,7 @@ class CallReports:
             report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],
             report.reason[:REASON_CHARS_MAX],
         )  # fmt: skip
-        note_call(self._node, f"client-{chain >> 32:x}", call, now)
+        note_call(self._node, f"client-{client_of(chain):x}", call, now)
 
 
 class ClientAddresses:
@@ -78,7 +78,7 @@ class ClientAddresses:
 
     def connected(self, connection: int, session_id: int, address: str) -> None:
         """Note a new connection."""
-        self._connected[connection] = chain_of(session_id, 0) >> 32, address
+        self._connected[connection] = client_of(chain_of(session_id, request_id=0)), address
 
     def left(self, connection: int, *, has_asked: bool) -> None:
         """Note the end of a connection, and whether it has carried requests for keys."""
@@ -89,7 +89,7 @@ class ClientAddresses:
     def of_chains(self, chains: Iterable[int]) -> dict[int, str]:
         """Return the latest known address for each of these calls."""
         known = dict([*self._left, *self._connected.values()])
-        return {chain: known[chain >> 32] for chain in chains if chain >> 32 in known}
+        return {chain: known[client_of(chain)] for chain in chains if client_of(chain) in known}
 
 
 def _seconds(given: float) -> float:

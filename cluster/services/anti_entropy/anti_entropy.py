@@ -29,13 +29,13 @@ from cluster.core.messages.digests import Compared, Question, shared_with_all
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import root_sum
 from cluster.core.telemetry.spans import Attribute
-from cluster.core.values import COUNTER_BITS
+from cluster.core.values import COUNTER_BITS, MS_PER_S
 from cluster.services.anti_entropy.forced_syncs import UNREACHABLE, ForcedSync, ForcedSyncs
 from cluster.services.anti_entropy.metrics import AntiEntropyMetrics
 from cluster.services.anti_entropy.repair_actions import RepairActions
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.following import FollowedPeers, FollowedRing
-from cluster.services.hops import REPAIR
+from cluster.services.hops import NO_SUBJECT, REPAIR
 from cluster.services.inboxes import ToAntiEntropy
 from cluster.services.messages.anti_entropy import (
     Burst,
@@ -256,7 +256,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             return
         under_way = self._under_way.get(heard.sender)
         if under_way is not None:
-            under_way.their_ms = heard.clock >> COUNTER_BITS
+            under_way.their_ms = _sent_at_ms(heard)
             actions = under_way.session.on_peer(heard.message, ctx.now())
             await self._carry_out(ctx, heard.sender, actions)
 
@@ -274,7 +274,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._metrics.ended(result)
         self._record(ctx, node, under_way)
         # Checks of the root sum may replace sessions only if the peer checks its own as often.
-        has_same_interval = result.their_interval_ms == round(self._options.interval_s * 1000)
+        has_same_interval = result.their_interval_ms == round(self._options.interval_s * MS_PER_S)
         root = result.root if has_same_interval else None
         self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
         if result.compared and result.equal:
@@ -288,7 +288,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             divergent=result.divergent,
             pulled=result.pulled,
             pushed=result.pushed,
-            took_s=round(result.took_s, 3),
+            took_s=round(result.took_s, ndigits=3),
         )
         self._report(row, under_way.syncs)
 
@@ -345,11 +345,11 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             return
         self._in_doubt.add(node)
         if (hops := self._node.trace.hops) and (result.pulled or result.pushed):
-            hops.lead(0, under_way.session.id, REPAIR, node)
+            hops.lead(NO_SUBJECT, under_way.session.id, REPAIR, node)
         add(ctx, "pulls newer records from", node, result.pulled)
         add(ctx, "pushes newer records to", node, result.pushed)
         if result.outcome != "repaired":
-            add(ctx, f"ends comparisons early ({result.outcome}) with", node, 1)
+            add(ctx, f"ends comparisons early ({result.outcome}) with", node, amount=1)
 
     def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
         """Take a peer's report of the partitions that its session has found equal."""
@@ -366,7 +366,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         root = report.root if shared == frozenset(report.partitions) else None
         self._schedule.compared_by_peer(sender, ctx.now(), root)
         at_ms = min(report.at_ms, wall_ms)  # the peer's clock may be ahead
-        frame_ms = heard.clock >> COUNTER_BITS
+        frame_ms = _sent_at_ms(heard)
         their_ms = max(report.at_ms, frame_ms)
         self._tell_equal(sender, heard.boot, report, at_ms=at_ms, their_ms=their_ms)
 
@@ -490,3 +490,8 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs.report(row, syncs)
         if self._syncs.waiting_for(row.node):
             self._schedule.force(row.node, self._node.environment.now())
+
+
+def _sent_at_ms(heard: DigestHeard) -> int:
+    """Return the wall clock in the peer's latest reading of its hybrid clock."""
+    return heard.clock >> COUNTER_BITS

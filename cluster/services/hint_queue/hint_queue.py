@@ -15,7 +15,7 @@ from actors import Behaviour, Context, Reply
 from cluster.core.hint_queue.handoff import DELIVERY_S, HintedHandoff, HintOutput
 from cluster.core.hint_queue.pace import WINDOW_MAX
 from cluster.core.hint_queue.store import HintLedger, HintLimits
-from cluster.core.messages.operations import DirectMissed, FailureCode, Origin
+from cluster.core.messages.operations import NOT_REFUSED, DirectMissed, FailureCode, Origin
 from cluster.core.telemetry.spans import Attribute
 from cluster.services.decisions import DecisionSums, SumsDue
 from cluster.services.following import FollowedPeers, FollowedRing
@@ -166,7 +166,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
 
     def _on_delivered(self, ctx: _Context, end: Delivered) -> None:
         """Tell the core how the delivery of a batch of hints has ended, and emit its span."""
-        failure = 0 if end.ok else end.code
+        failure = NOT_REFUSED if end.ok else end.code
         now = ctx.now()
         node = self._hints.on_delivered(
             end.token, failure=failure, took_s=end.took_s, keys=end.keys, now=now
@@ -179,7 +179,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
     def _status(self, now: float) -> HintStatus:
         hints = self._hints
         targets = dict(sorted(hints.counts().items()))
-        age_s = round(hints.oldest_age_s(now), 3)
+        age_s = round(hints.oldest_age_s(now), ndigits=3)
         return HintStatus(hints.count, hints.size_bytes, age_s, targets)
 
     def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:

@@ -60,7 +60,7 @@ from cluster.services.messages.link import (
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
-from cluster.services.timer import Timer
+from cluster.services.timer import AT_ONCE_S, Timer
 from cluster.wire.codec import Codec
 from cluster.wire.credentials import Credential
 from cluster.wire.handshake import Hello, Welcome
@@ -95,7 +95,7 @@ class LinkOptions:
     traffic: Traffic
     on_outdated: Callable[[int, str], None]
     """Called when this node has to exit: with its later boot that a peer knows, and a text that
-    names the peer. Or with 0 and the reason, if another node has the same id and keeps it."""
+    names the peer. Or with `NO_BOOT` and the reason, if another node keeps the same id."""
 
 
 @attrs.frozen
@@ -185,7 +185,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_peers(LinkDown(self._address, "the link crashed"))
         self._backoff = RetryDelays(REDIAL_FIRST_S, REDIAL_MAX_S, ctx.rng)
         self._backoff_refused = RetryDelays(REDIAL_FIRST_S, REDIAL_REFUSED_MAX_S, ctx.rng)
-        self._dial_timer.restart(ctx, 0.0)
+        self._dial_timer.restart(ctx, AT_ONCE_S)
 
     def receive(self, ctx: _Context, message: LinkMessage) -> None:
         """Encode messages that are to be sent, or follow the connection."""
@@ -212,7 +212,7 @@ class Link(Behaviour[LinkMessage]):
                 ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
             case DialNow():
                 if not self._dials:
-                    self._dial_timer.restart(ctx, 0.0)
+                    self._dial_timer.restart(ctx, AT_ONCE_S)
             case _Connected():
                 self._on_connected(ctx, message)
             case _Ended():

@@ -56,7 +56,7 @@ class Outbox:
         self._codec: Final = codec
         self._encode: Final = codec.encode_message
         self._traffic: Final = traffic
-        self._header = FrameHeader(0, 0, 0)
+        self._header = FrameHeader(clock=0, epoch=0, digest=0)
         self._urgent: list[bytes] = []
         self._parts: list[bytes] = []
         self._earlier: list[tuple[FrameHeader, list[bytes]]] = []

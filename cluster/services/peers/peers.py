@@ -15,6 +15,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.core.membership.peer_directory import MemberEntry, MembershipOutput, PeerDirectory
 from cluster.core.ring.cluster_ids import ClusterIds, Introduction, merged
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS
+from cluster.core.values import NO_BOOT
 from cluster.services.decisions import record_decision
 from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector, ToPeers
@@ -67,8 +68,8 @@ SEEK_AGAIN: Final = ExponentialBackoff(1.0, 15.0)
 MINUTE_S: Final = 60.0
 """How often to forget gone members, dial misleading addresses, and log counts of repeated lines."""
 
-NO_BOOT: Final = 0
-"""The boot of a member that is known only from the ring: any real boot is newer."""
+NO_SENDER: Final = ""
+"""Stands for the peer that has introduced members, if they are known only from the ring."""
 
 
 @attrs.frozen
@@ -149,8 +150,8 @@ class Peers(Behaviour[PeersMessage]):
         """The addresses behind the names of seeds; they may be known before this node listens."""
         self._dial_failures: Final = DialFailures(node.log)
         self._linked: dict[str, tuple[int, Ref[ToLink] | None, int]] = {}
-        self._supports: dict[str, tuple[bool, bool, bool, int, bool]] = {}
-        """By connected peer: what its release supports, as the last fields of `PeerUp`."""
+        self._accepted: dict[str, PeerConnection] = {}
+        """By peer: its last connection to this node, which says what its release supports."""
 
     async def started(self, ctx: _Context) -> None:
         """Publish that no peer is reachable yet, and ask for the current ring and connections."""
@@ -259,13 +260,7 @@ class Peers(Behaviour[PeersMessage]):
         if not message.up:
             await self._do(ctx, members.session_ended(message.node_id, message.boot))
             return
-        self._supports[message.node_id] = (
-            message.changes_ring,
-            message.keeps_hints,
-            message.has_ordered,
-            message.tag_max,
-            message.knows_void,
-        )
+        self._accepted[message.node_id] = message
         await self._do(ctx, members.accepted(message.node_id, message.boot, message.address))
         if message.address in self._dial_failures and message.address in self._links:
             self._links[message.address].tell_control(DialNow())
@@ -310,7 +305,7 @@ class Peers(Behaviour[PeersMessage]):
         gone, output = members.forget_gone(owners, ctx.now())
         for node in gone:
             self._linked.pop(node, None)
-            self._supports.pop(node, None)
+            self._accepted.pop(node, None)
             text = (
                 f"{node} was unreachable for long and owned nothing, so it was removed from "
                 "the members"
@@ -323,7 +318,7 @@ class Peers(Behaviour[PeersMessage]):
         """Exit if this node has no ring or is outdated; else log that another node has its id."""
         assert self._options is not None, "a link told it"
         if self._ring.view is None or message.is_outdated:
-            self._options.on_outdated(0, message.reason)
+            self._options.on_outdated(NO_BOOT, message.reason)
         else:
             text = f"another node uses the id of this one: {message.reason}"
             self._node.log("error", text)
@@ -363,11 +358,11 @@ class Peers(Behaviour[PeersMessage]):
                 MemberEntry(each.id, each.address, NO_BOOT, each.zone, each.weight)
                 for each in self._ring.view.everyone()
             ]
-            await self._hear(ctx, self._members, "", named)
+            await self._hear(ctx, self._members, NO_SENDER, named)
             self._tell_members()
             if self._members.members_at(UNKNOWN_ADDRESS):
                 self._seeks = 0
-                self._seek_timer.restart(ctx, SEEK_AGAIN.pause_s(0))
+                self._seek_timer.restart(ctx, SEEK_AGAIN.pause_s(self._seeks))
 
     async def _seek_again(self, ctx: _Context, members: PeerDirectory) -> None:
         if members.members_at(UNKNOWN_ADDRESS):
@@ -392,7 +387,7 @@ class Peers(Behaviour[PeersMessage]):
             has_left = any(each.id == node and each.state == "left" for each in self._statuses())
             self._publish(PeerDown(node, boot, why, has_left))
         for node, boot, address in output.up:
-            self._up[node] = PeerUp(node, boot, self._links[address], *self._supports[node])
+            self._up[node] = _peer_up(self._accepted[node], boot, self._links[address])
             self._node.log("info", f"{node} can be reached", peer=node)
             if self._ring.view is not None:  # else this node starts, and meets all others
                 record_decision(self._node.trace, ctx, "reaches", [node])
@@ -416,7 +411,7 @@ class Peers(Behaviour[PeersMessage]):
     def _tell_links(self, members: PeerDirectory) -> None:
         """Send changes of members and links to the failure detector."""
         for node, (boot, way) in members.links().items():
-            link, link_boot = (None, 0) if way is None else (self._links[way[0]], way[1])
+            link, link_boot = (None, NO_BOOT) if way is None else (self._links[way[0]], way[1])
             if self._linked.get(node) != (boot, link, link_boot):
                 self._linked[node] = (boot, link, link_boot)
                 self._tell_detector(LinkTo(node, boot, link, link_boot))
@@ -485,3 +480,16 @@ class Peers(Behaviour[PeersMessage]):
             )
             for status in self._members.statuses()
         )
+
+
+def _peer_up(accepted: PeerConnection, boot: int, link: Ref[Outgoing]) -> PeerUp:
+    return PeerUp(
+        accepted.node_id,
+        boot,
+        link,
+        changes_ring=accepted.changes_ring,
+        keeps_hints=accepted.keeps_hints,
+        has_ordered=accepted.has_ordered,
+        tag_max=accepted.tag_max,
+        knows_void=accepted.knows_void,
+    )

@@ -20,7 +20,7 @@ from cluster.services.decisions import Decision
 from cluster.services.messages.peers import SeedsFound
 from cluster.services.node_context import NodeContext
 from cluster.services.peers.seed_resolver import LOOK_UP
-from cluster.services.timer import Timer
+from cluster.services.timer import AT_ONCE_S, Timer
 
 ANSWER_TIMEOUT_S: Final = 10.0
 THREADS_MAX: Final = 4
@@ -84,7 +84,7 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Ask at once."""
-        self._timer.restart(ctx, 0.0)
+        self._timer.restart(ctx, AT_ONCE_S)
 
     def receive(self, ctx: _Context, message: SeedPollerMessage) -> None:
         """Ask the source, and again some time after each answer."""

@@ -17,7 +17,7 @@ from cluster.core.backoff import ExponentialBackoff
 from cluster.services.decisions import Decision
 from cluster.services.messages.peers import SeedStandsFor
 from cluster.services.node_context import NodeContext
-from cluster.services.timer import Timer
+from cluster.services.timer import AT_ONCE_S, Timer
 
 LookUp = Callable[[str], Awaitable[Sequence[str]]]
 """Takes `name:port`. Returns the addresses of the machines behind it: the name itself if it is an
@@ -62,7 +62,7 @@ class SeedResolver(Behaviour[SeedResolverMessage]):
 
     async def started(self, ctx: _Context) -> None:
         """Look up the names at once."""
-        self._timer.restart(ctx, 0.0)
+        self._timer.restart(ctx, AT_ONCE_S)
 
     def receive(self, ctx: _Context, message: SeedResolverMessage) -> None:
         """Look up the names again and again, and send the addresses to `peers`."""

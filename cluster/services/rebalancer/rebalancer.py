@@ -310,7 +310,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             if repeats is not None:
                 text = f"a page of {node} could not be merged: {message.reason}{repeats}"
                 self._node.log("warning", text, peer=node)
-            self._decisions.add(ctx, "cannot merge pages of", node, 1)
+            self._decisions.add(ctx, "cannot merge pages of", node, amount=1)
         self._pulls.learn_roots(message.roots, message.sums)
         pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)
         self._submit_for_verdict(ctx, pulled)

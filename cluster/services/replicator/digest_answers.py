@@ -18,7 +18,7 @@ import attrs
 
 from actors import Context
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
-from cluster.core.messages.operations import FailureCode
+from cluster.core.messages.operations import NOT_REFUSED, FailureCode
 from cluster.core.owners.voting_copies import VotingCopies
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
@@ -36,7 +36,7 @@ from cluster.services.messages.replicator import (
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.options import ReplicatorOptions
-from cluster.services.timer import Timer
+from cluster.services.timer import AT_ONCE_S, Timer
 
 BUILD_DELAY_S: Final = 0.01
 """Pause between two slices that rebuild digests for which no question is waiting."""
@@ -91,8 +91,7 @@ class _Asked:
         ring: digest of the ring that the asker knew; None: the current ring.
         answer: takes the answer.
         view: the ring for which the digests are rebuilt.
-        refused: the `FailureCode` with which the question will be refused in that ring; 0: it will
-            be answered.
+        refused: the `FailureCode` with which the question will be refused in that ring, if any.
         partitions: partitions whose digests have yet to be rebuilt.
     """
 
@@ -101,7 +100,7 @@ class _Asked:
     ring: int | None
     answer: Callable[[Any], object]
     view: RingView | None = None
-    refused: int = 0
+    refused: int = NOT_REFUSED
     partitions: Iterator[int] | None = None
 
 
@@ -207,7 +206,7 @@ class DigestAnswers:
 
     def _enqueue(self, ctx: Context[DigestTimer], asked: _Asked) -> None:
         if not self._waiting:
-            self._answer_timer.restart(ctx, 0.0)
+            self._answer_timer.restart(ctx, AT_ONCE_S)
         self._waiting.append(asked)
 
     def watch(self, ctx: Context[DigestTimer]) -> None:
@@ -249,7 +248,7 @@ class DigestAnswers:
         if digests.in_burst != was_burst and anti_entropy is not None:
             anti_entropy.tell_control(Burst(digests.in_burst))
         if not digests.in_burst and digests.stale:
-            self._build_timer.set_after(ctx, 0.0)
+            self._build_timer.set_after(ctx, AT_ONCE_S)
         self._note_new_markers()
         if not self.purge.idle and self._purge_timer.due is None:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
@@ -268,7 +267,7 @@ class DigestAnswers:
         self._note_new_markers()
         has_more = self.purge.work(self._time.wall_ms, PURGE_SLICE)
         if has_more:
-            self._purge_timer.set_after(ctx, 0.0)
+            self._purge_timer.set_after(ctx, AT_ONCE_S)
         elif not self.purge.idle:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
@@ -330,7 +329,7 @@ class DigestAnswers:
                     break
             work_left -= self._work_done - work_before
         if self._waiting:
-            self._answer_timer.restart(ctx, 0.0)
+            self._answer_timer.restart(ctx, AT_ONCE_S)
 
     @property
     def _work_done(self) -> int:

@@ -17,7 +17,7 @@ from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Counter, Registry
-from cluster.services.decisions import DecisionSums, SumsDue
+from cluster.services.decisions import NO_PEER, DecisionSums, SumsDue
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
@@ -134,7 +134,7 @@ class MemoryManager:
         """Record the writes that were refused since the last call."""
         count = int(self.refusals.value - self.refusals_recorded)
         self.refusals_recorded = self.refusals.value
-        self._decisions.add(ctx, "refuses writes, as its memory is full", "", count)
+        self._decisions.add(ctx, "refuses writes, as its memory is full", NO_PEER, count)
 
     def arm(self, ctx: Context[Evict]) -> None:
         """Set the timer for eviction if memory must be freed; call it only with an evictor."""
@@ -157,7 +157,7 @@ class MemoryManager:
         assert memory_limit is not None, "an evictor needs a memory limit"
         self._timer.fired()
         count = evictor.step()
-        self._decisions.add(ctx, "evicts records, as its memory is full", "", count)
+        self._decisions.add(ctx, "evicts records, as its memory is full", NO_PEER, count)
         if count and not self._has_logged_eviction:
             self._has_logged_eviction = True
             self._node.log(

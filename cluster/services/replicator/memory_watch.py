@@ -29,6 +29,9 @@ FILLING_BYTES_PER_S: Final = 2 << 30
 """A look costs as much as several requests. So the next one waits for as long as the spare memory
 would last at this rate, which no node reaches, but at most `FAR_LOOK_S`."""
 
+RECOVERED_FACTOR: Final = 2
+"""A warning holds until the records could be so many times larger, so that it does not flap."""
+
 BUGGIFIED_LOOK_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15
 """How long and how often a simulated container is full, if buggify chooses that."""
@@ -111,8 +114,7 @@ class MemoryWatch:
         """Warn once before writes are refused, and again only after memory has recovered."""
         held = self._copies.table.held_bytes
         if self._has_warned:
-            # The doubled size demands a clear recovery, so that the warning does not flap.
-            self._has_warned = is_filling_up(spare, 2 * held)
+            self._has_warned = is_filling_up(spare, RECOVERED_FACTOR * held)
         elif is_filling_up(spare, held):
             self._has_warned = True
             text = (

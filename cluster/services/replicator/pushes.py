@@ -10,6 +10,7 @@ from typing import Final, Never
 
 from actors import Context, Ref, TraceLog
 from actors.tracing import Kind
+from cluster.core.messages.operations import NOT_REFUSED
 from cluster.core.replicator.common.output import Effects
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.requests.push import Pusher
@@ -102,7 +103,7 @@ class Pushes:
                 keys=len(done.keys),
                 bytes=done.size_bytes,
                 reason="" if failure is None else failure.message,
-                code=0 if failure is None else failure.code,
+                code=NOT_REFUSED if failure is None else failure.code,
             )
         )
 

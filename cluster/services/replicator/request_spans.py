@@ -29,6 +29,7 @@ from cluster.core.messages.operations import (
     ReplicaReply,
     Write,
     chain_of,
+    client_of,
 )
 from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.telemetry.spans import (
@@ -151,8 +152,8 @@ class RequestSpans:
 
     def client_gone(self, session_id: int, now: float) -> None:
         """End the spans of a client that has disconnected."""
-        low = session_id & 0xFFFFFFFF  # these bits are the upper half of its chains: `chain_of`
-        for chain in [chain for chain in self._open if chain >> 32 == low]:
+        client = client_of(chain_of(session_id, request_id=0))
+        for chain in [chain for chain in self._open if client_of(chain) == client]:
             self._end(chain, self._open.pop(chain), "client_gone", now)
 
     def _end(self, chain: int, done: _Open, error: str, now: float) -> None:

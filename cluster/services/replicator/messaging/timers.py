@@ -7,6 +7,7 @@ import attrs
 from actors import Context
 from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.requests.coordinator import Coordinator
+from cluster.core.values import MS_PER_S
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.memory_manager import Evict, MemoryManager
@@ -93,7 +94,7 @@ class ReplicatorTimers:
         due_ms = self._table.next_sweep_ms()
         if due_ms is None:
             return
-        wait_s = (due_ms - wall_ms) / 1000
+        wait_s = (due_ms - wall_ms) / MS_PER_S
         if self._node.environment.buggify("replicator_sweeps_at_once"):
             wait_s = BUGGIFIED_LATE_S
         elif wait_s > 0.0:  # else more values are due, and the next slice follows at once
