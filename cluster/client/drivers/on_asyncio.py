@@ -29,7 +29,7 @@ from cluster.client.machine.statistics import Statistics
 from cluster.errors import Unavailable, WrongContext
 from cluster.net.addresses import parse_address
 from cluster.net.tcp.dns_threads import LookupResult, SocketAddress, find
-from cluster.net.tcp.error_texts import reason_of
+from cluster.net.tcp.error_texts import system_text
 from cluster.net.tcp.keep_alive import keep_alive
 from cluster.wire.codec import CodecName
 
@@ -487,7 +487,7 @@ def _why_connection_failed(error: Exception) -> str:
         from cluster.net.tls.errors import why_not  # noqa: PLC0415 - most clients do without
 
         return why_not(error)
-    return reason_of(error).lower() if isinstance(error, OSError) and error.errno else str(error)
+    return system_text(error).lower() if isinstance(error, OSError) and error.errno else str(error)
 
 
 def _detach_socket(sock: Any) -> None:

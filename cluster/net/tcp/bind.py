@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 import trio
 
 from cluster.net.addresses import format_address, parse_address
-from cluster.net.tcp.error_texts import reason_of
+from cluster.net.tcp.error_texts import system_text
 
 ATTEMPTS_MAX: Final = 16
 """Most free ports to try until one is free at every address of a name."""
@@ -66,7 +66,7 @@ async def open_port(address: str, backlog: int, serves: str, option: str) -> lis
     try:
         return await open_listeners(address, backlog)
     except OSError as error:
-        why = reason_of(error) + fix_of(error, option)
+        why = system_text(error) + fix_of(error, option)
         raise OSError(error.errno, f"cannot serve {serves} at {address}: {why}") from None
 
 

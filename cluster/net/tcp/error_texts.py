@@ -5,7 +5,7 @@ import os
 import socket
 
 
-def reason_of(error: OSError) -> str:
+def system_text(error: OSError) -> str:
     """The system's text for an error; those of trio and asyncio repeat the address."""
     has_own_number = isinstance(error, socket.gaierror) or getattr(error, "winerror", None)
     if has_own_number or not error.errno:

@@ -24,7 +24,7 @@ from cluster.net.interface import (
 )
 from cluster.net.tcp.accept_loop import Listeners, turned_away
 from cluster.net.tcp.bind import open_listeners
-from cluster.net.tcp.error_texts import reason_of
+from cluster.net.tcp.error_texts import system_text
 from cluster.net.tcp.stream import TcpStream
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.websocket.accepted_opening import Refusal, accepting, full, read_request
@@ -212,7 +212,7 @@ async def _listen(address: str) -> tuple[list[trio.SocketListener], str]:
     try:
         sockets = await open_listeners(address, LISTEN_BACKLOG)
     except OSError as error:
-        reason = reason_of(error).lower()
+        reason = system_text(error).lower()
         raise OSError(error.errno, f"cannot listen on {address}: {reason}") from error
     listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in sockets]
     return listeners, format_address(parse_address(address)[0], sockets[0].getsockname()[1])

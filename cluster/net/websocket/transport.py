@@ -29,7 +29,7 @@ from cluster.net.interface import (
 )
 from cluster.net.nurseries import plain_nursery
 from cluster.net.tcp.dns import connect_to
-from cluster.net.tcp.error_texts import reason_of
+from cluster.net.tcp.error_texts import system_text
 from cluster.net.tcp.stream import TcpStream, take_over
 from cluster.net.websocket.connection import WebSocketConnection
 from cluster.net.websocket.dialled_opening import ClientWebSocket
@@ -230,4 +230,4 @@ def _attempts(error: OSError) -> Sequence[BaseException]:
 
 
 def _reason(error: BaseException) -> str:
-    return reason_of(error) if isinstance(error, OSError) else str(error)
+    return system_text(error) if isinstance(error, OSError) else str(error)

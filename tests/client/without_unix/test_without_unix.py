@@ -11,7 +11,7 @@ import pytest
 
 from cluster import local
 from cluster.net.tcp.bind import bound_address
-from cluster.net.tcp.error_texts import reason_of
+from cluster.net.tcp.error_texts import system_text
 from cluster.net.tcp.polling import FAILED, READABLE, WRITABLE, SelectPoll
 from tests.kit.certificates import local_files
 
@@ -58,7 +58,7 @@ def test_select_is_called_as_windows_needs_it(monkeypatch):
 
 def test_errors_of_windows_are_named(monkeypatch):
     monkeypatch.setitem(errno.errorcode, 10061, "WSAECONNREFUSED")
-    assert reason_of(OSError(10061, "Unknown error")) == "WSAECONNREFUSED"
+    assert system_text(OSError(10061, "Unknown error")) == "WSAECONNREFUSED"
     error = OSError(errno.EINVAL, "refused")
     error.winerror = 1225
-    assert reason_of(error) == "refused"
+    assert system_text(error) == "refused"

@@ -8,7 +8,7 @@ import trio
 
 from cluster.net.addresses import format_address
 from cluster.net.tcp.bind import fix_of, open_listeners
-from cluster.net.tcp.error_texts import reason_of
+from cluster.net.tcp.error_texts import system_text
 from tests.kit.sockets import further_loopbacks, is_address_here
 
 
@@ -85,5 +85,5 @@ async def test_a_taken_port_is_refused_and_leaves_nothing_open(opened, monkeypat
 
 
 def test_reasons_of_lookups_are_not_those_of_the_system():
-    assert reason_of(socket.gaierror(2, "name unknown")) == "name unknown"
-    assert reason_of(OSError(errno.EADDRINUSE, "words of a library")) == "Address already in use"
+    assert system_text(socket.gaierror(2, "name unknown")) == "name unknown"
+    assert system_text(OSError(errno.EADDRINUSE, "words of a library")) == "Address already in use"
