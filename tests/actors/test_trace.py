@@ -117,7 +117,7 @@ async def test_cause_and_chain_are_inherited_or_given():
         await trio.sleep(1)
     cause = s.trace.where(kind="send", actor="/n1/a")[0].message_id
     sends = s.trace.where(kind="send", actor="/n1/b")
-    assert [(r.cause_id, r.chain_id) for r in sends] == [(cause, 7), (cause, 8), (0, 0)]
+    assert [(r.cause_id, r.chain_id) for r in sends] == [(cause, 7), (cause, 8), (cause, 0)]
     (note,) = s.trace.where(kind="note")
     assert (note.type, note.chain_id, note.bytes, note.outcome, note.took) == (
         "batched", 9, 5, "ok", 0.5,
