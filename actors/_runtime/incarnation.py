@@ -53,9 +53,9 @@ class Incarnation:
         self._cell = cell
         self._behaviour: Behaviour[Any]
         self._nursery: trio.Nursery
-        self._settled: Callable[[Context[Any]], Awaitable[None] | None] | None = None
+        self._settled: Callable[[Context[object]], Awaitable[None] | None] | None = None
         self._active = Active(cell)
-        self._context: Context[Any] = Context(cell, self, self._active)
+        self._context: Context[object] = Context(cell, self, self._active)
         self._scope = trio.CancelScope(shield=True)
         self.group: Supervisor | None = None
         self.failure: Exception | None = None

@@ -75,7 +75,7 @@ class _ProbeBehaviour(Behaviour[Any]):
     def __init__(self, probe: Probe[Any]) -> None:
         self._probe = probe
 
-    def receive(self, ctx: Context[Any], message: Any) -> None:
+    def receive(self, ctx: Context[object], message: Any) -> None:
         self._probe.take(ctx, message)
 
 

@@ -34,6 +34,9 @@ from cluster.core.values import NodeId
 MEMORY_S: Final = 600.0
 """How long a member's clock, or an agreement, stays valid without being renewed."""
 
+FRESH_S: Final = MEMORY_S / 10
+"""How long a reading is preferred to later ones that are less exact."""
+
 CLOCKS_MAX: Final = 256
 """How many clocks, and how many requests for one, are remembered. Beyond that, only the clocks of
 ring members and the latest requests are kept."""
@@ -216,4 +219,4 @@ def _is_news(known: _Seen, seen: _Seen) -> bool:
     It does not if it agrees with it, is less exact, and the known one is still fresh.
     """
     differs = abs(seen.base_ms - known.base_ms) > seen.doubt_ms + known.doubt_ms
-    return differs or seen.doubt_ms <= known.doubt_ms or seen.at - known.at > MEMORY_S / 10
+    return differs or seen.doubt_ms <= known.doubt_ms or seen.at - known.at > FRESH_S

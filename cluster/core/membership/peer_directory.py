@@ -21,7 +21,7 @@ ownership.
 
 from collections.abc import Collection, Iterable, Sequence
 from itertools import chain
-from typing import Final
+from typing import Final, NamedTuple
 
 import attrs
 
@@ -91,27 +91,44 @@ class MembershipOutput:
     news: bool = False
 
 
+class _Link(NamedTuple):
+    """The address at which a peer was dialled, and the boot that has answered there."""
+
+    address: str
+    boot: BootId
+
+
+class _Verdict(NamedTuple):
+    """What the failure detector says of one boot of a member."""
+
+    boot: BootId
+    state: str
+    refutations: int
+
+
+_NO_VERDICT: Final = _Verdict(boot=0, state=ALIVE, refutations=0)
+
+
 @attrs.define
 class _Peer:
     entry: MemberEntry
     self_described_boot: BootId | None = None
     """The latest boot in which the member described itself; None if it has not."""
-    link: tuple[str, BootId] | None = None
+    link: _Link | None = None
     """Address and boot of the open link from this node to the peer."""
     session: BootId | None = None
     """Boot of the open connection from the peer to this node."""
-    told: tuple[str, BootId] | None = None
+    told: _Link | None = None
     """Link and boot with which the peer was last reported as reachable; None if it is
     unreachable."""
     away_since: float | None = None
     """When this node first noticed that a member that owns nothing is unreachable."""
-    verdict: tuple[BootId, str, int] = (0, ALIVE, 0)
-    """The failure detector's verdict: boot, state and refutation count."""
+    verdict: _Verdict = _NO_VERDICT
 
     @property
-    def usable_link(self) -> tuple[str, BootId] | None:
+    def usable_link(self) -> _Link | None:
         """The link to use; None if the peer is unreachable."""
-        if self.link is None or self.link[1] != self.session:
+        if self.link is None or self.link.boot != self.session:
             return None
         boot, state, _ = self.verdict
         return self.link if state == ALIVE or boot != self.session else None
@@ -126,10 +143,20 @@ class _Peer:
         """Return the peer as this node sees it."""
         boot, state, counter = self.verdict
         if self.usable_link is not None:
-            return PeerStatus(self.entry, True, ALIVE, counter if boot == self.session else 0)
+            return PeerStatus(
+                self.entry,
+                reachable=True,
+                state=ALIVE,
+                counter=counter if boot == self.session else 0,
+            )
         if boot < self.entry.boot:
-            return PeerStatus(self.entry, False, UNREACHABLE)
-        return PeerStatus(self.entry, False, UNREACHABLE if state == ALIVE else state, counter)
+            return PeerStatus(self.entry, reachable=False, state=UNREACHABLE)
+        return PeerStatus(
+            self.entry,
+            reachable=False,
+            state=UNREACHABLE if state == ALIVE else state,
+            counter=counter,
+        )
 
 
 class PeerDirectory:
@@ -154,7 +181,7 @@ class PeerDirectory:
         self._own_addresses: set[str] = {own.address}
         self._answering: Final[dict[str, tuple[NodeId, BootId]]] = {}
         """By address with an open link: the node and boot at its other end."""
-        self._verdicts: dict[NodeId, tuple[BootId, str, int]] = {}
+        self._verdicts: dict[NodeId, _Verdict] = {}
         self._forgotten: dict[NodeId, BootId] = {}
         self._changed: dict[NodeId, MemberEntry] = {}
         self.dialled: dict[str, None] = {}
@@ -194,7 +221,8 @@ class PeerDirectory:
             self.refused += 1
             return False
         if peer is None:
-            if not first_hand and entry.boot <= self._forgotten.get(entry.id, -1):
+            is_forgotten = entry.id in self._forgotten and entry.boot <= self._forgotten[entry.id]
+            if is_forgotten and not first_hand:
                 return False
             self._forgotten.pop(entry.id, None)
             peer = self._peers[entry.id] = _Peer(entry, entry.boot if first_hand else None)
@@ -226,9 +254,9 @@ class PeerDirectory:
         self._answering[address] = node, boot
         peer = self._peers.get(node)
         if peer is not None and (
-            peer.link is None or peer.link[1] < boot or address == peer.entry.address
+            peer.link is None or peer.link.boot < boot or address == peer.entry.address
         ):
-            peer.link = (address, boot)
+            peer.link = _Link(address, boot)
         return self._output(news=news)
 
     def unlinked(self, address: str) -> MembershipOutput:
@@ -239,7 +267,7 @@ class PeerDirectory:
     def _drop_links(self, address: str) -> None:
         self._answering.pop(address, None)
         for peer in self._peers.values():
-            if peer.link is not None and peer.link[0] == address:
+            if peer.link is not None and peer.link.address == address:
                 peer.link = None
 
     def resolve_seed(self, seed: str, addresses: Sequence[str]) -> MembershipOutput:
@@ -298,7 +326,7 @@ class PeerDirectory:
         found = []
         for peer in peers:
             node, address, boot = peer.entry.id, peer.entry.address, peer.session
-            if boot is None or (peer.link is not None and peer.link[1] >= boot):
+            if boot is None or (peer.link is not None and peer.link.boot >= boot):
                 continue
             there, its_boot = self._answering.get(address, (node, boot))
             is_own = address in self._own_addresses and address != self._own.address
@@ -317,9 +345,9 @@ class PeerDirectory:
         """Store the failure detector's verdict on a member in this boot."""
         peer = self._peers.get(node)
         if peer is not None:
-            peer.verdict = (boot, state, counter)
+            peer.verdict = _Verdict(boot, state, counter)
         elif len(self._verdicts) < MEMBERS_MAX:
-            self._verdicts[node] = (boot, state, counter)
+            self._verdicts[node] = _Verdict(boot, state, counter)
         return self._output()
 
     def forget_gone(
@@ -393,7 +421,7 @@ class PeerDirectory:
             if peer.link is not None and peer.session is None
         ]
 
-    def links(self) -> dict[NodeId, tuple[BootId, tuple[str, BootId] | None]]:
+    def links(self) -> dict[NodeId, tuple[BootId, _Link | None]]:
         """Return, by member, its boot, and address and boot of the open link (None: no link)."""
         return {node: (peer.entry.boot, peer.link) for node, peer in self._peers.items()}
 
@@ -414,7 +442,7 @@ class PeerDirectory:
     def statuses(self) -> list[PeerStatus]:
         """Return the status of all known members, this node included, sorted by id."""
         statuses = [peer.status() for peer in self._peers.values()]
-        statuses.append(PeerStatus(self._own, True, ALIVE))
+        statuses.append(PeerStatus(self._own, reachable=True, state=ALIVE))
         return sorted(statuses, key=lambda status: status.entry.id)
 
     # ------------------------------------------------------------------ consequences
@@ -424,7 +452,7 @@ class PeerDirectory:
         wanted = {peer.entry.address: None for peer in self._peers.values()}
         for seed in self.seeds:
             peer = self._peers.get(self._seed_of.get(seed, ""))
-            if peer is None or peer.link is None or peer.link[0] == seed:
+            if peer is None or peer.link is None or peer.link.address == seed:
                 wanted[seed] = None
         for address in (UNKNOWN_ADDRESS, *sorted(self._own_addresses)):
             wanted.pop(address, None)
@@ -450,9 +478,9 @@ class PeerDirectory:
             if way == peer.told:
                 continue
             if peer.told is not None:
-                down.append((node, peer.told[1]))
+                down.append((node, peer.told.boot))
             if way is not None:
-                up.append((node, way[1], way[0]))
+                up.append((node, way.boot, way.address))
             peer.told = way
         return MembershipOutput(hang_up, dial, tuple(down), tuple(up), news)
 

@@ -279,7 +279,8 @@ class RingConsensus:
 
     def note_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a member: votes of its earlier boots no longer count."""
-        if boot <= self.boots.get(node, -1) or node not in self._everyone():
+        is_known = node in self.boots and boot <= self.boots[node]
+        if is_known or node not in self._everyone():
             return
         self.boots[node] = boot
         if node in self.reported_votes and self.reported_votes[node].boot < boot:

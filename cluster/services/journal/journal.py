@@ -425,7 +425,7 @@ class Journal(Behaviour[ToJournal]):
             ends_ms=self._options.ends_ms,
             is_strict=self._is_strict,
         )
-        content = START + framed(packed_head(head), 0)
+        content = START + framed(packed_head(head), synced=0)
         await self._files.create(head.number, content)
         self._number = upkeep.last = head.number
         self._in_segment, self._was_last = SavedState(), False

@@ -6,7 +6,6 @@ also uses the states before damage: they may be the only ones that are left.
 
 import re
 from collections.abc import Iterable, Iterator
-from itertools import groupby
 from pathlib import Path
 from typing import Final
 
@@ -54,8 +53,11 @@ def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
     """
     matches = ((_NAME.fullmatch(path.name), path) for path in directory.iterdir())
     found = sorted((match[2], int(match[1]), path) for match, path in matches if match)
-    for _, run in groupby(enumerate(found), key=lambda row: (row[1][0], row[1][1] - row[0])):
-        yield [(number, path) for _, (_, number, path) in run]
+    journals: dict[tuple[str, int], list[tuple[int, Path]]] = {}
+    for position, (boot, number, path) in enumerate(found):
+        offset = number - position  # the same for consecutive numbers
+        journals.setdefault((boot, offset), []).append((number, path))
+    yield from journals.values()
 
 
 async def merge_journal(
@@ -100,7 +102,11 @@ class _MergingReplay(Replay):
     def apply(self, moment: Moment, portion: Portion) -> None:
         # A delete that was purged later still outranks the values in other journals.
         states = zip(portion.keys, portion.records, strict=True)
-        self._keep(each for each in states if each[1] and not flags_of(each[1]) & ENCODING_MASK)
+        self._keep(
+            (key, record)
+            for key, record in states
+            if record and not flags_of(record) & ENCODING_MASK
+        )
         if newest := max(portion.records, default=b""):
             self.until_ms = max(self.until_ms, hlc_of(newest) >> COUNTER_BITS)
         self._dropped.update(portion.dropped)

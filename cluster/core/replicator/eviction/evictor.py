@@ -245,7 +245,7 @@ class Evictor:
     def step(self) -> int:
         """Evict some records, in one slice of the work; returns how many."""
         wall_ms = self._time.wall_ms
-        self._look_at_ring()
+        self._sort_partitions()
         memory_limit = self._memory_limit
         found = self._send_queued_markers()
         if memory_limit.is_undersized:
@@ -404,7 +404,7 @@ class Evictor:
         """
         return sorted(self._own + self._others)
 
-    def _look_at_ring(self) -> None:
+    def _sort_partitions(self) -> None:
         """Find the partitions that this node decides for, and those that it only holds."""
         routes = self._routes
         view = routes.view

@@ -102,7 +102,7 @@ class CopyJudge:
         """Judge one copy of a node without a journal."""
         rule = self._voting.try_complete(partition, heard, self._routes.is_current)
         if rule is VotingRule.LOSS:
-            this_node = PresentOwner(False, NO_COPY, DiskReport())
+            this_node = PresentOwner(votes=False, copy=NO_COPY, disk=DiskReport())
             self._note_loss(view, partition, [*map(present_owner, heard.values()), this_node])
         return CopyVerdict(partition, rule)
 
@@ -174,7 +174,7 @@ class CopyJudge:
         A majority of its acceptors has forgotten its promises, but not its records. A proposal that
         was prepared before might otherwise be accepted after another one that it does not know.
         """
-        now = ballot(self._clock.read(self._time.wall_ms), 0)
+        now = ballot(self._clock.read(self._time.wall_ms), boot=0)
         self._acceptor.recover((), ((partition, now),))
 
 

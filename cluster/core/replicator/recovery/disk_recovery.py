@@ -284,7 +284,9 @@ class DiskRecovery:
     ) -> dict[NodeId, PresentOwner]:
         """Return this node, whose `report` is given, and the owners that a copy was pulled from."""
         present = {node: present_owner(each) for node, each in heard.items()}
-        present[self._own] = PresentOwner(False, self.copies.state_of(partition), report)
+        present[self._own] = PresentOwner(
+            votes=False, copy=self.copies.state_of(partition), disk=report
+        )
         return present
 
     def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:

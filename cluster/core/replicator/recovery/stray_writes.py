@@ -70,7 +70,7 @@ class StrayWrites:
         for key, record in items:
             if not is_ballot(record) and not key.startswith(PREFIX):
                 self.aside.append((key, record))
-                self._count([(key, record)], 1)
+                self._coordinator.copies.table.aside_bytes += _memory_of([(key, record)])
                 self._give_up_at = self._coordinator.time.now + GIVE_UP_S
 
     def release(self) -> None:
@@ -98,12 +98,6 @@ class StrayWrites:
             self._begin_batch()
         return self._cut_down()
 
-    def _count(self, items: Iterable[tuple[bytes, bytes]], change: int) -> None:
-        """Count the memory of records that come, with a change of 1, or that go, with -1."""
-        overhead_bytes = RECORD_OVERHEAD_BYTES + PAIR_BYTES
-        size = sum(overhead_bytes + len(key) + len(record) for key, record in items)
-        self._coordinator.copies.table.aside_bytes += change * size
-
     def _cut_down(self) -> int:
         """Give up unproven records if the table needs their memory; returns how many."""
         table, limit = self._coordinator.copies.table, self._coordinator.copies.memory_limit
@@ -114,7 +108,7 @@ class StrayWrites:
             return 0
         before = len(self.aside)
         while self.aside and table.aside_bytes > room_bytes:
-            self._count([self.aside.pop()], -1)
+            self._coordinator.copies.table.aside_bytes -= _memory_of([self.aside.pop()])
         count = before - len(self.aside)
         self._counters.stray_writes_given_up += count
         return count
@@ -135,8 +129,10 @@ class StrayWrites:
         """Queue the keys again that have failed; returns the number of the others."""
         failed = sorted(request.failures or ())
         self._waiting.extend(self._batch[index] for index in failed)
-        self._count(self._batch, -1)
-        self._count((self._batch[index] for index in failed), 1)
+        self._coordinator.copies.table.aside_bytes -= _memory_of(self._batch)
+        self._coordinator.copies.table.aside_bytes += _memory_of(
+            self._batch[index] for index in failed
+        )
         passed_on = len(self._batch) - len(failed)
         self._counters.stray_writes_passed_on += passed_on
         self._batch = []
@@ -150,3 +146,9 @@ class StrayWrites:
         self._coordinator.copies.table.aside_bytes = 0
         self._counters.stray_writes_given_up += count
         return count
+
+
+def _memory_of(items: Iterable[tuple[bytes, bytes]]) -> int:
+    """Return the bytes that keys and records take while they are set aside."""
+    overhead_bytes = RECORD_OVERHEAD_BYTES + PAIR_BYTES
+    return sum(overhead_bytes + len(key) + len(record) for key, record in items)

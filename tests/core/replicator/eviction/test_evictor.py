@@ -239,7 +239,7 @@ def test_a_newer_write_wins_over_an_eviction_that_has_not_heard_of_it():
 def test_a_node_with_less_room_than_others_ends_what_they_leave_to_it():
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT, only=["n2"])
-    evictors["n2"]._look_at_ring()
+    evictors["n2"]._sort_partitions()
     evictors["n2"]._own, evictors["n2"]._others = [], list(range(256))
     for start in range(0, 129, 3):
         fill(cluster, "n1", range(start, start + 3), size=200)
