@@ -1,4 +1,9 @@
-"""The tree of one leader: loads the pages that are needed, and writes the tail into new ones."""
+"""The tree of one leader: loads the pages that are needed, and writes the tail into new ones.
+
+Each commit writes the whole tail, so a short tail makes lone commands cheap. Under load, many
+transactions share that cost, and fill a short tail within a commit or two. Then checkpoints wait
+for a number of commits, and many rows of a queue are deleted before any page has them.
+"""
 
 from bisect import bisect_right
 from collections.abc import Callable, Collection, Sequence
@@ -155,6 +160,9 @@ class LoadedTree:
 class Checkpoints(LoadedTree):
     """See the module.
 
+    Args:
+        tail_bytes_max: the longest tail that a commit takes.
+
     Attributes:
         is_running: whether a checkpoint is under way.
         damage: why no checkpoint can be made until the database is flushed; empty: one can.
@@ -169,6 +177,7 @@ class Checkpoints(LoadedTree):
         store: DatabaseStore,
         space: DatabaseSpace,
         head: Head,
+        tail_bytes_max: int,
     ) -> None:
         super().__init__(scheduler, host, shared, store, head)
         self._space: Final = space
@@ -182,7 +191,34 @@ class Checkpoints(LoadedTree):
         self._changed_at = scheduler.now if head.tail else inf
         self._not_before = -inf
         self._clears = 0
+        limits = host.limits
+        bytes_max = tail_bytes_max // 2  # commits go on during a checkpoint
+        self._calm_bytes: Final = min(limits.checkpoint_bytes, bytes_max)
+        self._loaded_bytes: Final = min(limits.checkpoint_commits * self._calm_bytes, bytes_max)
+        self._due_bytes = self._calm_bytes
+        """One of these two: a longer tail is due for a checkpoint."""
+        self._commits = 0
+        """Since the last checkpoint began. Checks of the stamp count, since they read the tail."""
         self.rows.on_keep.append(lambda *_: scheduler.nudge())  # `run` waits for a long tail
+
+    def note_commit(self, transactions: int) -> None:
+        """Note that a commit of so many transactions begins. More than one are a sign of load.
+
+        Full owners allow no delay: only checkpoints free their memory, and charge the reserve.
+        """
+        self._commits += 1
+        if self._commits >= self._host.limits.checkpoint_commits or self._space.is_full:
+            if self._due_bytes > self._calm_bytes:
+                self._due_bytes = self._calm_bytes
+                self._scheduler.nudge()
+        elif transactions > 1:
+            self._due_bytes = self._loaded_bytes
+
+    @property
+    def keeps_up(self) -> bool:
+        """Whether no checkpoint is under way, and the tail is too short for one."""
+        bytes_max = max(self._due_bytes, self._host.limits.checkpoint_bytes)
+        return not self.is_running and self.rows.tail_bytes <= bytes_max
 
     def changed(self) -> None:
         """Note that rows have changed."""
@@ -213,12 +249,12 @@ class Checkpoints(LoadedTree):
             else:
                 yield from self._checkpoint()
 
-    def run(self, tail_bytes: int) -> Flow[None]:
-        """Make a checkpoint whenever the tail has so many bytes, or is old."""
+    def run(self) -> Flow[None]:
+        """Make a checkpoint whenever the tail is long or old."""
         while True:
             quiet_s = RETRY_S if self._space.is_full else QUIET_S
             # The answers to polls lengthen the tail, too, but are no change that has to be saved.
-            is_long = self.rows.tail_bytes > tail_bytes and self._changed_at < inf
+            is_long = self.rows.tail_bytes > self._due_bytes and self._changed_at < inf
             due_at = -inf if is_long else self._changed_at + quiet_s
             due_at = inf if self.is_running or self.rows.is_held else max(due_at, self._not_before)
             if due_at > self._scheduler.now:
@@ -243,9 +279,13 @@ class Checkpoints(LoadedTree):
 
     def _checkpoint(self) -> Flow[None]:
         rows, store = self.rows, self._store
-        root, all_changes, clears = rows.root, rows.changes(CHECKPOINT_STEPS), rows.clears
-        tail_rows = rows.tail_rows
-        changed_at, self._changed_at, self.is_running = self._changed_at, inf, True
+        root, clears, tail_rows = rows.root, rows.clears, rows.tail_rows
+        all_changes = rows.changes(CHECKPOINT_STEPS)
+        changed_at = self._changed_at
+        self._changed_at = inf
+        self._commits = 0
+        self._due_bytes = self._calm_bytes
+        self.is_running = True
 
         try:
             yield from self._shared.before_copy(filter(None, all_changes.values()))

@@ -241,6 +241,7 @@ class DatabaseLeader:
                 self.take(node, batch)
             self._host.record_wait(batch.number, "execution", max(began, self._scheduler.now))
         term.note_stall(began)
+        term.note_commit(sum(map(len, outcomes.values())))
         sent_at = self._host.clock()
         self._shared.disk_s = 0.0
         yield from term.commit(has_answers=self._needs_check(term, outcomes))
@@ -337,7 +338,7 @@ class _Term:
         self._unsaved: Final = set[NodeId]()
         """The nodes whose last batch has answers of writes that no commit has yet."""
         self.ahead: Final = AheadSender(scheduler, host, database, self.number)
-        self._tree: Final = Checkpoints(scheduler, host, shared, store, space, head)
+        self._tree: Final = Checkpoints(scheduler, host, shared, store, space, head, self._tail_bytes_max())
         self._rows: Final = self._tree.rows
         self.queues: Final = QueueWatch(scheduler, database, self._tree)
         self.events: Final = EventAnnouncer(
@@ -352,8 +353,7 @@ class _Term:
         """A page was missing. It is lost if the next commit shows that this node still leads."""
         self._clears, self._must_commit = 0, False
         space.begin()
-        tail_bytes = min(host.limits.checkpoint_bytes, self._tail_bytes_max() // 2)
-        self._checkpoints: Final = scheduler.start(self._tree.run(tail_bytes))
+        self._checkpoints: Final = scheduler.start(self._tree.run())
         self._trims: Final = scheduler.start(self._tree.follow_budget())
 
     def end(self) -> list[NodeId]:
@@ -368,6 +368,10 @@ class _Term:
         """Put upkeep off if a commit began long ago; see `STALL_S`."""
         if self._scheduler.now >= began + STALL_S:
             self._upkeep_at = max(self._upkeep_at, self._scheduler.now + UPKEEP_S)
+
+    def note_commit(self, transactions: int) -> None:
+        """Note that a commit of so many transactions begins; see `Checkpoints.note_commit`."""
+        self._tree.note_commit(transactions)
 
     def _tail_bytes_max(self) -> int:
         limits = self._host.limits
@@ -562,8 +566,7 @@ class _Term:
         self._tree.trim()
 
     def _upkeep(self) -> Flow[None]:
-        has_time = self._space.has_few_unused and not self._tree.is_running
-        has_time = has_time and self._rows.tail_bytes <= self._host.limits.checkpoint_bytes
+        has_time = self._space.has_few_unused and self._tree.keeps_up
         try:
             due_ms = yield from self._tree.loading(partial(self.executor.upkeep, has_time=has_time))
         except StoreFailedError as error:
