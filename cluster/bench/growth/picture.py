@@ -74,18 +74,18 @@ class _Axes:
     def chart(self, title: str, lines: Mapping[str, Mapping[int, float]]) -> list[str]:
         """Return the elements of one chart."""
         right, bottom = LEFT + WIDTH, TOP + HEIGHT
-        parts = [_text(LEFT, TOP - 16, title, TEXT, 'font-weight="bold"')]
+        parts = [svg_text(LEFT, TOP - 16, title, TEXT, 'font-weight="bold"')]
         for ratio in (2.0**power for power in range(self._low, self._high + 1)):
             y = self._y(ratio)
-            parts.append(_line([(LEFT, y), (right, y)], f'stroke="{GRID}"'))
-            parts.append(_text(LEFT - 8, y + 4, f"{ratio:g}\u00d7", FAINT, 'text-anchor="end"'))
+            parts.append(svg_line([(LEFT, y), (right, y)], f'stroke="{GRID}"'))
+            parts.append(svg_text(LEFT - 8, y + 4, f"{ratio:g}\u00d7", FAINT, 'text-anchor="end"'))
         middle = 'text-anchor="middle"'
         parts += [
-            _text(self._x(size), bottom + 16, str(size), FAINT, middle) for size in self.sizes
+            svg_text(self._x(size), bottom + 16, str(size), FAINT, middle) for size in self.sizes
         ]
-        parts.append(_text(LEFT + WIDTH / 2, bottom + 31, "nodes", FAINT, middle))
+        parts.append(svg_text(LEFT + WIDTH / 2, bottom + 31, "nodes", FAINT, middle))
         if title != IDLE_TITLE:
-            parts.append(_line([(LEFT, self._y(1)), (right, self._y(self._growth))], DIAGONAL))
+            parts.append(svg_line([(LEFT, self._y(1)), (right, self._y(self._growth))], DIAGONAL))
         for name, ratios in reversed([*lines.items()]):
             points = [(self._x(size), self._y(ratio)) for size, ratio in ratios.items()]
             parts += _curve(points, name) if points else []
@@ -95,31 +95,33 @@ class _Axes:
 def _legend(base: int, *, has_redis: bool) -> list[str]:
     left = LEFT - 24
     parts = [
-        _text(left, TOP - 16, "CPU of all nodes for a key,", TEXT),
-        _text(left, TOP, "or of one idle node,", TEXT),
-        _text(left, TOP + 16, f"relative to {base} nodes", TEXT),
+        svg_text(left, TOP - 16, "CPU of all nodes for a key,", TEXT),
+        svg_text(left, TOP, "or of one idle node,", TEXT),
+        svg_text(left, TOP + 16, f"relative to {base} nodes", TEXT),
     ]
     y = TOP + 44
     for name in COLOURS if has_redis else [OURS]:
-        parts += [*_curve([(left, y), (left + 26, y)], name), _text(left + 36, y + 4, name, TEXT)]
+        parts += [*_curve([(left, y), (left + 26, y)], name), svg_text(left + 36, y + 4, name, TEXT)]
         y += 24
     return [
         *parts,
-        _line([(left, y), (left + 26, y)], DIAGONAL),
-        _text(left + 36, y + 4, "below this line, more", TEXT),
-        _text(left + 36, y + 20, "nodes serve more keys", TEXT),
+        svg_line([(left, y), (left + 26, y)], DIAGONAL),
+        svg_text(left + 36, y + 4, "below this line, more", TEXT),
+        svg_text(left + 36, y + 20, "nodes serve more keys", TEXT),
     ]
 
 
 def _curve(points: Sequence[tuple[float, float]], name: str) -> list[str]:
     colour = COLOURS[name]
     dots = [f'<circle cx="{x}" cy="{y}" r="3" fill="{colour}"/>' for x, y in points]
-    return [_line(points, f'stroke="{colour}" stroke-width="2"'), *dots]
+    return [svg_line(points, f'stroke="{colour}" stroke-width="2"'), *dots]
 
 
-def _line(points: Sequence[tuple[float, float]], style: str) -> str:
+def svg_line(points: Sequence[tuple[float, float]], style: str) -> str:
+    """Return a line through some points."""
     return f'<polyline points="{" ".join(f"{x},{y}" for x, y in points)}" fill="none" {style}/>'
 
 
-def _text(x: float, y: float, text: str, colour: str, style: str = "") -> str:
+def svg_text(x: float, y: float, text: str, colour: str, style: str = "") -> str:
+    """Return a text at a point."""
     return f'<text x="{x:g}" y="{y:g}" fill="{colour}" {style}>{escape(text)}</text>'

@@ -23,7 +23,8 @@ from pathlib import Path
 import trio
 
 from cluster.redis.core.ordered.leading.space import SWEEP_SOON_S
-from tests.measure.load.jobs_and_sessions import LOADS, ROUNDS, WARM_UP_S, play_round
+from tests.measure.capacity.loads import LOADS
+from tests.measure.capacity.rounds import ROUNDS, at_rate
 from tests.measure.ordered import bullmq_worker, script_runs
 from tests.measure.ordered.comparing import (
     Callers,
@@ -52,6 +53,7 @@ LARGE_READS_A_SLICE = 10
 BULLMQ = "bullmq==3.4.4"
 BULLMQ_FOLDER = ROOT / "build" / "bullmq"
 LARGEST_SCRIPT = BULLMQ_FOLDER / "bullmq/commands/moveToFinished-14.lua"
+JOB_RATES = {"sidekiq": 30, "celery": 20}
 SPREADING_RELEASE = "d251ea40"
 """0.4.0, whose file for HAProxy spreads the connections over all nodes."""
 
@@ -214,18 +216,19 @@ async def calls_of_script(given, place):
 
 def play_jobs(name, files, seconds):
     """Return the median CPU time of a job in µs, given the text of HAProxy's file by its nodes."""
-    start_load, rate = LOADS[name]
+    rate = JOB_RATES[name]
     with ExitStack() as stack:
         loads = {}
         for nodes, text in files.items():
             folder = Path(stack.enter_context(tempfile.TemporaryDirectory()))
             port = stack.enter_context(haproxy(nodes.cluster.nodes, folder, text=text))
-            loads[nodes] = stack.enter_context(start_load(emptied(folder / "load"), port))
-            play_round(loads[nodes], nodes.pids, rate, WARM_UP_S)
-        cpu_s = {nodes: [] for nodes in loads}
+            load = LOADS[name].start(emptied(folder / "load"), port, workers=1)
+            loads[nodes] = stack.enter_context(load)
+            at_rate(loads[nodes], nodes.pids, rate, seconds)  # to warm up
+        cpu_ms = {nodes: [] for nodes in loads}
         for nodes in alternating(loads, ROUNDS):
-            cpu_s[nodes].append(play_round(loads[nodes], nodes.pids, rate, seconds).total_s)
-    return [1e6 * statistics.median(each) for each in cpu_s.values()]
+            cpu_ms[nodes].append(at_rate(loads[nodes], nodes.pids, rate, seconds).total_cpu_ms)
+    return [1000 * statistics.median(each) for each in cpu_ms.values()]
 
 
 async def behind_haproxy(name, given):
