@@ -101,7 +101,10 @@ def _legend(base: int, *, has_redis: bool) -> list[str]:
     ]
     y = TOP + 44
     for name in COLOURS if has_redis else [OURS]:
-        parts += [*_curve([(left, y), (left + 26, y)], name), svg_text(left + 36, y + 4, name, TEXT)]
+        parts += [
+            *_curve([(left, y), (left + 26, y)], name),
+            svg_text(left + 36, y + 4, name, TEXT),
+        ]
         y += 24
     return [
         *parts,

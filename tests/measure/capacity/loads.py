@@ -78,7 +78,9 @@ def sidekiq_jobs(folder, port, workers):
     command = ["ruby", HERE / "producers.rb", str(SIDEKIQ_PRODUCERS * workers)]
     with awaited_jobs(folder) as new_job, Sidekiq(folder, port) as application:
         variables = {"PATH": os.environ["PATH"], "REDIS_URL": application.redis}
-        with subprocess.Popen(command, stdin=subprocess.PIPE, bufsize=0, env=variables) as producers:
+        with subprocess.Popen(
+            command, stdin=subprocess.PIPE, bufsize=0, env=variables
+        ) as producers:
             for _ in range(workers):
                 application.serve("sidekiq", "--require", application.files / "jobs.rb")
             with redis.from_url(application.redis, socket_timeout=JOB_S) as client:

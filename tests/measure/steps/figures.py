@@ -15,7 +15,9 @@ from pathlib import Path
 
 import trio
 
+from actors.testing import run_virtual
 from cluster.launch import launch_cluster
+from tests.measure.steps.under_load import TASKS, calls_of_tasks
 
 HERE = Path(__file__).parent
 ROOT = HERE.parents[2]
@@ -37,9 +39,13 @@ def why_incomparable():
     return ""
 
 
-async def measure():
+def measure():
     """Return the calls, each as function and bytecodes, by request and side."""
-    return await measure_cluster("memory") | await measure_cluster("disks")
+    return {
+        **trio.run(measure_cluster, "memory"),
+        **trio.run(measure_cluster, "disks"),
+        f"{TASKS} tasks under load: nodes": run_virtual(calls_of_tasks, seed=1),
+    }
 
 
 async def measure_cluster(storage):
@@ -89,7 +95,7 @@ def main():
     given = parser.parse_args()
     if reason := why_incomparable():
         parser.error(reason)
-    measured = trio.run(measure)
+    measured = measure()
     figures = figures_of(measured)
     committed = json.loads(COMMITTED.read_text())
     sys.stdout.write(f"{'':32} bytecodes  calls  change\n")

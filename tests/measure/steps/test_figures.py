@@ -10,10 +10,10 @@ ADVICE = "if that is worth it, run python -m tests.measure.steps.figures --renew
 
 
 @pytest.mark.process
-async def test_no_request_has_become_dearer():
+def test_no_request_has_become_dearer():
     if reason := why_incomparable():
         pytest.skip(reason)
-    figures = figures_of(await measure())
+    figures = figures_of(measure())
     committed = json.loads(COMMITTED.read_text())
     assert figures.keys() == committed.keys()
     assert not grown(figures, committed), ADVICE
