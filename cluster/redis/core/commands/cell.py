@@ -7,7 +7,7 @@ grows stays one for the SDK, and a text stays a text while it is valid UTF-8.
 
 import random
 import re
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from contextlib import suppress
 from decimal import Decimal, InvalidOperation
 from typing import Final, TypeAlias, TypeVar
@@ -78,6 +78,10 @@ T = TypeVar("T")
 _M = TypeVar("_M", List, Hash, Set, SortedSet)
 CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 """Body, or collection that is not packed; expiry, and whether it has changed."""
+
+
+Patches: TypeAlias = Mapping[int, bytes]
+"""New parts of a text, by their offsets. A text that is too short is padded with zeros."""
 
 
 class CommandError(CoreError):
@@ -223,6 +227,14 @@ class KeyCell:
             raise CommandError(WRONG_TYPE)
         return b"%d" % number
 
+    def peek(self) -> bytes:
+        """The same as `text`, but empty if the key is absent."""
+        return self.text() or b""
+
+    def patch(self, patches: Patches) -> None:
+        """Overwrite parts of a text, and keep the expiry."""
+        self.put(patched(self.peek(), patches, self.value_max))
+
     def put(self, text: bytes) -> None:
         """Replace the value by a text, and keep the expiry."""
         if len(text) > self.value_max:
@@ -304,6 +316,23 @@ class KeyCell:
         self.expiry_ms, self.is_changed = expiry_ms, True
         if 0 < expiry_ms <= self.wall_ms:
             self.end()
+
+
+def patched_size(text: bytes | bytearray, patches: Patches, value_max: int) -> int:
+    """Return the size that a text has with some patches; raises `CommandError` if too large."""
+    size_bytes = max(len(text), *(offset + len(part) for offset, part in patches.items()))
+    if size_bytes > value_max:
+        raise CommandError(TOO_LONG)
+    return size_bytes
+
+
+def patched(text: bytes | bytearray, patches: Patches, value_max: int) -> bytes:
+    """Return a copy of a text with some patches; raises as `patched_size`."""
+    copy = bytearray(text)
+    copy += bytes(patched_size(text, patches, value_max) - len(text))
+    for offset, part in patches.items():
+        copy[offset : offset + len(part)] = part
+    return bytes(copy)
 
 
 def integer(text: bytes) -> int:

@@ -10,6 +10,7 @@ import random
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Any, Protocol, TypeVar, overload
 
+from cluster.redis.core.commands.cell import Patches
 from cluster.redis.core.commands.packed import Hash, List, Ranked, Set, SortedSet
 
 _V = TypeVar("_V")
@@ -126,6 +127,12 @@ class Value(Protocol):
 
     def text(self) -> bytes | None:
         """The value as text."""
+
+    def peek(self) -> bytes | bytearray:
+        """The text, for a command that reads a part of it. The next change may alter it."""
+
+    def patch(self, patches: Patches) -> None:
+        """Overwrite parts of a text, and keep the expiry."""
 
     def put(self, text: bytes) -> None:
         """Replace a text, and keep the expiry."""

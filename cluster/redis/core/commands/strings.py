@@ -8,7 +8,6 @@ from cluster.core.storage.integers import INTEGER_MAX, INTEGER_MIN
 from cluster.redis.core.commands.answers import OK, Answer
 from cluster.redis.core.commands.cell import (
     SYNTAX,
-    TOO_LONG,
     UNUSUAL_FLOAT,
     CommandError,
     integer,
@@ -111,24 +110,24 @@ def getex(cell: Value, options: Sequence[bytes]) -> Answer:
 
 def strlen(cell: Value, _: Sequence[bytes]) -> Answer:
     """STRLEN key."""
-    return len(cell.text() or b"")
+    return len(cell.peek())
 
 
 def append(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """APPEND key value."""
-    whole = (cell.text() or b"") + arguments[0]
-    cell.put(whole)
-    return len(whole)
+    size_bytes = len(cell.peek())
+    cell.patch({size_bytes: arguments[0]})
+    return size_bytes + len(arguments[0])
 
 
 def getrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """GETRANGE key start end."""
     start, end = map(integer, arguments)
-    text = cell.text() or b""
+    text = cell.peek()
     if start < 0 and end < 0 and start > end:
         return b""
     start, end = (at + len(text) if at < 0 else at for at in (start, end))
-    return text[max(0, start) : max(0, end) + 1]
+    return bytes(text[max(0, start) : max(0, end) + 1])
 
 
 def setrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -136,14 +135,11 @@ def setrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     offset, value = integer(arguments[0]), arguments[1]
     if offset < 0:
         raise CommandError("ERR offset is out of range")
-    text = cell.text() or b""
+    size_bytes = len(cell.peek())
     if not value:
-        return len(text)
-    if offset + len(value) > cell.value_max:
-        raise CommandError(TOO_LONG)
-    whole = text[:offset].ljust(offset, b"\0") + value + text[offset + len(value) :]
-    cell.put(whole)
-    return len(whole)
+        return size_bytes
+    cell.patch({offset: value})
+    return max(size_bytes, offset + len(value))
 
 
 def incr(cell: Value, _: Sequence[bytes]) -> Answer:

@@ -2,11 +2,14 @@
 
 These changes are the **tail**, which lies in the register. Each of its rows is the lengths of key
 and value (4 bytes each), the key and the value. A deleted key has the highest length, and no value.
+
+A transaction that changes parts of a large value copies it once, into a **draft**: a `bytearray`,
+which it changes in place. The draft becomes an ordinary value when the transaction is kept.
 """
 
 import struct
 from collections import deque
-from collections.abc import Callable, Iterable, Iterator, Mapping
+from collections.abc import Callable, Container, Iterable, Iterator, Mapping
 from contextlib import contextmanager
 from math import inf
 from typing import Any, Final, TypeAlias, TypeVar
@@ -51,6 +54,15 @@ class _Cleared:
     changes: SortedDict
 
 
+@attrs.define
+class _Patched:
+    """What a draft had before `Rows.patch`: its size, and the overwritten parts by offset."""
+
+    draft: bytearray
+    size_bytes: int
+    parts: Mapping[int, bytes | bytearray]
+
+
 class Rows:
     """The rows of one database.
 
@@ -67,10 +79,11 @@ class Rows:
         tail_bytes: the length of `tail`.
         clears: how often `clear` was called and kept.
         steps_left: of those that `allow` has allowed.
+        waived_steps: the work since then that did not count among these; see `peek`.
         command_bytes_max: the limit for bytes that applies to the present command.
         names: an index that commands keep here; it is dropped if it may lack a name.
         visits: the times of consumers, which commands keep here, too.
-        on_keep: `keep` calls each with the keys that have changed, and a map with their values.
+        on_keep: `keep` calls each with the keys that have changed, and their values.
     """
 
     def __init__(
@@ -89,12 +102,14 @@ class Rows:
         self._uncounted: SortedSet | None = None
         """The changed keys that `count` has not compared with the tree yet; None: all."""
         self._added, self._removed = SortedSet(), SortedSet()
-        self._undo: Final = deque[tuple[bytes, bool, bytes | None] | _Cleared]()
+        self._undo: Final = deque[tuple[bytes, bool, bytes | None] | _Cleared | _Patched]()
         """For each change: the key, whether it had one before, and that one."""
+        self._being_saved: Container[bytes] = ()
+        """The keys that `changes` has handed out, and that the next tree may therefore have."""
         self._pause: Pause | None = None
         self._slice_steps = self._slice_left = inf
         self.allow(inf, inf)
-        self.on_keep: list[Callable[[Iterable[bytes], Mapping[bytes, bytes | None]], None]] = []
+        self.on_keep: list[Callable[[Mapping[bytes, bytes | None]], None]] = []
 
     # ------------------------------------------------------------------ limits and pauses
 
@@ -102,7 +117,8 @@ class Rows:
         """Limit the steps from now on, the written bytes, and the bytes that a command reads."""
         self.steps_left = steps_max
         self._bytes_max = self.command_bytes_max = self._read_left = bytes_max
-        self._written_bytes = 0
+        self._written_bytes = self.waived_steps = 0
+        self._peeked: set[bytes] = set()
 
     def begin_command(self, bytes_max: float = inf) -> None:
         """Note that earlier rows take no memory any more. This command may have a lower limit."""
@@ -168,6 +184,22 @@ class Rows:
         """The value of a key; None if it is absent."""
         value = self._changes[key] if key in self._changes else self._in_tree(self._cache.get, key)
         self.spend(1, len(key) + len(value or b""))
+        return bytes(value) if type(value) is bytearray else value
+
+    def peek(self, key: bytes) -> bytes | bytearray:
+        """The value of a key or its draft, for reading a part of it; empty if it is absent.
+
+        A transaction pays for the size of each value once, and for that of its first one not at
+        all: no pause could divide one copy, and each further commit would write the value again.
+        """
+        is_in_tail = key in self._changes
+        value = (self._changes[key] if is_in_tail else self._in_tree(self._cache.get, key)) or b""
+        if not self._peeked:
+            self.waived_steps = 0 if is_in_tail else len(value) // STEP_BYTES
+        elif key not in self._peeked:
+            self.spend(0, len(value))
+        self._peeked.add(key)
+        self.spend(1)
         return value
 
     def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
@@ -193,7 +225,7 @@ class Rows:
             self.spend(1, len(key) + len(value or b""))
             if value is not None:
                 passed = -inf
-                yield key, value
+                yield key, bytes(value) if type(value) is bytearray else value
             elif (passed := passed + 1) > GAP_ROWS:
                 gaps[edge, reverse] = (key, edge) if reverse else (edge, key)
                 if len(gaps) > GAPS_MAX:
@@ -260,6 +292,27 @@ class Rows:
         """Delete a key, whether or not it exists."""
         self._change(key, None)
 
+    def patch(self, key: bytes, parts: Mapping[int, bytes], size_bytes: int) -> None:
+        """Pad a value with zeros to a size, and overwrite its parts at some offsets."""
+        draft = self._draft_of(key)
+        growth_bytes = size_bytes - len(draft)
+        before = {offset: draft[offset : offset + len(part)] for offset, part in parts.items()}
+        changed_bytes = growth_bytes + sum(map(len, before.values()))
+        self._written_bytes += changed_bytes + CHANGE_BYTES * len(parts)
+        self.spend(changed_bytes // STEP_BYTES)
+        self._undo.append(_Patched(draft, len(draft), before))
+        draft += bytes(growth_bytes)
+        _overwrite(draft, parts)
+
+    def _draft_of(self, key: bytes) -> bytearray:
+        value = self.peek(key)
+        if isinstance(value, bytearray):
+            return value
+        self._written_bytes += len(value)
+        self._change(key, b"")  # it checks the limits before the copy is made
+        draft = self._changes[key] = bytearray(value)
+        return draft
+
     def _change(self, key: bytes, value: bytes | None) -> None:
         size_bytes = len(key) + len(value or b"")
         self._written_bytes += size_bytes + CHANGE_BYTES
@@ -291,36 +344,64 @@ class Rows:
     def undo(self, mark: int) -> None:
         """Take back all changes since a mark."""
         while len(self._undo) > mark:
-            step = self._undo.pop()
-            if isinstance(step, _Cleared):
-                self._replace(step.root, step.changes)
-                continue
-            if step[1]:
-                self._changes[step[0]] = step[2]
-            else:
-                del self._changes[step[0]]
-            self._note_change(step[0])
+            match self._undo.pop():
+                case _Cleared(root, changes):
+                    self._replace(root, changes)
+                case _Patched(draft, size_bytes, parts):
+                    del draft[size_bytes:]
+                    _overwrite(draft, parts)
+                case key, had_change, value:
+                    if had_change:
+                        self._changes[key] = value
+                    else:
+                        del self._changes[key]
+                    self._note_change(key)
             self._pace(1)
 
     def keep(self) -> bool:
         """Make all changes a part of the tail; returns whether there were any."""
-        has_changed, undo, keys = bool(self._undo), self._undo, dict[bytes, None]()
         self._gaps.clear()
+        undo = self._undo
+        if not undo:
+            return False
+        kept: dict[bytes, bytes | None] = {}
         while undo:
-            if isinstance(step := undo.popleft(), _Cleared):
-                keys, self._written, self.tail_bytes = {}, {}, 0
+            step = undo.popleft()
+            if isinstance(step, tuple):
+                key = step[0]
+                if key not in kept and key in self._changes:  # or cleared later
+                    kept[key] = self._keep_row(key)
+            elif isinstance(step, _Cleared):
+                kept, self._written, self.tail_bytes = {}, {}, 0
                 self.clears += 1
-            elif (key := step[0]) not in keys and key in self._changes:  # or cleared later
-                keys[key], row = None, _written(key, self._changes[key])
-                self.tail_bytes += len(row) - len(self._written.get(key, b""))
-                self._written[key] = row
-                if self._pause:
-                    self._pace(1 + len(row) // STEP_BYTES)
-            if not undo or len(keys) == KEPT_AT_ONCE:
+            if not undo or len(kept) == KEPT_AT_ONCE:
                 for listener in self.on_keep:
-                    listener(keys, self._changes)
-                keys = {}
-        return has_changed
+                    listener(kept)
+                kept = {}
+        return True
+
+    def _keep_row(self, key: bytes) -> bytes | None:
+        """Bring the change of a key into the tail; returns its value."""
+        value = self._changes[key]
+        if type(value) is bytearray:
+            value = self._changes[key] = bytes(value)
+        earlier = self._written.get(key, b"")
+        if value is None and earlier and self._is_only_in_tail(key):
+            row = b""
+            del self._changes[key], self._written[key]
+        else:
+            row = self._written[key] = _written(key, value)
+        self.tail_bytes += len(row) - len(earlier)
+        if self._pause:
+            self._pace(1 + len(row) // STEP_BYTES)
+        return value
+
+    def _is_only_in_tail(self, key: bytes) -> bool:
+        """Whether this tree and the next surely lack a key, so that its delete needs no row."""
+        try:
+            return key not in self._being_saved and self._cache.get(self.root, key) is None
+        except MissingPagesError:  # one row is cheaper than loading a page
+            return False
 
     # ------------------------------------------------------------------ the tail
 
@@ -336,6 +417,7 @@ class Rows:
             first[key] = self._changes[key]
             if (steps_max := steps_max - 1 - len(self._written[key]) // STEP_BYTES) < 0:
                 break
+        self._being_saved = set(first)
         return first
 
     @property
@@ -347,10 +429,16 @@ class Rows:
         """Go on with a tree that was made from the present one and some of `changes`."""
         assert not self._undo, "no transaction is open"
         self.root, self._uncounted = root, None
+        self._being_saved = ()
         for key, value in changes.items():
             if self._changes[key] == value:
                 del self._changes[key]
                 self.tail_bytes -= len(self._written.pop(key))
+
+
+def _overwrite(draft: bytearray, parts: Mapping[int, bytes | bytearray]) -> None:
+    for offset, part in parts.items():
+        draft[offset : offset + len(part)] = part
 
 
 def _written(key: bytes, value: bytes | None) -> bytes:

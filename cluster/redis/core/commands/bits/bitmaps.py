@@ -41,24 +41,51 @@ def read_bits(text: bytes | bytearray, bits: range) -> int:
     return (whole >> (-bits.stop % BYTE_BITS)) & ((1 << len(bits)) - 1)
 
 
-def write_bits(text: bytearray, bits: range, number: int) -> None:
-    """Replace some bits within a text by the lowest bits of a number."""
-    around = _bytes_around(bits)
-    flipped = (read_bits(text, bits) ^ number) & ((1 << len(bits)) - 1)
-    whole = int.from_bytes(text[around]) ^ (flipped << (-bits.stop % BYTE_BITS))
-    text[around] = whole.to_bytes(around.stop - around.start)
+class BitChanges:
+    """The changes of one command in the text of a key. They take effect by `store`.
 
-
-def padded(text: bytes, bit_count: int, value_max: int) -> bytearray:
-    """Return a copy of a text that has at least so many bits.
+    Args:
+        cell: has the text.
+        bit_count: the text grows to at least so many bits.
 
     Raises:
-        CommandError: it would be too long. No memory was taken for it.
+        CommandError: the key holds no text, or that would be too long.
     """
-    size_bytes = -(-bit_count // BYTE_BITS)
-    if size_bytes > value_max:
-        raise CommandError(TOO_LONG)
-    return bytearray(text.ljust(size_bytes, b"\0"))
+
+    def __init__(self, cell: Value, bit_count: int) -> None:
+        self._cell: Final = cell
+        self._text: Final = cell.peek()
+        self._size_bytes: Final = -(-bit_count // BYTE_BITS)
+        if self._size_bytes > cell.value_max:
+            raise CommandError(TOO_LONG)
+        self._flips: Final[dict[int, int]] = {}
+        """By the offset of a byte, its bits that differ from the text."""
+
+    def read(self, bits: range) -> int:
+        """Return some bits as a number without a sign."""
+        around = _bytes_around(bits)
+        flips = bytes([self._flips.get(at, 0) for at in range(around.start, around.stop)])
+        first = bits.start % BYTE_BITS
+        return read_bits(self._text, bits) ^ read_bits(flips, range(first, first + len(bits)))
+
+    def flip(self, bits: range, mask: int) -> None:
+        """Invert those of some bits that are set among the lowest bits of a mask."""
+        around = _bytes_around(bits)
+        aligned = (mask % (1 << len(bits))) << (-bits.stop % BYTE_BITS)
+        for at, flips in enumerate(aligned.to_bytes(around.stop - around.start), around.start):
+            self._flips[at] = self._flips.get(at, 0) ^ flips
+
+    def store(self) -> None:
+        """Write the key, unless its text stays as it was."""
+        patches = {
+            at: bytes([int.from_bytes(self._text[at : at + 1]) ^ flips])
+            for at, flips in self._cell.counted(self._flips.items())
+            if flips
+        }
+        if self._size_bytes > len(self._text):
+            patches[self._size_bytes] = b""
+        if patches:
+            self._cell.patch(patches)
 
 
 def setbit(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -67,18 +94,17 @@ def setbit(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if bit not in (b"0", b"1"):
         raise CommandError("ERR bit is not an integer or out of range")
     bits = range(offset, offset + 1)
-    before = cell.text() or b""
-    after = padded(before, bits.stop, cell.value_max)
-    write_bits(after, bits, int(bit))
-    if after != before:
-        cell.put(bytes(after))
-    return read_bits(before, bits)
+    changes = BitChanges(cell, bits.stop)
+    before = changes.read(bits)
+    changes.flip(bits, before ^ int(bit))
+    changes.store()
+    return before
 
 
 def getbit(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """GETBIT key offset."""
     offset = offset_in(arguments[0])
-    return read_bits(cell.text() or b"", range(offset, offset + 1))
+    return read_bits(cell.peek(), range(offset, offset + 1))
 
 
 def _unit_in(words: Sequence[bytes]) -> int:

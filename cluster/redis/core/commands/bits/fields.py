@@ -7,7 +7,7 @@ from typing import Final
 import attrs
 
 from cluster.redis.core.commands.answers import Answer
-from cluster.redis.core.commands.bits.bitmaps import offset_in, padded, read_bits, write_bits
+from cluster.redis.core.commands.bits.bitmaps import BitChanges, offset_in
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer
 from cluster.redis.core.commands.interface import Value
 
@@ -38,19 +38,15 @@ class _Operation:
     operand: int
     overflow: bytes
 
-    def read(self, text: bytes | bytearray) -> int:
-        """Return the number in its field."""
-        return self._wrapped(read_bits(text, self.bits))
-
-    def apply(self, text: bytearray) -> int | None:
+    def apply(self, changes: BitChanges) -> int | None:
         """Execute it; returns its answer, which is None if it fails for an overflow."""
-        before = self.read(text)
+        before = self._wrapped(changes.read(self.bits))
         if self.name == b"GET":
             return before
         after = self._fitted(self._result_for(before))
         if after is None:
             return None
-        write_bits(text, self.bits, after)
+        changes.flip(self.bits, before ^ after)
         return before if self.name == b"SET" else after
 
     def _result_for(self, before: int) -> int:
@@ -103,12 +99,10 @@ def _operations_in(words: Sequence[bytes]) -> Iterator[_Operation]:
 def bitfield(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """BITFIELD key [GET type offset | SET type offset value | INCRBY ... | OVERFLOW ...] ...."""
     operations = [*cell.counted(_operations_in(arguments))]
-    before = cell.text() or b""
     bit_count = max((each.bits.stop for each in operations if each.name != b"GET"), default=0)
-    after = padded(before, bit_count, cell.value_max)
-    answers: list[Answer] = [each.apply(after) for each in cell.counted(operations)]
-    if after != before:
-        cell.put(bytes(after))
+    changes = BitChanges(cell, bit_count)
+    answers: list[Answer] = [each.apply(changes) for each in cell.counted(operations)]
+    changes.store()
     return answers
 
 
@@ -117,5 +111,5 @@ def bitfield_ro(cell: Value, arguments: Sequence[bytes]) -> Answer:
     operations = [*cell.counted(_operations_in(arguments))]
     if any(each.name != b"GET" for each in operations):
         raise CommandError("ERR BITFIELD_RO only supports the GET subcommand")
-    text = cell.text() or b""
-    return [each.read(text) for each in cell.counted(operations)]
+    unchanged = BitChanges(cell, bit_count=0)
+    return [each.apply(unchanged) for each in cell.counted(operations)]

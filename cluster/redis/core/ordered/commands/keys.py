@@ -12,7 +12,14 @@ from sortedcontainers import SortedSet as SortedNames
 
 from cluster.core.values import KEY_BYTES_MAX
 from cluster.redis.core.commands.answers import Answer, Problem
-from cluster.redis.core.commands.cell import TOO_LONG, WRONG_TYPE, CommandError
+from cluster.redis.core.commands.cell import (
+    TOO_LONG,
+    WRONG_TYPE,
+    CommandError,
+    Patches,
+    patched,
+    patched_size,
+)
 from cluster.redis.core.commands.packed import Hash, List, Set, SortedSet
 from cluster.redis.core.commands.table import CommandFunctions
 from cluster.redis.core.ordered.commands import layout
@@ -214,6 +221,21 @@ class RowCell:
         if self._letter == _LONG:
             return self._rows.get(TEXT + self._digest)
         return None if self.is_absent else self._content
+
+    def peek(self) -> bytes | bytearray:
+        """The text, for a command that reads a part of it. The next change may alter it."""
+        if self._letter == _LONG:
+            return self._rows.peek(TEXT + self._digest)
+        return self.text() or b""
+
+    def patch(self, patches: Patches) -> None:
+        """Overwrite parts of a text, and keep the expiry."""
+        if self._letter == _LONG:
+            size_bytes = patched_size(self.peek(), patches, self.value_max)
+            self._rows.patch(TEXT + self._digest, patches, size_bytes)
+            self._keys.note_write(self)
+        else:
+            self.put(patched(self.peek(), patches, self.value_max))
 
     def put(self, text: bytes) -> None:
         """Replace a text, and keep the expiry."""

@@ -199,7 +199,7 @@ class Checkpoints(LoadedTree):
         """One of these two: a longer tail is due for a checkpoint."""
         self._commits = 0
         """Since the last checkpoint began. Checks of the stamp count, since they read the tail."""
-        self.rows.on_keep.append(lambda *_: scheduler.nudge())  # `run` waits for a long tail
+        self.rows.on_keep.append(lambda _: scheduler.nudge())  # `run` waits for a long tail
 
     def note_commit(self, transactions: int) -> None:
         """Note that a commit of so many transactions begins. More than one are a sign of load.

@@ -151,7 +151,7 @@ class Executor:
             is_pipeline = transaction.kind is TransactionKind.PIPELINE  # only its first one fails
             return TransactionOutcome(Ending.DONE if is_pipeline else Ending.REFUSED, [error])
         finally:
-            self.rows_used += steps_max - rows.steps_left
+            self.rows_used += steps_max - rows.steps_left + rows.waived_steps
             rows.allow(inf, inf)
 
     def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> Problem:

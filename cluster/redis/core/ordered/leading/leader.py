@@ -338,7 +338,9 @@ class _Term:
         self._unsaved: Final = set[NodeId]()
         """The nodes whose last batch has answers of writes that no commit has yet."""
         self.ahead: Final = AheadSender(scheduler, host, database, self.number)
-        self._tree: Final = Checkpoints(scheduler, host, shared, store, space, head, self._tail_bytes_max())
+        self._tree: Final = Checkpoints(
+            scheduler, host, shared, store, space, head, self._tail_bytes_max()
+        )
         self._rows: Final = self._tree.rows
         self.queues: Final = QueueWatch(scheduler, database, self._tree)
         self.events: Final = EventAnnouncer(

@@ -4,7 +4,7 @@ A leader sees each change of a queue. It finds the unchanged ones by reading the
 once, and only when it is asked for them. Nothing is written.
 """
 
-from collections.abc import Iterable, Mapping
+from collections.abc import Mapping
 from heapq import nlargest
 from itertools import islice
 from typing import Final
@@ -71,7 +71,7 @@ class QueueWatch:
         self._clears = 0
         tree.rows.on_keep.append(self._note)
 
-    def _note(self, keys: Iterable[bytes], rows: Mapping[bytes, bytes | None]) -> None:
+    def _note(self, rows: Mapping[bytes, bytes | None]) -> None:
         if self._scheduler.now >= self._newer[0] + TREND_S:
             is_old = self._scheduler.now >= self._newer[0] + 2 * TREND_S
             self._older = (
@@ -80,10 +80,10 @@ class QueueWatch:
             self._newer = self._scheduler.now, self._rows.copy()
         if self._clears != self._tree.rows.clears:
             self._clears, self._rows, self._has_forgotten = self._tree.rows.clears, {}, False
-        for key in keys:
+        for key, row in rows.items():
             if key[:1] != layout.KEY:
                 continue
-            if (row := rows[key]) is None or row[:1] not in _TYPES:
+            if row is None or row[:1] not in _TYPES:
                 self._rows.pop(key, None)
                 continue
             if (self._cursor or self._has_forgotten) and key not in self._rows:  # it may be old
@@ -101,7 +101,7 @@ class QueueWatch:
         if self._cursor and not self._tree.rows.is_held:  # another asker may have ended it
             scan = self._tree.rows.scan(self._cursor, layout.after(layout.KEY))
             rows = dict(islice(scan, SEARCH_KEYS))
-            self._note(rows, rows)
+            self._note(rows)
             self._cursor = max(rows) + b"\0" if len(rows) == SEARCH_KEYS else b""
 
     def close(self) -> None:
@@ -119,7 +119,7 @@ class QueueWatch:
         except StoreFailedError as error:
             self._tree.trim()
             gap = str(error)
-        self._note((), {})
+        self._note({})
         lengths, before = self._lengths(self._rows), self._lengths(self._older[1])
         seconds, pops = max(1.0, self._scheduler.now - self._older[0]), waiting or {}
         awaited = islice((each for each in pops if _PRIORITY not in each[0]), KEPT_MAX)
