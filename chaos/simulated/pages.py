@@ -9,7 +9,7 @@ from chaos.simulated.watch import behaviour_of
 from chaos.world.base import HeldPages
 from cluster.core.storage import record as records
 from cluster.errors import InternalError
-from cluster.redis.core.ordered.names import page_prefix
+from cluster.redis.core.ordered.storing import page_prefix
 from cluster.redis.core.ordered.tree import EMPTY, PageCache
 from cluster.redis.messages import ReadHead, ReadPages
 from cluster.redis.ordered.actor import OrderedActor

@@ -46,24 +46,32 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
 
 def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
     """Return the function with which a leader runs scripts."""
-    most = (
-        limits.steps_max,
-        ErrorCause.ORDERED_STEPS_MAX,
-        limits.bytes_max,
-        ErrorCause.ORDERED_BYTES_MAX,
+    script_limits = ScriptLimits(
+        steps=limits.steps_max,
+        steps_cause=ErrorCause.ORDERED_STEPS_MAX,
+        memory_bytes=limits.bytes_max,
+        memory_cause=ErrorCause.ORDERED_BYTES_MAX,
+        on_no_lua=lua_refusals(wiring),
+        on_refusal=RefusalLog(wiring.node).note_in_script,
     )
-    lua = ScriptLimits(*most, lua_refusals(wiring), RefusalLog(wiring.node).note_in_script)
 
     def run_lua(
         source: bytes,
         keys: Sequence[bytes],
-        others: Sequence[bytes],
+        arguments: Sequence[bytes],
         call: ScriptCall,
         seed: int,
         spend: Callable[[int], float],
     ) -> Answer:
         return run_script(
-            source, keys, others, call, limits.value_max, seed=seed, limits=lua, spend=spend
+            source,
+            keys,
+            arguments,
+            call,
+            limits.value_max,
+            seed=seed,
+            limits=script_limits,
+            spend=spend,
         )
 
     return run_lua

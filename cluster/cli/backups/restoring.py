@@ -18,10 +18,10 @@ from cluster.errors import ConfigError
 from cluster.management.diagnosis.answers import time_text
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.ordered.head import head_of
-from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.redis.core.ordered.packing import SIZE_BYTES, UnpackError
 from cluster.redis.core.ordered.pieces import name_of, weight_max
 from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.tree import PageCache
 from cluster.services.journal.set_aside import SetAsideJournal, journals_in, merge_journal
 

@@ -28,7 +28,7 @@ from cluster.redis.channels import (
     to_base64,
 )
 from cluster.redis.core.channel_names import full_name, is_shard
-from cluster.redis.core.releases import check_upgraded
+from cluster.redis.core.commands.cell import check_upgraded
 from cluster.redis.keyspace_events import KeyspaceEvents
 from cluster.redis.port.command_log import RUNNING, add_steps
 from cluster.redis.port.records.store import RecordStore

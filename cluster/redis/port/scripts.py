@@ -9,7 +9,6 @@ cluster, under a key made of its name, where the other nodes look for it.
 """
 
 import random
-from collections import OrderedDict
 from collections.abc import Callable, Sequence
 from functools import partial
 from typing import Any, Final
@@ -20,12 +19,19 @@ from cluster.core.storage.record import BYTES, value_of
 from cluster.errors import ClusterError, Effect
 from cluster.net.throttled_log import ThrottledLog
 from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem
-from cluster.redis.core.commands.calls import Call, command_in_script, execute, keyless_in_script
+from cluster.redis.core.commands.calls import (
+    Call,
+    ScriptClock,
+    command_in_script,
+    execute,
+    keyless_in_script,
+)
 from cluster.redis.core.commands.cell import CommandError, KeyCell
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.commands.syntax import help_of
 from cluster.redis.core.commands.table import NEEDS_ORDER, SEVERAL_KEYS, Join, RedisCommand, Trait
 from cluster.redis.core.object_command import inspect
+from cluster.redis.core.script_cache import ScriptCache
 from cluster.redis.port.batches import joined
 from cluster.redis.port.keyspace import script_key
 from cluster.redis.port.lua.bridge import ScriptLimits
@@ -33,9 +39,8 @@ from cluster.redis.port.lua.runner import MEMORY_VALUES, ON_ONE_KEY, run_script,
 from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.store import RecordStore
 
-SCRIPTS_MAX: Final = 1_000
 SCRIPTS_BYTES_MAX: Final = 16 << 20
-"""Most scripts that a node remembers, and their bytes; those used last stay."""
+"""Most memory for the scripts that a node remembers; those used last stay."""
 
 _NO_SCRIPT: Final = "NOSCRIPT No matching script. Please use EVAL."
 _UNHEARD: Final = (
@@ -43,8 +48,6 @@ _UNHEARD: Final = (
     "not write or publish depending on it"
 )
 _SEED_BITS: Final = 48
-_FIRST_US_MAX: Final = 500
-"""Latest microsecond that the first script of a millisecond sees."""
 
 
 @attrs.frozen
@@ -77,25 +80,14 @@ class Scripts:
         self.limits: Final = limits
         self._store: Final = store
         self._rng: Final = rng
-        self._known: Final[OrderedDict[str, bytes]] = OrderedDict()
-        self._names: Final[dict[bytes, str]] = {}
-        """The same by source, so that a repeated EVAL needs no SHA-1."""
-        self._known_bytes = 0
-        self._time_us = 0
+        self._sources: Final = ScriptCache(SCRIPTS_BYTES_MAX)
+        self._clock: Final = ScriptClock(rng)
         self._log: Final = ThrottledLog()
 
     def load(self, source: bytes) -> str:
         """Remember a script at this node; returns its name."""
-        name = self._names.get(source) or sha_of(source)
-        if name not in self._known:
-            self._known[name] = source
-            self._names[source] = name
-            self._known_bytes += len(source)
-        self._known.move_to_end(name)
-        while len(self._known) > SCRIPTS_MAX or self._known_bytes > SCRIPTS_BYTES_MAX:
-            _, evicted = self._known.popitem(last=False)
-            del self._names[evicted]
-            self._known_bytes -= len(evicted)
+        name = sha_of(source)
+        self._sources.add(name.encode(), source)
         return name
 
     async def share(self, source: bytes) -> None:
@@ -107,10 +99,9 @@ class Scripts:
 
     async def find(self, name: bytes) -> bytes | None:
         """A script that was loaded at any node; None if there is none, or it cannot be read."""
+        if (known := self._sources.get(name.lower())) is not None:
+            return known
         sha = name.decode("latin-1").lower()
-        if sha in self._known:
-            self._known.move_to_end(sha)
-            return self._known[sha]
         if len(sha) != len(sha_of(b"")):
             return None
         (record,) = await self._store.read([script_key(sha)])
@@ -133,19 +124,13 @@ class Scripts:
 
     def forget(self) -> None:
         """Forget the scripts that this node remembers."""
-        self._known.clear()
-        self._names.clear()
-        self._known_bytes = 0
+        self._sources.clear()
 
     def run_on(self, cell: KeyCell, script: Script) -> "ScriptRun":
         """Run a script once. It changes the cell, but nothing is stored or published yet."""
-        # Limiters use the time as the name of a member, so scripts should not see the same one.
-        if self._time_us // 1000 == cell.wall_ms:
-            self._time_us += 1
-        else:
-            self._time_us = cell.wall_ms * 1000 + self._rng.randrange(_FIRST_US_MAX)
+        time_us = self._clock.next_us(cell.wall_ms)
         seed = self._rng.getrandbits(_SEED_BITS)
-        return ScriptRun(script, cell, self._time_us, seed, self.limits)
+        return ScriptRun(script, cell, time_us, seed, self.limits)
 
 
 class ScriptRun:

@@ -16,7 +16,7 @@ from cluster.errors import Timeout
 from cluster.journal import described_export
 from cluster.management.exports.export_file import START, START_ORDERED, frame_of, parts_of
 from cluster.redis.core.commands.answers import decoded
-from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.messages import RunTransaction
 from cluster.redis.topics import reading

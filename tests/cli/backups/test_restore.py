@@ -14,7 +14,7 @@ from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
 from cluster.management.exports.export_file import parts_of
 from cluster.redis.core.ordered.head import Head
-from cluster.redis.core.ordered.names import page_prefix, register_key
+from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import old_ending
 from tests.cli.backups.test_backup import run

@@ -13,6 +13,7 @@ there is one (`version_of`). Such calls change nothing if one of them meets a li
 release 0.1.0 do not read the terms, and only check the condition of the request.
 """
 
+import random
 from collections.abc import Callable, Sequence
 from itertools import chain
 from typing import Final, TypeAlias
@@ -335,6 +336,25 @@ def command_in_script(words: Sequence[bytes], *, writes: bool) -> RedisCommand |
     if (command.is_write or Trait.PUBLISHES in command.traits) and not writes:
         return Problem("ERR Write commands are not allowed from read-only scripts.")
     return command
+
+
+class ScriptClock:
+    """Answers TIME in scripts. Limiters name members by it, so scripts should not see the same."""
+
+    _FIRST_US_MAX: Final = 500
+    """The latest microsecond that the first script of a millisecond sees."""
+
+    def __init__(self, rng: random.Random) -> None:
+        self._rng: Final = rng
+        self._time_us = 0
+
+    def next_us(self, wall_ms: int) -> int:
+        """Return a further time in this millisecond."""
+        if self._time_us // 1000 == wall_ms:
+            self._time_us += 1
+        else:
+            self._time_us = wall_ms * 1000 + self._rng.randrange(self._FIRST_US_MAX)
+        return self._time_us
 
 
 def keyless_in_script(name: str, words: Sequence[bytes], time_us: Callable[[], int]) -> Answer:

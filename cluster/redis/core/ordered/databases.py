@@ -11,7 +11,6 @@ from cluster.redis.core.ordered.head import Head
 from cluster.redis.core.ordered.leading.checkpoints import LoadedTree
 from cluster.redis.core.ordered.leading.queues import SEARCH_S, DatabaseQueues, QueueWatch
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
-from cluster.redis.core.ordered.names import register_key
 from cluster.redis.core.ordered.parts import PartJoiner, parts_of
 from cluster.redis.core.ordered.runtime.flows import Flow, answer_in
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -25,6 +24,7 @@ from cluster.redis.core.ordered.storing import (
     EventSettingStore,
     StoreFailedError,
     recent_heads,
+    register_key,
     used_databases,
 )
 from cluster.redis.core.ordered.transactions import (

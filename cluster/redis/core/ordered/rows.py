@@ -219,21 +219,27 @@ class Rows:
 
     def scan(self, start: bytes, stop: bytes, *, reverse: bool = False) -> Iterator[Row]:
         """The rows from one key up to another, which is left out. Do not write meanwhile."""
-        edge, gaps, passed = stop if reverse else start, self._gaps, 0.0
-        low, high = gaps.get((edge, reverse), (edge, edge))
-        for key, value in self._merged(*((start, low) if reverse else (high, stop)), reverse):
+        gaps = self._gaps
+        edge = stop if reverse else start
+        gap_start, gap_stop = gaps.get((edge, reverse), (edge, edge))
+        if reverse:
+            stop = gap_start
+        else:
+            start = gap_stop
+        is_in_gap = True
+        for passed, (key, value) in enumerate(self._merged(start, stop, reverse), 1):
             self.spend(1, len(key) + len(value or b""))
             if value is not None:
-                passed = -inf
-                yield key, bytes(value) if type(value) is bytearray else value
-            elif (passed := passed + 1) > GAP_ROWS:
+                is_in_gap = False
+                yield key, bytes(value)
+            elif is_in_gap and passed > GAP_ROWS:
                 gaps[edge, reverse] = (key, edge) if reverse else (edge, key)
                 if len(gaps) > GAPS_MAX:
                     del gaps[next(iter(gaps))]
 
     def _merged(
         self, start: bytes, stop: bytes, reverse: bool
-    ) -> Iterator[tuple[bytes, bytes | None]]:
+    ) -> Iterator[tuple[bytes, bytes | bytearray | None]]:
         stored = self._stored(start, stop, reverse)
         row = next(stored, None)
         for key in self._changes.irange(start, stop, (True, False), reverse):
@@ -382,8 +388,8 @@ class Rows:
 
     def _keep_row(self, key: bytes) -> bytes | None:
         """Bring the change of a key into the tail; returns its value."""
-        value = self._changes[key]
-        if type(value) is bytearray:
+        value: bytes | bytearray | None = self._changes[key]
+        if isinstance(value, bytearray):
             value = self._changes[key] = bytes(value)
         earlier = self._written.get(key, b"")
         if value is None and earlier and self._is_only_in_tail(key):

@@ -11,14 +11,13 @@ from typing import Any, Final
 
 from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused, Write
-from cluster.core.reserved_keys import DATABASES, ROOM_PREFIX
+from cluster.core.reserved_keys import DATABASES, PREFIX, ROOM_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
 from cluster.redis.core.commands.answers import Problem, decoded
 from cluster.redis.core.commands.calls import body_of_calls
 from cluster.redis.core.event_setting import EventSetting, bits_of, setting_in
 from cluster.redis.core.ordered.head import Head, head_of, leader_field
-from cluster.redis.core.ordered.names import EVENT_SETTING_KEY, page_prefix, register_key
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.runtime.flows import Flow, ListKeys
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -44,6 +43,19 @@ _NUMBER_BYTES: Final = 4
 _BYTES: Final = bytes((rec.BYTES,))
 _AT_ONCE_MS: Final = 1
 """Pages are removed by an expiry: its marker is purged in minutes, a tombstone in hours."""
+
+EVENT_SETTING_KEY: Final = PREFIX + b"events"
+"""The register that holds what CONFIG SET has said about keyspace events."""
+
+
+def register_key(database: int) -> bytes:
+    """The key of the register that holds the head of a database."""
+    return PREFIX + b"%d:head" % database
+
+
+def page_prefix(database: int) -> bytes:
+    """The prefix of the keys that hold the pages of a database."""
+    return PREFIX + b"%d:page:" % database
 
 
 class StoreFailedError(CoreError):

@@ -19,13 +19,12 @@ from cluster.redis.core.commands.answers import decoded
 from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import head_of
 from cluster.redis.core.ordered.leading import leader, space
-from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.flows import KeysListed, ListKeys
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.pending import PendingTransaction
-from cluster.redis.core.ordered.storing import DatabaseStore
+from cluster.redis.core.ordered.storing import DatabaseStore, page_prefix, register_key
 from cluster.redis.core.ordered.transactions import Ending, Transaction
 from cluster.redis.core.ordered.tree import MissingPagesError, PageCache
 from cluster.redis.core.register_steps import KEY_COMMANDS

@@ -3,7 +3,7 @@
 import attrs
 import pytest
 
-from cluster.redis.core.ordered.names import page_prefix
+from cluster.redis.core.ordered.storing import page_prefix
 from cluster.redis.core.ordered.transactions import Ending
 from tests.redis.core.ordered import test_hostile_store as hostile
 

@@ -7,9 +7,9 @@ from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.budget import transaction_bytes_max
 from cluster.redis.core.ordered.commands.layout import SHORT_TEXT_BYTES
-from cluster.redis.core.ordered.names import page_prefix
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.deadlines import RESEND_BYTES_S
+from cluster.redis.core.ordered.storing import page_prefix
 from cluster.redis.core.ordered.transactions import Ending
 from tests.redis.core.ordered import test_hostile_store as hostile
 from tests.redis.core.ordered.commands.run import Store

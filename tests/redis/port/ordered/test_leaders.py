@@ -14,9 +14,13 @@ from cluster.core.messages.operations import AtomicKind, FailureCode
 from cluster.redis.core.ordered.leading import checkpoints
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.leader import _Term
-from cluster.redis.core.ordered.names import page_prefix, register_key
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
-from cluster.redis.core.ordered.storing import DatabaseStore, StoreFailedError
+from cluster.redis.core.ordered.storing import (
+    DatabaseStore,
+    StoreFailedError,
+    page_prefix,
+    register_key,
+)
 from cluster.redis.core.ordered.tree import EMPTY, PageCache
 from cluster.redis.messages import ReadHead, ReadPages
 from cluster.redis.ordered.actor import OrderedActor

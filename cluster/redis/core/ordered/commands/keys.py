@@ -17,6 +17,7 @@ from cluster.redis.core.commands.cell import (
     WRONG_TYPE,
     CommandError,
     Patches,
+    check_upgraded,
     patched,
     patched_size,
 )
@@ -29,7 +30,6 @@ from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
 from cluster.redis.core.ordered.rows import Rows
-from cluster.redis.core.releases import check_upgraded
 
 NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000

@@ -8,7 +8,7 @@ from cluster.core.identity.identity import ALL_SCOPES, Identity, shown
 from cluster.redis.core.channel_names import full_name
 from cluster.redis.core.commands.answers import Answer, ErrorCause, Problem, WrittenError, pieces
 from cluster.redis.core.commands.calls import command_in_script, keyless_in_script
-from cluster.redis.core.commands.cell import CommandError, keys_of_script
+from cluster.redis.core.commands.cell import CommandError, check_upgraded, keys_of_script
 from cluster.redis.core.commands.shebang import flags_of
 from cluster.redis.core.commands.table import RedisCommand, Trait, names_with
 from cluster.redis.core.ordered.commands.database import Database, runs
@@ -17,7 +17,6 @@ from cluster.redis.core.ordered.rows import STEP_BYTES, Rows, TooManyRowsError
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
 from cluster.redis.core.ordered.transactions import Transaction, TransactionKind, Words, command_of
-from cluster.redis.core.releases import check_upgraded
 
 FULL: Final = Problem(
     "OOM command not allowed when used memory > 'maxmemory': a node is at --memory-max or at "
@@ -150,14 +149,16 @@ class TransactionCalls:
 
     def _evaluate(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
         keys, arguments = keys_of_script(words[2:])
-        writes, mark = command.is_write, self._rows.mark() if is_full else -1
+        writes = command.is_write
+        full_at = self._rows.mark() if is_full else None
         if (flags := flags_of(words[1], may_write=writes)) is not None:
-            writes, mark = "no-writes" not in flags, -1
+            writes = "no-writes" not in flags
+            full_at = None  # a script with flags is refused as a whole, or not at all
             self._may_push |= "allow-oom" in flags
             if is_full and writes and "allow-oom" not in flags:
                 self._host.counts.refused_full += 1
                 return FULL
-        call = partial(self._call_of_script, writes=writes, full_at=mark)
+        call = partial(self._call_of_script, writes=writes, full_at=full_at)
         seed = self._host.rng.getrandbits(_SEED_BITS)
         return self._host.run_script(words[1], keys, arguments, call, seed, self._rows.spend)
 
@@ -174,7 +175,8 @@ class TransactionCalls:
             raise LimitMetError(FULL)
         if Trait.CONSUMES in command.traits:  # whatever the budget: else a backlog could not drain
             self.answer_bytes_max = self._host.limits.bytes_max
-        mark, answer = self._rows.mark(), self.database.call(command, words)
+        mark = self._rows.mark()
+        answer = self.database.call(command, words)
         # A transaction that pushes is a producer's, unless it has taken something before.
         self._may_push |= Trait.CONSUMES in command.traits and self._rows.mark() > mark
         return answer
@@ -183,8 +185,11 @@ class TransactionCalls:
         prefixes = shown(self._transaction.key_prefixes)
         return Problem(f"NOPERM this identity may only use keys that begin with {prefixes}")
 
-    def _call_of_script(self, words: list[bytes], *, writes: bool, full_at: int) -> Answer:
-        """Execute a command of a script. One that has written may go on at a full node."""
+    def _call_of_script(self, words: list[bytes], *, writes: bool, full_at: int | None) -> Answer:
+        """Execute a command of a script. One that has written may go on at a full node.
+
+        So the node counts as full only while the rows are at the mark `full_at`; None: never.
+        """
         command = command_in_script(words, writes=writes)
         if isinstance(command, Problem):
             return command

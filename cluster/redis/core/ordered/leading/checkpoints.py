@@ -83,19 +83,23 @@ class LoadedTree:
         Raises:
             StoreFailedError: a page cannot be read.
         """
-        most = None if needs_all else 1
-        near: Sequence[PageId] = ()
+        pages_max = 1
+        neighbours: Sequence[PageId] = ()
         self._loaders += 1
         try:
             while True:
                 try:
                     return read()
                 except MissingPagesError as missing:
-                    if most and near and (missing.ids[0] in near or not missing.others):
-                        most *= 2
-                    if most and missing.ids[0] not in near and self._is_crowded:
-                        most = 1
-                    near, ids = missing.ids, [*missing.ids[:most], *missing.others]
+                    is_neighbour = missing.ids[0] in neighbours
+                    if needs_all:
+                        pages_max = len(missing.ids)
+                    elif not is_neighbour and self._is_crowded:
+                        pages_max = 1
+                    elif is_neighbour or (neighbours and not missing.others):
+                        pages_max *= 2
+                    neighbours = missing.ids
+                    ids = [*neighbours[:pages_max], *missing.others]
                 yield from self._load([*dict.fromkeys(ids)])
         finally:
             self._loaders -= 1
@@ -189,6 +193,7 @@ class Checkpoints(LoadedTree):
         self._writing: Collection[PageId] = ()
         self.is_running = False
         self._changed_at = scheduler.now if head.tail else inf
+        """When the oldest change was made that no checkpoint has taken; inf: there is none."""
         self._not_before = -inf
         self._clears = 0
         limits = host.limits
@@ -252,11 +257,13 @@ class Checkpoints(LoadedTree):
     def run(self) -> Flow[None]:
         """Make a checkpoint whenever the tail is long or old."""
         while True:
-            quiet_s = RETRY_S if self._space.is_full else QUIET_S
-            # The answers to polls lengthen the tail, too, but are no change that has to be saved.
-            is_long = self.rows.tail_bytes > self._due_bytes and self._changed_at < inf
-            due_at = -inf if is_long else self._changed_at + quiet_s
-            due_at = inf if self.is_running or self.rows.is_held else max(due_at, self._not_before)
+            if self.is_running or self.rows.is_held or self._changed_at == inf:
+                due_at = inf  # answers to polls lengthen the tail, too, but need not be saved
+            elif self.rows.tail_bytes > self._due_bytes:
+                due_at = self._not_before
+            else:
+                quiet_s = RETRY_S if self._space.is_full else QUIET_S
+                due_at = max(self._changed_at + quiet_s, self._not_before)
             if due_at > self._scheduler.now:
                 yield due_at
                 continue

@@ -13,6 +13,7 @@ from typing import Any, Final, TypeVar
 from cluster.core.storage.clock import reading_of
 from cluster.core.values import CoreError, NodeId, Stamp, hash_of
 from cluster.redis.core.commands.answers import NO_LIST, ErrorCause, Problem, WrittenError
+from cluster.redis.core.commands.calls import ScriptClock
 from cluster.redis.core.ordered.budget import TOO_LARGE, transaction_bytes_max, why_beyond_budget
 from cluster.redis.core.ordered.commands.blocking import group_of, wait_of
 from cluster.redis.core.ordered.commands.database import Database
@@ -62,8 +63,6 @@ SLICES_AT_ONCE: Final = 3
 FORESEEN_ROWS: Final = 20_000
 """Most rows that are tried to learn which further pages a transaction needs."""
 
-_FIRST_US_MAX: Final = 500
-
 
 class NeedsSlicesError(CoreError):
     """Raised if a transaction is too long to run at once."""
@@ -99,7 +98,7 @@ class Executor:
         self._watched: Final = OrderedDict[int, tuple[bytes, bool]]()
         """By the hash of a key that is unchanged since WATCH: its token, and whether it exists."""
         self._tokens: Final = count(host.rng.getrandbits(63) << 64)
-        self._time_us = 0
+        self._script_clock: Final = ScriptClock(host.rng)
         self._due: Final[list[bytes]] = []
         self._rows_written = 0
         self.rows_used = 0.0
@@ -123,7 +122,9 @@ class Executor:
             bytes_max,
             partial(self._noting_view, transaction) if self._events.is_on else Database,
         )
-        calls.uses_reserve, is_full = is_full and has_reserve, is_full and not has_reserve
+        if is_full and has_reserve:
+            calls.uses_reserve = True
+            is_full = False
         if transaction.kind in POPS:
             run = partial(self._pop, node)
         elif transaction.kind is TransactionKind.WATCH:
@@ -198,12 +199,7 @@ class Executor:
         return NotingDatabase(keys, self._events, notes_misses=notes_misses)
 
     def _next_time_us(self) -> int:
-        """Limiters use the time as the name of a member, so scripts should not see the same one."""
-        if self._time_us // 1000 == self._scheduler.wall_ms:
-            self._time_us += 1
-        else:
-            self._time_us = self._scheduler.wall_ms * 1000 + self._host.rng.randrange(_FIRST_US_MAX)
-        return self._time_us
+        return self._script_clock.next_us(self._scheduler.wall_ms)
 
     # ------------------------------------------------------------------ kinds of transactions
 
@@ -349,15 +345,16 @@ class Executor:
 
         return self._whole(database, partial(self.waiters.wake, length, self._scheduler.now))
 
-    def upkeep(self, *, has_time: bool) -> int:
-        """Remove what has expired, and undo late pops. Returns when more is due; 0: never."""
+    def upkeep(self, *, has_time: bool) -> int | None:
+        """Remove what has expired, and undo late pops. Returns when more is due; None: never."""
         database, wall_ms = self._own_view(), self._scheduler.wall_ms
-        rows_max = min(self._rows_written + has_time * UPKEEP_ROWS, UPKEEP_ROWS_MAX)
+        extra_rows = UPKEEP_ROWS if has_time else 0
+        rows_max = min(self._rows_written + extra_rows, UPKEEP_ROWS_MAX)
 
-        def change() -> tuple[int, int]:
+        def change() -> tuple[int, int | None]:
             put_back, late_ms = redelivery.put_back(self._rows, database, wall_ms)
             expiry_ms = wall_ms if self._clean(database, rows_max) else database.next_expiry_ms()
-            return put_back, min(filter(None, (late_ms, expiry_ms)), default=0)
+            return put_back, min(filter(None, (late_ms, expiry_ms)), default=None)
 
         put_back, due_ms = self._whole(database, change)
         self._host.counts.redelivered += put_back

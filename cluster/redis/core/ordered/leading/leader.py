@@ -31,7 +31,6 @@ from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.slices import in_slices
 from cluster.redis.core.ordered.leading.space import DatabaseSpace
 from cluster.redis.core.ordered.leading.waiters import STREAM
-from cluster.redis.core.ordered.names import register_key
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -41,6 +40,7 @@ from cluster.redis.core.ordered.storing import (
     EventSettingStore,
     LostPageError,
     StoreFailedError,
+    register_key,
 )
 from cluster.redis.core.ordered.transactions import (
     LOAD_EVENT_SETTING,
@@ -66,6 +66,8 @@ UPKEEP_PAUSE_S: Final = 0.02
 """The pause between two steps of that, while more is due."""
 UPKEEP_MAX_S: Final = 60.0
 """The longest wait for an expiry, since the wall clock may be set meanwhile."""
+UPKEEP_RETRY_S: Final = 6.0
+"""The pause after a step that could not load its pages."""
 HAND_OVER_S: Final = 10.0
 """The least time between two requests to lead instead, since that owner may fail to."""
 RESIGN_S: Final = 0.25
@@ -491,11 +493,13 @@ class _Term:
     def _run_all(
         self, node: NodeId, transactions: Sequence[Transaction]
     ) -> Flow[list[TransactionOutcome]]:
-        outcomes, answer_bytes, failure = list[TransactionOutcome](), 0, None
+        outcomes: list[TransactionOutcome] = []
+        answer_bytes = 0
+        has_store_failed = False
         rows_max = self.executor.rows_used + SHARE_ROWS
         for transaction in transactions:
             is_over = answer_bytes > SHARE_BYTES or self.executor.rows_used > rows_max
-            if failure or is_over or (outcomes and self._scheduler.busy_s > SHARE_S):
+            if has_store_failed or is_over or (outcomes and self._scheduler.busy_s > SHARE_S):
                 outcomes.append(TransactionOutcome(Ending.LATER))
                 continue
             try:
@@ -504,7 +508,8 @@ class _Term:
                 self._suspicion = str(error)
                 outcome = _refused(str(error))
             except StoreFailedError as error:
-                failure = outcome = TransactionOutcome(Ending.UNAVAILABLE, [str(error).encode()])
+                has_store_failed = True
+                outcome = TransactionOutcome(Ending.UNAVAILABLE, [str(error).encode()])
             outcomes.append(outcome)
             answer_bytes += sum(map(len, outcome.answers))
         return outcomes
@@ -518,11 +523,17 @@ class _Term:
         if self._tree.damage and transaction.may_write and not _flushes(transaction):
             return _refused(self._tree.damage)
         has_reserve = self._space.is_full and self._space.has_reserve(transaction.size_bytes)
-        room = {"is_full": self._space.is_full, "has_reserve": has_reserve}
-        run = partial(self.executor.run, node, transaction, **room)
+        run = partial(
+            self.executor.run,
+            node,
+            transaction,
+            is_full=self._space.is_full,
+            has_reserve=has_reserve,
+        )
         outcome = yield from in_slices(self._scheduler, self._host, self._tree, run)
         if self._rows.clears != self._clears:
-            self._clears, self.damage, self._suspicion = self._rows.clears, "", ""
+            self._clears = self._rows.clears
+            self.damage = self._suspicion = ""
             self._tree.changed()
         return outcome
 
@@ -530,7 +541,7 @@ class _Term:
 
     def commit(self, *, has_answers: bool) -> Flow[None]:
         """Do what is due, and replace the register; raises `StoreFailedError`."""
-        head, executor = self._head, self.executor
+        executor = self.executor
         self._tree.is_in_use = True
         if self._upkeep_at <= self._scheduler.now:
             yield from self._upkeep()
@@ -543,41 +554,62 @@ class _Term:
         yield from self._tree.shorten_tail(self._tail_bytes_max())
         unused = yield from self._swept()
         suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
-        kept, began_ms = self._tree.kept, self._scheduler.wall_ms
-        is_new = head.root != self._rows.root or head.keep_until_ms < kept.until_ms
-        is_new = is_new or self.events.has_changed or bool(self.events.log.size_bytes)
-        if has_changed or is_new or self._must_commit or kept.due_at <= self._scheduler.now:
+        began_ms = self._scheduler.wall_ms
+        if has_changed or self._must_commit or self._is_head_outdated():
             unused += self._tree.take_replaced()
-            head.root, head.tail = self._rows.root, self._rows.tail()
-            head.keep_until_ms, self._must_commit = kept.until_ms, False
-            events = self.events.prepare()
-            self._stamp = yield from self._store.commit(self._stamp, head)
-            if events is not None:
-                self.events.send(events)
-            self.checked_at = self._scheduler.now
-            self._unsaved.clear()
-            self._host.counts.commits += 1
+            yield from self._replace_head()
         elif has_answers or unused or suspicion:
             yield from self._store.confirm(self._stamp)
             self.checked_at = self._scheduler.now
-        self._space.add_keys(kept.committed(unused, began_ms))
+        self._space.add_keys(self._tree.kept.committed(unused, began_ms))
         if suspicion and not self.damage:
             self.damage = suspicion
             self._host.outbox.log("error", f"ordered database {self._database}: {suspicion}")
         self._tree.is_in_use = False
         self._tree.trim()
 
+    def _is_head_outdated(self) -> bool:
+        """Whether a checkpoint, a backup or keyspace events need a commit."""
+        kept = self._tree.kept
+        return (
+            self._head.root != self._rows.root
+            or self._head.keep_until_ms < kept.until_ms
+            or kept.due_at <= self._scheduler.now
+            or self.events.has_changed
+            or self.events.log.size_bytes > 0
+        )
+
+    def _replace_head(self) -> Flow[None]:
+        """Write the present state into the register, and then send its keyspace events."""
+        self._head.root = self._rows.root
+        self._head.tail = self._rows.tail()
+        self._head.keep_until_ms = self._tree.kept.until_ms
+        self._must_commit = False
+        events = self.events.prepare()
+        self._stamp = yield from self._store.commit(self._stamp, self._head)
+        if events is not None:
+            self.events.send(events)
+        self.checked_at = self._scheduler.now
+        self._unsaved.clear()
+        self._host.counts.commits += 1
+
     def _upkeep(self) -> Flow[None]:
+        """Remove some of what has expired, undo late pops, and plan the next such step."""
         has_time = self._space.has_few_unused and self._tree.keeps_up
         try:
             due_ms = yield from self._tree.loading(partial(self.executor.upkeep, has_time=has_time))
         except StoreFailedError as error:
             self._note(error, "expired keys cannot be removed now")
-            self._upkeep_at = self._scheduler.now + UPKEEP_MAX_S / 10
+            self._upkeep_at = self._scheduler.now + UPKEEP_RETRY_S
             return
-        wait_s = (due_ms - self._scheduler.wall_ms) / 1000
-        wait_s = UPKEEP_PAUSE_S if wait_s <= 0 else min(max(wait_s, UPKEEP_S), UPKEEP_MAX_S)
-        self._upkeep_at = self._scheduler.now + wait_s if due_ms else inf
+        if due_ms is None:
+            wait_s = inf
+        elif due_ms <= self._scheduler.wall_ms:  # more has expired than one step removes
+            wait_s = UPKEEP_PAUSE_S
+        else:
+            due_in_s = (due_ms - self._scheduler.wall_ms) / 1000
+            wait_s = min(max(due_in_s, UPKEEP_S), UPKEEP_MAX_S)
+        self._upkeep_at = self._scheduler.now + wait_s
 
     def _swept(self) -> Flow[list[bytes]]:
         """The keys of a sweep that are unused, once a commit that begins now has succeeded.
