@@ -59,6 +59,7 @@ from cluster.redis.messages import redis_port_ref
 from cluster.redis.topics.queues import queue_families, queues_topic, scrape
 from cluster.redis.topics.reading import OrderedTopics
 from cluster.redis.topics.storing import OrderedImport
+from cluster.redis.core.event_setting import setting_of, text_of
 from cluster.services.asking import ask
 from cluster.services.messages.anti_entropy import SyncNow
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained
@@ -418,6 +419,7 @@ class ControlApi(ControlAccess):
             "replication_factor": self._config.replication_factor,
             "partitions_without_quorum": voting.without_quorum,
             "keys": max(0, held["records"] - markers - held["records_reserved"]),
+            "keyspace_events": text_of(setting_of(self._config.notify_keyspace_events or "")),
             "ordered_records": held["records_reserved"],
             "records": held["records"],
             "bytes": held["records_bytes"],

@@ -4,8 +4,9 @@ from collections import Counter
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.config.redis_ports import PortKind
 from cluster.management.diagnosis.advice import as_consequence, with_restarts
-from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.findings import Finding, grouped, judged, named
 from cluster.management.diagnosis.node_answers import DAY_S, HOUR_S, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 from cluster.redis.core.refused_commands import ADVICE, RefusalReason
@@ -40,7 +41,8 @@ _MENDED_BY_OPTIONS: Final = (RefusalReason.WRONG_DATABASE, RefusalReason.TOO_LAR
 
 
 def check_redis(situation: Situation) -> Iterator[Finding]:
-    """Report each reason for which commands were refused lately."""
+    """Report each reason for which commands were refused lately, and options that differ."""
+    yield from _check_event_options(situation)
     for reason, (check, headline) in _CHECKS.items():
         if seen := _refused(situation.nodes, reason):
             advice = ADVICE[reason]
@@ -49,6 +51,27 @@ def check_redis(situation: Situation) -> Iterator[Finding]:
             elif reason is RefusalReason.CLIENT_LEFT and situation.is_broken:
                 advice = as_consequence(situation)
             yield judged(check, seen, advice, headline=headline, is_warning=True)
+
+
+def _check_event_options(situation: Situation) -> Iterator[Finding]:
+    """Compare the nodes that may lead a database. Those of 0.5.0 do not tell their option."""
+    options = {
+        node.id: node.status["keyspace_events"] or "off"
+        for node in situation.nodes
+        if "keyspace_events" in node.status and any(node.status[kind.value] for kind in PortKind)
+    }
+    if len(set(options.values())) > 1:
+        advice = (
+            "give all nodes the same --notify-keyspace-events: unless a client has sent CONFIG "
+            "SET, subscribers get only the events that a database's leader is set to send"
+        )
+        yield judged(
+            "one setting for keyspace events",
+            grouped(options),
+            with_restarts(situation, advice),
+            headline="Nodes differ in --notify-keyspace-events",
+            is_warning=True,
+        )
 
 
 def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:

@@ -59,6 +59,7 @@ async def test_status():
             "replication_factor": 3,
             "partitions_without_quorum": 0,
             "keys": 1,
+            "keyspace_events": "",
             "ordered_records": 0,
             "records": 1,
             "bytes": 7,

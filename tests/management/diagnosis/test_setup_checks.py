@@ -11,6 +11,7 @@ from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.host_checks import check_hosts, may_share_hosts
+from cluster.management.diagnosis.redis_checks import check_redis
 from cluster.management.diagnosis.situation import Situation
 from tests.cli.commands.test_doctor import without_third
 from tests.cli.commands.test_survey import status, three_nodes
@@ -45,6 +46,25 @@ def test_owners_share_a_host_although_there_is_another(hosts, owners, seen):
     (found,) = check_hosts(Situation.of(Survey((), statuses, [], partitions=partitions)))
     assert (found.seen if found.is_warning else "") == seen
     assert may_share_hosts(statuses) == hosts.startswith("a")
+
+
+@pytest.mark.parametrize(
+    ("other", "seen"),
+    [
+        ({"keyspace_events": ""}, ["AKE: n1; off: n2"]),
+        ({"keyspace_events": "AKE"}, []),
+        ({"keyspace_events": "", "resp": ""}, []),
+        ({}, []),
+    ],
+    ids=["differs", "agrees", "never leads", "release 0.5.0"],
+)
+def test_nodes_that_may_lead_differ_in_their_keyspace_events(other, seen):
+    ports = {"resp": "host:6379", "resp_ordered": ""}
+    statuses = [
+        Answer(SurveyedMember(name, f"{name}:1"), status(name) | ports | fields)
+        for name, fields in {"n1": {"keyspace_events": "AKE"}, "n2": other}.items()
+    ]
+    assert [each.seen for each in check_redis(Situation.of(Survey((), statuses, [])))] == seen
 
 
 @pytest.mark.slow
