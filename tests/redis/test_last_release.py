@@ -1,6 +1,7 @@
 """Nodes of this release and the last lead for each other; commands that 0.4.0 lacks are refused."""
 
 import random
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import redis
@@ -17,11 +18,14 @@ from tests.process.cluster.test_rolling_upgrade import (
     redis_at,
 )
 from tests.process.kit.raw import UNHURRIED
+from tests.redis.applications.application import wait_for
 
 pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 SIZES = 256, 257, 512, 513, 100_000
 """Around the sizes from which the releases give a string a row of its own, and a large answer."""
+TASK = bytes(1000)
+TASKS = 50
 PROLONG = "redis.call('EXPIRE', KEYS[1], 600) return redis.call('GET', KEYS[1])" + " " * 2000
 
 
@@ -90,6 +94,26 @@ def read_and_change(node, strings):
         assert client.dbsize() == len(strings)
 
 
+def work_under_load(node):
+    """Leave a long tail with tasks and with keys that expire, and a patched bitmap."""
+
+    def work(number):
+        client.pipeline().rpush("tasks", TASK, TASK).set(number, "", ex=2).execute()
+        assert client.lpop("tasks") == TASK
+
+    with redis_at(node, 16) as client, ThreadPoolExecutor(8) as workers:
+        client.set("bits", bytes(2000))
+        client.pipeline().setbit("bits", 1, 1).append("bits", "end").execute()
+        list(workers.map(work, range(TASKS)))
+
+
+def take_all_work(node):
+    with redis_at(node, 16) as client:
+        assert client.lpop("tasks", 2 * TASKS) == [TASK] * TASKS
+        assert client.getdel("bits") == b"@" + bytes(1999) + b"end"
+        wait_for(lambda: client.dbsize() == len(SIZES))
+
+
 def takeovers(node):
     return node.log_path.read_text().count("this node leads ordered database 16")
 
@@ -111,7 +135,9 @@ async def test_each_release_leads_for_the_other_and_reads_what_that_has_stored(t
             await trio.to_thread.run_sync(read_and_change, node, strings)
         assert [*map(takeovers, cluster.nodes)] == [1, 0, 0]
 
+        await trio.to_thread.run_sync(work_under_load, leader)
         await leader.kill()
+        await trio.to_thread.run_sync(take_all_work, others[0])
         await trio.to_thread.run_sync(read_and_change, others[0], strings)
         await leader.restart()
         await trio.to_thread.run_sync(read_and_change, leader, strings)

@@ -23,6 +23,7 @@ import attrs
 
 from chaos.clients.redis.link import Command, ErrorReply
 from chaos.history.transactions import RecordedStep, Verb
+from cluster.redis.core.ordered.commands.layout import SHORT_TEXT_BYTES
 
 TEXT, GUARDED, LIST, MEMBERS = "text", "guarded", "list", "members"
 TASKS: Final = "tasks"
@@ -38,6 +39,8 @@ PADDING: Final = "."
 GONE: Final = "gone"
 """The element that stands for the deletion of a group."""
 
+_UNUSED_BYTES: Final = ("unused",) * (SHORT_TEXT_BYTES - 1)
+"""How a bitmap begins. Its second element makes it a long text, which is patched in place."""
 _READS: Final[Mapping[str, Command]] = {
     "hash": ["HVALS"],
     "set": ["SMEMBERS"],
@@ -150,7 +153,7 @@ class OrderedKeys:
 
     def _raise_byte(self, key: str, element: str) -> Command:
         """Give an element the next byte of a bitmap; returns the command that turns it to 1."""
-        elements = self._in_bytes.setdefault(key, [])
+        elements = self._in_bytes.setdefault(key, [*_UNUSED_BYTES])
         at = len(elements)
         elements.append(element)
         if at % 2:

@@ -55,11 +55,11 @@ from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
 from cluster.parsing.option_table import options_of, release
 from cluster.redis.channels import Channels
+from cluster.redis.core.event_setting import setting_of, text_of
 from cluster.redis.messages import redis_port_ref
 from cluster.redis.topics.queues import queue_families, queues_topic, scrape
 from cluster.redis.topics.reading import OrderedTopics
 from cluster.redis.topics.storing import OrderedImport
-from cluster.redis.core.event_setting import setting_of, text_of
 from cluster.services.asking import ask
 from cluster.services.messages.anti_entropy import SyncNow
 from cluster.services.messages.hint_queue import GetHints, HintStatus, WaitDrained

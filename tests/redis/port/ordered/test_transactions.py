@@ -149,10 +149,10 @@ async def test_a_transaction_that_is_too_large_does_nothing():
     async with ordered(1, ordered_steps_max=30_000) as (_, connect):
         link = await connect("n1")
         await ask(link, "SET", "large", "x" * 1_000_000)
-        error = await say(link, "MULTI", "INCR n", *["STRLEN large"] * 40, "EXEC")
+        error = await say(link, "MULTI", "INCR n", *["BITCOUNT large"] * 40, "EXEC")
         assert error.text.startswith("EXECABORT")
         assert "at most" in error.text
-        assert await say(link, *["STRLEN large"] * 40, "INCR n") == 1
+        assert await say(link, *["BITCOUNT large"] * 40, "INCR n") == 1
 
 
 @pytest.mark.parametrize(
