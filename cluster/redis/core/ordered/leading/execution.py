@@ -333,6 +333,8 @@ class Executor:
 
     def wake(self) -> dict[NodeId, list[int]]:
         """Return the pops that have to be woken, for each node."""
+        if self.waiters.is_idle:
+            return {}
         database = self._own_view()
 
         def length(key: bytes, group: str) -> int:

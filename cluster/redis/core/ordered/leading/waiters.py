@@ -69,6 +69,11 @@ class Waiters:
         return {awaited: len(queue) for awaited, queue in self._queues.items()}
 
     @property
+    def is_idle(self) -> bool:
+        """Whether no pop waits, and `wake` has nothing left to do."""
+        return not (self._all or self._stirred or self._dropped)
+
+    @property
     def due_at(self) -> float:
         """When `wake` has something to do."""
         return -inf if self._stirred or self._dropped else next(iter(self._woken.values()), inf)
