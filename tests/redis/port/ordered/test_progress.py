@@ -86,6 +86,7 @@ async def test_the_lead_follows_the_clients_if_all_are_at_one_node(senders, was_
         await say(await connect("n1"), "INCR n")
         for link in links * 10:
             await say(link, "INCR n")
+        await trio.sleep(0.05)  # a replaced leader needs a round to learn of it
         assert [*leaders(cluster)] == [leader]
         assert await say(links[0], "GET n") == str(1 + 10 * len(links))
 
