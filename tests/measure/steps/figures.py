@@ -14,6 +14,7 @@ from importlib.metadata import version
 from pathlib import Path
 
 import trio
+from loguru import logger
 
 from actors.testing import run_virtual
 from cluster.launch import launch_cluster
@@ -95,6 +96,7 @@ def main():
     given = parser.parse_args()
     if reason := why_incomparable():
         parser.error(reason)
+    logger.disable("cluster")  # the simulated nodes
     measured = measure()
     figures = figures_of(measured)
     committed = json.loads(COMMITTED.read_text())
