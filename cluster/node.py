@@ -54,9 +54,9 @@ from cluster.process.memory import (
 )
 from cluster.process.otlp import check_exporter
 from cluster.process.output import count_dropped, output_in_threads
-from cluster.process.pulse import Pulse
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
+from cluster.process.stall_detector import StallDetector
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
@@ -138,7 +138,7 @@ async def _as_process(
     with collector_watched(node.registry):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(follow_signals, signals, stop, node.system.stop, boots.reload)
-            nursery.start_soon(Pulse(node.system.trace).run)
+            nursery.start_soon(StallDetector(node.system.trace).run)
             nursery.start_soon(collect_rarely_under_load)
             nursery.start_soon(memory.follow, partial(_log_resize, node.config))
             nursery.start_soon(release_memory_when_tight, machine)

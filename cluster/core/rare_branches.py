@@ -14,7 +14,7 @@ from typing import Final
 class Rare(Enum):
     """A rare branch; the value says what has happened there."""
 
-    ASKED_FIRST = "a write asks for the stamps of a quorum, since its owners are not calm"
+    ASKED_FIRST = "a write asks for the stamps of a quorum, since its owners are not healthy"
     ASKED_AFTER_REFUSAL = "a write asks first only because an owner has lately refused messages"
     GUESS_RESTAMPED = "a coordinator gives a refused guess a new stamp"
     GUESS_UNDECIDED = "a quorum has answered a guess without a decision, so its key is read"

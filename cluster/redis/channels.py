@@ -63,7 +63,7 @@ class ChannelListener:
     Args:
         protocol: returns the version of the protocol that it speaks.
         kept: counts the messages that wait; it cuts the client off if others need their room.
-        party: returns the identity or address that they count for.
+        tenant: returns the identity or address that they count for.
         may_hear: returns whether it may hear of a key, or a channel that begins as those of events.
 
     Attributes:
@@ -80,7 +80,7 @@ class ChannelListener:
         self,
         protocol: Callable[[], int],
         kept: KeptBytes,
-        party: Callable[[], str],
+        tenant: Callable[[], str],
         may_hear: Callable[[bytes], bool] = lambda _: True,
     ) -> None:
         self.may_hear: Final = may_hear
@@ -93,7 +93,7 @@ class ChannelListener:
         self.taken = 0
         self.room: Final = trio.CancelScope()
         self._kept: Final = kept
-        self._holding: Final = kept.holding(Held.MESSAGES, party, self.lose_room)
+        self._reservation: Final = kept.reservation(Held.MESSAGES, tenant, self.lose_room)
         self._waiting: Final = deque[SharedBytes]()
         self._heard = trio.Event()
 
@@ -114,13 +114,13 @@ class ChannelListener:
         message = written.get(protocol)
         if message is None:
             message = written[protocol] = SharedBytes(encoded(Push(parts), protocol))
-        if self._holding.size_bytes > WAITING_BYTES_MAX:
+        if self._reservation.size_bytes > WAITING_BYTES_MAX:
             self._kept.losses[Held.MESSAGES] += 1
             self.lose_room()
             return
         self._waiting.append(message)
-        self._holding.share(message)
-        if message.holders == 1 and not self._kept.make_room(self._holding):  # once for all
+        self._reservation.share(message)
+        if message.holders == 1 and not self._kept.make_room(self._reservation):  # once for all
             self.lose_room()
         self._heard.set()
 
@@ -133,7 +133,7 @@ class ChannelListener:
         """Pass on no further message."""
         self.why_cut_off = self.why_cut_off or why
         self._waiting.clear()
-        self._holding.clear()
+        self._reservation.clear()
         self._heard.set()
 
     @property
@@ -162,7 +162,7 @@ class ChannelListener:
         try:
             yield b"".join([each.data for each in some])
         finally:
-            self._holding.unshare(some)
+            self._reservation.unshare(some)
 
 
 class Channels:

@@ -15,7 +15,7 @@ from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.messages.anti_entropy import Burst, DigestHeard, MarkDirty, SyncNow
 from cluster.services.messages.failure_detector import (
     ForgetMember,
-    IsShaky,
+    IsDegraded,
     Leave,
     LinkTo,
     MemberVerdict,
@@ -192,7 +192,7 @@ ToFailureDetector: TypeAlias = (
     | SwimHeard
     | ProbeNow
     | Leave
-    | IsShaky
+    | IsDegraded
     | Republish[MemberVerdict]
 )
 

@@ -16,9 +16,9 @@ from cluster.wire.control import ControlReply, ControlRequest
 from cluster.wire.handshake import Challenge, Hello, Proof, Reject, Welcome
 
 BUSY: Final = 1
-SHAKY: Final = 2
-"""The bits of a node's *strain*, which it tells in each frame to a client. At a busy node, clients
-wait long for their turns. A shaky node gets late answers from most of its peers. Releases up to
+DEGRADED: Final = 2
+"""A node's *health flags*, which it tells in each frame to a client. At a busy node, clients
+wait long for their turns. A degraded node gets late answers from most of its peers. Releases up to
 0.5.0 neither send nor read that."""
 
 
@@ -81,7 +81,8 @@ class Frame:
     header: FrameHeader
     messages: list[Any]
     trailer: int = 0
-    """From a client its ticket (`core.membership.tickets`), from a node its strain; 0: none."""
+    """From a client its ticket (`core.membership.tickets`), from a node its health flags; 0:
+    none."""
 
 
 CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(

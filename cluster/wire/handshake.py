@@ -188,7 +188,7 @@ class Welcome:
             writes when they are full: only an owner can do that before anything is written.
         roots: its cluster ids and its boot; empty up to release 0.3.0.
         ticket_before: that of the last frame of a client's session; 0: none is known.
-        strain: as in the trailer of its frames to clients; 0 up to release 0.5.0.
+        health_flags: as in the trailer of its frames to clients; 0 up to release 0.5.0.
     """
 
     version: int
@@ -207,7 +207,7 @@ class Welcome:
     takes_any_keys: bool = False
     roots: list[int] = attrs.field(factory=list)
     ticket_before: int = 0
-    strain: int = 0
+    health_flags: int = 0
 
 
 @attrs.frozen

@@ -334,7 +334,7 @@ class ClientCore:
         if node is None:
             return
         link.heard_at = now
-        self._links.note_strain(link, welcome.strain, now)
+        self._links.note_health_flags(link, welcome.health_flags, now)
         self.time.welcomed(welcome.wall_ms, now)
         self._adopt_limits(link, welcome)
         # The ring of the only node holds even if it seems older: a cluster that was lost completely
@@ -481,9 +481,9 @@ class ClientCore:
         header: FrameHeader,
         messages: Sequence[Any],
         now: float,
-        strain: int = 0,
+        health_flags: int = 0,
     ) -> bool:
-        """Handle a frame that has arrived on a connection, with the strain that its node tells.
+        """Handle a frame that has arrived on a connection, with the health flags of its node.
 
         Returns:
             Whether requests have waited for this frame. The next `send_now` sends them. Until
@@ -498,8 +498,8 @@ class ClientCore:
             direct.clock.hear(reading, now)
         link.heard_at = now
         link.heard_count += len(messages)
-        if strain or link.is_shaky:
-            self._handle_strain(link, strain, now)
+        if health_flags or link.is_degraded:
+            self._handle_health_flags(link, health_flags, now)
         for message in messages:
             if direct is not None and direct.take(link, message, now):
                 continue
@@ -517,9 +517,9 @@ class ClientCore:
             return False
         return not link.gathering and not link.writing
 
-    def _handle_strain(self, link: ClientLink, strain: int, now: float) -> None:
-        """Route around a node that has become shaky, also with the writes that were held for it."""
-        if self._links.note_strain(link, strain, now):
+    def _handle_health_flags(self, link: ClientLink, health_flags: int, now: float) -> None:
+        """Route around a newly degraded node, also with the writes that were held for it."""
+        if self._links.note_health_flags(link, health_flags, now):
             self._reroute(now)
             if link.is_shunned:
                 self._operations.move_unsent(link)
@@ -651,7 +651,7 @@ class ClientCore:
         absent = self._operations.absent
         expected, expected_until = self._links.expected(now)
         expected -= absent
-        self._links.shun_shaky(now)
+        self._links.shun_degraded(now)
         usable = [link for link in members if link.node_id not in absent]
         if expected and all(link.is_shunned for link in usable):
             usable = []  # Requests wait a moment for a better node.

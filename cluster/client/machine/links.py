@@ -27,7 +27,7 @@ from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.values import Level
-from cluster.wire.client_messages import BUSY, SHAKY
+from cluster.wire.client_messages import BUSY, DEGRADED
 from cluster.wire.handshake import Welcome
 
 DIAL_BACKOFF_FIRST_S: Final = 0.1
@@ -137,7 +137,7 @@ class ClientLink:
     """The members that the last such request has named; see `Links.unreached`."""
     failed_at: float = -inf
     """When a request last timed out at the node, or the node reached too few owners for one."""
-    is_shaky: bool = False
+    is_degraded: bool = False
     """Whether the node has said in its last frame that most peers answer it late."""
     is_shunned: bool = False
     """Whether other nodes are asked first for that reason."""
@@ -266,7 +266,7 @@ class Links:
         """Return when the next avoided node can be asked again; inf: no node is avoided."""
         until = [link.avoided_until for link in self.up.values()]
         until += [link.lagging_until for link in self.up.values()]
-        until += [self.busy_until for link in self.up.values() if link.is_shaky]
+        until += [self.busy_until for link in self.up.values() if link.is_degraded]
         return min((each for each in until if each > now), default=inf)
 
     def note_silence(self) -> float:
@@ -282,20 +282,20 @@ class Links:
             self._silent_since = inf
         return self._silent_since
 
-    def note_strain(self, link: ClientLink, strain: int, now: float) -> bool:
+    def note_health_flags(self, link: ClientLink, health_flags: int, now: float) -> bool:
         """Take what a node says about itself; returns whether the routes have to be renewed."""
-        was_shaky = link.is_shaky
-        link.is_shaky = bool(strain & SHAKY)
-        if strain & BUSY:
+        was_degraded = link.is_degraded
+        link.is_degraded = bool(health_flags & DEGRADED)
+        if health_flags & BUSY:
             self.busy_until = now + BUSY_S
-        return link.is_shaky != was_shaky or (link.is_shunned and now < self.busy_until)
+        return link.is_degraded != was_degraded or (link.is_shunned and now < self.busy_until)
 
-    def shun_shaky(self, now: float) -> None:
-        """Avoid the shaky nodes, unless they are most, or load may be the cause."""
-        shaky = sum(link.is_shaky for link in self.up.values())
-        can_spare = 2 * shaky < len(self.members) and now >= self.busy_until
+    def shun_degraded(self, now: float) -> None:
+        """Avoid the degraded nodes, unless they are most, or load may be the cause."""
+        degraded = sum(link.is_degraded for link in self.up.values())
+        can_spare = 2 * degraded < len(self.members) and now >= self.busy_until
         for link in self.up.values():
-            link.is_shunned = link.is_shaky and can_spare
+            link.is_shunned = link.is_degraded and can_spare
 
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""

@@ -77,7 +77,7 @@ class SwimOutput:
         verdicts: members whose observed state has changed, in this order.
         probe_times_s: response times of the members that have just answered, in seconds.
         late: those of these members whose ping had to be repeated.
-        is_shaky: see `Prober.shaky_until`.
+        is_degraded: see `Prober.degraded_until`.
         has_left: whether all members have acknowledged that this node leaves, or did not answer.
         wake_at: when to call `wake`, on the clock whose time is passed in.
     """
@@ -86,7 +86,7 @@ class SwimOutput:
     verdicts: Sequence[MemberChange]
     probe_times_s: Sequence[float]
     late: Sequence[NodeId]
-    is_shaky: bool
+    is_degraded: bool
     has_left: bool
     wake_at: float
 
@@ -355,8 +355,10 @@ class Swim:
         times, self._prober.times_s = self._prober.times_s, []
         late, self._prober.late = self._prober.late, []
         has_left = self._farewells is not None and not self._farewells
-        is_shaky = own_now < self._prober.shaky_until
-        return SwimOutput(self._sender.take(), verdicts, times, late, is_shaky, has_left, wake_at)
+        is_degraded = own_now < self._prober.degraded_until
+        return SwimOutput(
+            self._sender.take(), verdicts, times, late, is_degraded, has_left, wake_at
+        )
 
 
 def _ends_at(member: KnownMember) -> float:

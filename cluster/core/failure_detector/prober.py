@@ -26,7 +26,7 @@ LOOKERS: Final = 8
 REPROBE_AFTER_S: Final = 0.2
 """A member that answered within this time is not probed again on request."""
 
-SHAKY_S: Final = 30.0
+DEGRADED_S: Final = 30.0
 """How long a late answer counts against this node."""
 WITNESSES_MIN: Final = 2
 """The late answers of one member do not show at which end the fault is."""
@@ -52,8 +52,9 @@ class Prober:
         """How long members took to answer, since this list was last taken."""
         self.late: list[NodeId] = []
         """Those of them whose ping had to be repeated."""
-        self.shaky_until = -inf
-        """Until when this node is *shaky*: most members answer it late, so the fault is its own."""
+        self.degraded_until = -inf
+        """Until when this node is *degraded*: most members answer it late, so the fault is its
+        own."""
         self._late_at: dict[NodeId, float] = {}
 
     @property
@@ -225,7 +226,7 @@ class Prober:
         needed = max(WITNESSES_MIN, peers // 2 + 1)
         times = sorted(self._late_at.values())
         if len(times) >= needed:
-            self.shaky_until = times[-needed] + SHAKY_S
+            self.degraded_until = times[-needed] + DEGRADED_S
 
     def on_indirect_ack(
         self, helper: KnownMember, ack: IndirectAck, own_now: float, wall_ms: int

@@ -60,7 +60,7 @@ OUT_OF_ORDER_SHARE: Final = 0.75
 
 @attrs.define(eq=False)
 class FairAccount:
-    """The party on whose account connections are served, such as an identity.
+    """The tenant on whose account connections are served, such as an identity.
 
     Attributes:
         in_line: how many of its connections wait for a turn.

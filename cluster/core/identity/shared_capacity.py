@@ -1,14 +1,14 @@
-"""Room that parties share: the party that has the most makes room for others.
+"""Room that tenants share: the tenant that has the most makes room for others.
 
 A node has room for a limited number of connections or half-open handshakes, and for a limited
-number of bytes that it keeps for others. Each holder belongs to a party: the identity behind its
-connection, or the network address while no identity is known. So no party can keep the others out
+number of bytes that it keeps for others. Each holder belongs to a tenant: the identity behind its
+connection, or the network address while no identity is known. So no tenant can keep the others out
 by taking everything.
 
 While there is room, every newcomer gets it. Otherwise it gets the room of other holders:
 
-* of the party with the most, if the newcomer's party has less even afterwards;
-* else of holders of the largest parties that are due: they are idle, or have taken longer than
+* of the tenant with the most, if the newcomer's tenant has less even afterwards;
+* else of holders of the largest tenants that are due: they are idle, or have taken longer than
   usual.
 
 This module reads no clock: times are passed in.
@@ -26,7 +26,7 @@ class SharedCapacity(Generic[T]):
     Args:
         size: places or bytes. It may change at any time; a change alone ends no holder.
         due: returns the time from which a holder makes room for any newcomer. Earlier, it makes
-            room only for those of smaller parties.
+            room only for those of smaller tenants.
         end: called with a holder that has lost its room.
         least_s: how long a holder may stay in any case.
     """
@@ -44,32 +44,32 @@ class SharedCapacity(Generic[T]):
         self._due: Final = due
         self._end: Final = end
         self._least_s: Final = least_s
-        self._parties: Final[dict[str, dict[T, int]]] = {}
-        """By party: the places or bytes of each holder, oldest first."""
+        self._tenants: Final[dict[str, dict[T, int]]] = {}
+        """By tenant: the places or bytes of each holder, oldest first."""
         self._came: Final[dict[T, tuple[str, float]]] = {}
-        """The party of each holder, and when it came."""
+        """The tenant of each holder, and when it came."""
 
     def __len__(self) -> int:
         return len(self._came)
 
-    def has(self, party: str) -> bool:
-        """Whether a party has any room now."""
-        return party in self._parties
+    def has(self, tenant: str) -> bool:
+        """Whether a tenant has any room now."""
+        return tenant in self._tenants
 
-    def enter(self, party: str, holder: T, now: float, amount: int = 1) -> bool:
+    def enter(self, tenant: str, holder: T, now: float, amount: int = 1) -> bool:
         """Give a newcomer room; returns False if there is none for it.
 
         An empty room has room for anything.
         """
         while self.taken + amount > self.size and (self.taken or not self.size):
-            own = sum(self._parties.get(party, {}).values())
+            own = sum(self._tenants.get(tenant, {}).values())
             other = self._who_leaves(own + amount, now)
             if other is None:
                 return False
             self.leave(other)
             self._end(other)
-        self._parties.setdefault(party, {})[holder] = amount
-        self._came[holder] = party, now
+        self._tenants.setdefault(tenant, {})[holder] = amount
+        self._came[holder] = tenant, now
         self.taken += amount
         return True
 
@@ -77,15 +77,15 @@ class SharedCapacity(Generic[T]):
         """Free the room of a holder, if it still has some."""
         came = self._came.pop(holder, None)
         if came is not None:
-            party, _ = came
-            holders = self._parties[party]
+            tenant, _ = came
+            holders = self._tenants[tenant]
             self.taken -= holders.pop(holder)
             if not holders:
-                del self._parties[party]
+                del self._tenants[tenant]
 
     def _who_leaves(self, own: int, now: float) -> T | None:
-        """The holder that makes room for a party that is to have `own`."""
-        sizes = [(sum(holders.values()), holders) for holders in self._parties.values()]
+        """The holder that makes room for a tenant that is to have `own`."""
+        sizes = [(sum(holders.values()), holders) for holders in self._tenants.values()]
         most = max((size for size, _ in sizes), default=0)
         largest = (holder for size, holders in sizes if size == most for holder in holders)
         holder = min(largest, key=self._due, default=None)

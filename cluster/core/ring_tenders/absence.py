@@ -89,7 +89,8 @@ class Observation:
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_too_small: whether it is undersized, and has lately refused records.
-        is_shaky: whether most peers answer it late, so that missing comparisons are its own fault.
+        is_degraded: whether most peers answer it late, so that missing comparisons are its own
+            fault.
         is_hasty: whether to act at once, as if memory were short; only simulations set it.
     """
 
@@ -104,7 +105,7 @@ class Observation:
     marker_bytes: int
     is_disk_behind: bool = False
     is_too_small: bool = False
-    is_shaky: bool = False
+    is_degraded: bool = False
     is_hasty: bool = False
 
     def is_whole(self, node: NodeId) -> bool:
@@ -246,7 +247,7 @@ class AbsenceWatch:
             for node, peer in self._peers.items()
             if peer.pressed is not None and seen.now_s - peer.pressed.now_s >= self._patience_s
         }
-        if seen.is_shaky and not pressed.keys() <= seen.lost:
+        if seen.is_degraded and not pressed.keys() <= seen.lost:
             return set()
         for node in seen.compared.keys() - pressed.keys():
             compared = (seen.compared[node] - at.compared.get(node, 0) for at in pressed.values())
@@ -265,7 +266,7 @@ class AbsenceWatch:
         if view.is_changing or seen.is_disk_behind:
             return False
         has_broken_link = not holders <= seen.reachable | seen.lost
-        has_waited = seen.is_hasty or not (seen.is_shaky or _is_in_pause(own, seen.wall_ms))
+        has_waited = seen.is_hasty or not (seen.is_degraded or _is_in_pause(own, seen.wall_ms))
         return is_needed or (has_waited and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:

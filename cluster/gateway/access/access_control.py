@@ -137,7 +137,7 @@ class Principal:
         return self.name or place_of(self.remote)
 
     @property
-    def party(self) -> str:
+    def tenant(self) -> str:
         """The name under which it shares what the node keeps for clients; see `buffer_limit`.
 
         Where there are identities, all anonymous clients share as one. Credentials that are no

@@ -5,11 +5,12 @@ once there is room for the whole of it. These take half of the budget at most, a
 `SharedCapacity`.
 
 Other bytes cannot wait, such as the messages for a subscriber or the commands of a transaction. A
-client holds them in a `Holding`. Holdings may take all that is left. Beyond that, the party that
-holds the most makes room: it loses its largest holding. One that has stalled counts many times.
+client holds them in a `Reservation`. Reservations may take all that is left. Beyond that, the
+tenant that holds the most makes room: it loses its largest reservation. One that has stalled counts
+many times.
 
 Ordered databases keep to their parts of the budget by themselves (`redis.core.ordered.budget`).
-What they use is not left for holdings.
+What they use is not left for reservations.
 """
 
 import enum
@@ -35,22 +36,22 @@ BUDGET_BYTES_MAX: Final = 2 << 30
 """The budget of a node that has plenty of memory."""
 
 REFERENCE_BYTES: Final = 160
-"""Memory that each holding of shared bytes takes beside them."""
+"""Memory that each reservation of shared bytes takes beside them."""
 
 STALLED_FACTOR: Final = 16
-"""A holding that has stalled counts this many times, by itself and for its party."""
+"""A reservation that has stalled counts this many times, by itself and for its tenant."""
 
 STALLED_MESSAGES_BYTES: Final = 32 << 20
 """Most bytes of messages for a subscriber that has stalled, however much room the node has."""
 
 SPARED_SHARE: Final = 8
-"""Holdings may take this part of the budget even while pinned ones take all of it."""
+"""Reservations may take this part of the budget even while pinned ones take all of it."""
 ORDERED_EIGHTHS: Final = 3
 """They may take up to so many eighths more while ordered databases use that. These always work on
 one large command, and its answer must not be lost for its own copies."""
 
 BUGGIFIED_RATE: Final = 0.01
-"""How often a holding that grows finds the budget used up, if buggify chooses that."""
+"""How often a reservation that grows finds the budget used up, if buggify chooses that."""
 
 _TRANSFER: Final = "transfer"
 """The kind of loss of something that had waited for its room."""
@@ -62,13 +63,13 @@ LEAST_S: Final = 0.25
 USUAL_S: Final = 5.0
 USUAL_BYTES_PER_S: Final = 1 << 20
 """A client is slow after `USUAL_S`, and another second for each `USUAL_BYTES_PER_S` bytes. Others
-then get the room even if they belong to the same party."""
+then get the room even if they belong to the same tenant."""
 
 LOOK_AGAIN_S: Final = 0.25
 """How often something that waits for room looks whether others have become slow."""
 TURN_S: Final = 1.0
-"""After this wait for room, newcomers of the same party no longer pass. Those of other parties do
-not either, if the party that waits has no room at all."""
+"""After this wait for room, newcomers of the same tenant no longer pass. Those of other tenants do
+not either, if the tenant that waits has no room at all."""
 WOKEN: Final = 8
 """How many of those that have waited for longest are looked at when room becomes free."""
 
@@ -90,13 +91,13 @@ class Kept:
 class _Waiting:
     """Something that waits for room."""
 
-    party: str
+    tenant: str
     since: float
     freed: trio.Event = attrs.field(factory=trio.Event)
 
 
 class Held(enum.StrEnum):
-    """What a holding consists of."""
+    """What a reservation consists of."""
 
     ANSWERS = "answers"
     MESSAGES = "messages"
@@ -107,14 +108,14 @@ class Held(enum.StrEnum):
 
 @attrs.define(eq=False)
 class SharedBytes:
-    """Bytes that several holdings refer to. The budget counts them once."""
+    """Bytes that several reservations refer to. The budget counts them once."""
 
     data: bytes
     holders: int = 0
 
 
-class Holding:
-    """Bytes of one client that cannot wait for room. `KeptBytes.holding` creates it.
+class Reservation:
+    """Bytes of one client that cannot wait for room. `KeptBytes.reservation` creates it.
 
     Attributes:
         size_bytes: how many there are, including those that it shares.
@@ -123,11 +124,11 @@ class Holding:
     """
 
     def __init__(
-        self, kept: "KeptBytes", kind: Held, party: Callable[[], str], end: Callable[[], None]
+        self, kept: "KeptBytes", kind: Held, tenant: Callable[[], str], end: Callable[[], None]
     ) -> None:
         self._kept: Final = kept
         self.kind: Final = kind
-        self.party: Final = party
+        self.tenant: Final = tenant
         self.end: Final = end
         self.size_bytes = 0
         self.is_pinned = False
@@ -138,7 +139,7 @@ class Holding:
 
     def grow(self, size_bytes: int) -> bool:
         """Hold more bytes, at the cost of others if need be. Returns False if there is no room."""
-        if self.kind is Held.TRANSACTION:  # in all others, progress makes a holding smaller
+        if self.kind is Held.TRANSACTION:  # in all others, progress makes a reservation smaller
             self.note_progress()
         self.add(size_bytes)
         if self._kept.make_room(self):
@@ -148,20 +149,20 @@ class Holding:
         return False
 
     def add(self, size_bytes: int) -> None:
-        """Count bytes that are held already. The next holding that grows makes room for them."""
+        """Count bytes held already. The next reservation that grows makes room for them."""
         self._own_bytes += size_bytes
         self._count(size_bytes, size_bytes)
 
     def shrink(self, size_bytes: int) -> None:
-        """Hold fewer bytes. A holding that was cleared stays empty."""
+        """Hold fewer bytes. A reservation that was cleared stays empty."""
         size_bytes = min(size_bytes, self._own_bytes)
         self._own_bytes -= size_bytes
         self._count(-size_bytes, -size_bytes)
         self.note_progress()
 
     def share(self, shared: SharedBytes) -> None:
-        """Count bytes that other holdings may refer to as well; as `add`."""
-        assert shared not in self._shared, "a holding refers to them once"
+        """Count bytes that other reservations may refer to as well; as `add`."""
+        assert shared not in self._shared, "a reservation refers to them once"
         self._shared[shared] = None
         shared.holders += 1
         size_bytes = len(shared.data) + REFERENCE_BYTES
@@ -194,8 +195,8 @@ class Holding:
         return self.kind is not Held.SUBSCRIPTIONS and now >= self._moved_at + USUAL_S
 
     @staticmethod
-    def bytes_of(some: Collection["Holding"]) -> int:
-        """The memory that these holdings take together; what they share counts once."""
+    def bytes_of(some: Collection["Reservation"]) -> int:
+        """The memory that these reservations take together; what they share counts once."""
         shared = set[SharedBytes]().union(*(each._shared for each in some))  # noqa: SLF001
         own_bytes = sum(each._unshared_bytes() for each in some)  # noqa: SLF001
         return own_bytes + sum(len(each.data) for each in shared)
@@ -205,7 +206,7 @@ class Holding:
 
     @contextmanager
     def pinned(self) -> Iterator[None]:
-        """Let no other holding have its room during the block. It may still fail to grow."""
+        """Let no other reservation have its room during the block. It may still fail to grow."""
         self.is_pinned = True
         try:
             yield
@@ -230,7 +231,7 @@ class KeptBytes:
 
     Attributes:
         waiting_max: most bytes of things that can wait for room, if the budget is large enough.
-        losses: how often a client has lost a holding or could not enlarge it, by kind.
+        losses: how often a client has lost a reservation or could not enlarge it, by kind.
     """
 
     def __init__(
@@ -247,7 +248,7 @@ class KeptBytes:
         )
         self._waiting: Final[dict[_Waiting, None]] = {}
         """What waits for room, oldest first."""
-        self._holdings: Final[dict[Holding, None]] = {}
+        self._reservations: Final[dict[Reservation, None]] = {}
         """Those that are not empty."""
         self._held_bytes = 0
         self._ordered_bytes = 0
@@ -291,20 +292,20 @@ class KeptBytes:
         """How many more bytes can be kept without a loss for any client; negative: too many are."""
         return self.budget() - self.used_bytes
 
-    def has_room(self, party: str, size_bytes: int) -> bool:
+    def has_room(self, tenant: str, size_bytes: int) -> bool:
         """Whether something can be kept without a wait, and without an end for others."""
-        has_turn = not self._waiting or self._has_turn(party)
+        has_turn = not self._waiting or self._has_turn(tenant)
         fits = self._capacity.taken + size_bytes <= self._capacity_bytes()
         return has_turn and fits and size_bytes <= self.free_bytes
 
-    def enter(self, party: str, size_bytes: int, end: Callable[[], None]) -> Kept | None:
+    def enter(self, tenant: str, size_bytes: int, end: Callable[[], None]) -> Kept | None:
         """Keep something from now on; returns None if there is no room."""
         now = trio.current_time()
         kept = Kept(now + USUAL_S + size_bytes / USUAL_BYTES_PER_S, end)
         self._capacity.size = self._capacity_bytes()
-        if not self._capacity.enter(party, kept, now, size_bytes):
+        if not self._capacity.enter(tenant, kept, now, size_bytes):
             return None
-        losers = self._losers(party)
+        losers = self._losers(tenant)
         while self.free_bytes < 0 and (loser := next(losers, None)) is not None:
             self._drop(loser)
         return kept
@@ -324,7 +325,7 @@ class KeptBytes:
     @asynccontextmanager
     async def keeping(
         self,
-        party: str,
+        tenant: str,
         size_bytes: int,
         on_loss: Callable[[trio.CancelScope], None] = trio.CancelScope.cancel,
     ) -> AsyncIterator[trio.CancelScope]:
@@ -334,25 +335,25 @@ class KeptBytes:
         """
         with trio.CancelScope() as scope:
             end = partial(on_loss, scope)
-            kept = self.enter(party, size_bytes, end) if self._has_turn(party) else None
+            kept = self.enter(tenant, size_bytes, end) if self._has_turn(tenant) else None
             if kept is None:
-                kept = await self._wait(party, size_bytes, end)
+                kept = await self._wait(tenant, size_bytes, end)
             self._wake()  # there may be room for more
             try:
                 yield scope
             finally:
                 self.leave(kept)
 
-    async def _wait(self, party: str, size_bytes: int, end: Callable[[], None]) -> Kept:
-        own = _Waiting(party, trio.current_time())
+    async def _wait(self, tenant: str, size_bytes: int, end: Callable[[], None]) -> Kept:
+        own = _Waiting(tenant, trio.current_time())
         self._waiting[own] = None
         try:
             while True:
                 with trio.move_on_after(LOOK_AGAIN_S):
                     await own.freed.wait()
                 own.freed = trio.Event()
-                if self._has_turn(party, own):
-                    kept = self.enter(party, size_bytes, end)
+                if self._has_turn(tenant, own):
+                    kept = self.enter(tenant, size_bytes, end)
                     if kept is not None:
                         return kept
         finally:
@@ -362,42 +363,44 @@ class KeptBytes:
         for each in islice(self._waiting, WOKEN):
             each.freed.set()
 
-    def _has_turn(self, party: str, own: _Waiting | None = None) -> bool:
+    def _has_turn(self, tenant: str, own: _Waiting | None = None) -> bool:
         """Whether a newcomer, or one that waits, need not let others go first; see `TURN_S`."""
         until = trio.current_time() - TURN_S
         for other in islice(self._waiting, WOKEN):
             if other is own or other.since > until:
                 return True
-            if other.party == party or not self._capacity.has(other.party):
+            if other.tenant == tenant or not self._capacity.has(other.tenant):
                 return False
         return True
 
-    # ------------------------------------------------------------------ holdings
+    # ------------------------------------------------------------------ reservations
 
-    def holding(self, kind: Held, party: Callable[[], str], end: Callable[[], None]) -> Holding:
-        """Create an empty holding.
+    def reservation(
+        self, kind: Held, tenant: Callable[[], str], end: Callable[[], None]
+    ) -> Reservation:
+        """Create an empty reservation.
 
         Args:
             kind: what it consists of.
-            party: returns the identity or address that its bytes count for.
+            tenant: returns the identity or address that its bytes count for.
             end: called if others get its room. It is empty by then, and its bytes are to be freed.
         """
-        return Holding(self, kind, party, end)
+        return Reservation(self, kind, tenant, end)
 
-    def count(self, holding: Holding, more_bytes: int) -> None:
-        """Note that a holding has changed, and all of them together by this many bytes."""
+    def count(self, reservation: Reservation, more_bytes: int) -> None:
+        """Note that a reservation has changed, and all of them together by this many bytes."""
         self._held_bytes += more_bytes
-        if holding.size_bytes:
-            self._holdings[holding] = None
+        if reservation.size_bytes:
+            self._reservations[reservation] = None
         else:
-            self._holdings.pop(holding, None)
+            self._reservations.pop(reservation, None)
 
-    def make_room(self, grown: Holding) -> bool:
-        """End other holdings until the budget is kept; False if the one that has grown is next."""
+    def make_room(self, grown: Reservation) -> bool:
+        """End other reservations until the budget is kept; False if the grown one is next."""
         is_short = self._buggify("clients_run_out_of_memory", BUGGIFIED_RATE)
         if not is_short and self.free_bytes >= 0:
             return True
-        for loser in self._losers(grown.party(), grown, spares=not is_short):
+        for loser in self._losers(grown.tenant(), grown, spares=not is_short):
             if loser is grown:
                 self.losses[grown.kind] += 1
                 return False
@@ -407,88 +410,92 @@ class KeptBytes:
         return True
 
     async def watch_stalled(self) -> None:
-        """Look for stalled holdings until cancelled: without new bytes nothing else ends them."""
+        """Look for stalled reservations until cancelled: else only new bytes end them."""
         while True:
             await trio.sleep(USUAL_S)
             self._drop_stalled()
 
     def _drop_stalled(self) -> None:
-        """End stalled holdings that are too large, or for which the budget has become too small."""
+        """End stalled reservations that are too large, or for which the budget is now too small."""
         now = trio.current_time()
-        stalled = [each for each in self._holdings if not each.is_pinned and each.has_stalled(now)]
+        stalled = [
+            each for each in self._reservations if not each.is_pinned and each.has_stalled(now)
+        ]
         for each in sorted(stalled, key=lambda each: each.size_bytes, reverse=True):
             is_large = each.kind is Held.MESSAGES and each.size_bytes > STALLED_MESSAGES_BYTES
             if is_large or (each.size_bytes and self.free_bytes < 0):
                 self._drop(each)
 
     def _losers(
-        self, party: str, grown: Holding | None = None, *, spares: bool = True
-    ) -> Iterator[Holding]:
-        """Yield the holdings that make room for a party, while the excess is due to holdings.
+        self, tenant: str, grown: Reservation | None = None, *, spares: bool = True
+    ) -> Iterator[Reservation]:
+        """Yield the reservations that make room for a tenant, while reservations cause the excess.
 
         The caller drops each one before it takes the next. Answers that are being read stay for
-        their own party, which would only repeat the work.
+        their own tenant, which would only repeat the work.
         """
         now = trio.current_time()
-        pinned = {each for each in self._holdings if each.is_pinned and each is not grown}
-        spared_bytes = Holding.bytes_of(pinned) + self._least_for_holdings() if spares else 0
+        pinned = {each for each in self._reservations if each.is_pinned and each is not grown}
+        spared_bytes = (
+            Reservation.bytes_of(pinned) + self._least_for_reservations() if spares else 0
+        )
         if self._held_bytes <= spared_bytes:
             return
-        by_party = defaultdict[str, list[Holding]](list)
-        for each in self._holdings:
+        by_tenant = defaultdict[str, list[Reservation]](list)
+        for each in self._reservations:
             if each not in pinned:
-                by_party[each.party()].append(each)
+                by_tenant[each.tenant()].append(each)
 
-        def may_lose(each: Holding) -> bool:
+        def may_lose(each: Reservation) -> bool:
             if each is grown or each.kind is not Held.ANSWERS or each.has_stalled(now):
                 return True
-            return each.party() != party and now >= each.began_at + LEAST_S
+            return each.tenant() != tenant and now >= each.began_at + LEAST_S
 
-        def factor(each: Holding) -> int:
+        def factor(each: Reservation) -> int:
             return STALLED_FACTOR if each.has_stalled(now) else 1
 
-        def weight(each: Holding) -> int:
+        def weight(each: Reservation) -> int:
             return each.size_bytes * factor(each)
 
-        weights = {name: _weight_of(some, now) for name, some in by_party.items()}
+        weights = {name: _weight_of(some, now) for name, some in by_tenant.items()}
         queues = {
             name: sorted(filter(may_lose, reversed(some)), key=weight)
-            for name, some in by_party.items()
+            for name, some in by_tenant.items()
         }
         while self._held_bytes > spared_bytes and any(queues.values()):
             heaviest = max(filter(queues.__getitem__, queues), key=weights.__getitem__)
             loser = queues[heaviest].pop()
-            if loser.size_bytes:  # else it has ended with another holding of its client
+            if loser.size_bytes:  # else it has ended with another reservation of its client
                 times = factor(loser)
                 before_bytes = self._held_bytes
                 yield loser
                 weights[heaviest] -= (before_bytes - self._held_bytes) * times
 
-    def _least_for_holdings(self) -> int:
+    def _least_for_reservations(self) -> int:
         budget = self.budget()
         return budget // SPARED_SHARE + min(self._ordered_bytes, budget * ORDERED_EIGHTHS // 8)
 
-    def _drop(self, holding: Holding) -> None:
-        self.losses[holding.kind] += 1
-        holding.clear()
-        holding.end()
+    def _drop(self, reservation: Reservation) -> None:
+        self.losses[reservation.kind] += 1
+        reservation.clear()
+        reservation.end()
 
     @contextmanager
-    def making(self, party: str, scope: trio.CancelScope) -> Iterator[Holding]:
+    def making(self, tenant: str, scope: trio.CancelScope) -> Iterator[Reservation]:
         """Hold answers that cannot be made again during the block.
 
         Args:
-            party: the identity or network address that the bytes count for.
+            tenant: the identity or network address that the bytes count for.
             scope: cancelled if others get their room.
         """
-        holding = self.holding(Held.ANSWERS, lambda: party, scope.cancel)
+        reservation = self.reservation(Held.ANSWERS, lambda: tenant, scope.cancel)
         try:
-            yield holding
+            yield reservation
         finally:
-            holding.clear()
+            reservation.clear()
 
 
-def _weight_of(some: Collection[Holding], now: float) -> int:
-    """How much the holdings of one party count when room has to be made."""
+def _weight_of(some: Collection[Reservation], now: float) -> int:
+    """How much the reservations of one tenant count when room has to be made."""
     stalled = [each for each in some if each.has_stalled(now)]
-    return Holding.bytes_of(some) + Holding.bytes_of(stalled) * (STALLED_FACTOR - 1)
+    return Reservation.bytes_of(some) + Reservation.bytes_of(stalled) * (STALLED_FACTOR - 1)

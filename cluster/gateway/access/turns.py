@@ -24,7 +24,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded
 from cluster.net.throttled_log import ThrottledLog
 from cluster.services.node_clock import NodeClock
-from cluster.wire.client_messages import BUSY, SHAKY
+from cluster.wire.client_messages import BUSY, DEGRADED
 
 WAIT_SECONDS: Final = "hypercache_dist_request_wait_seconds"
 SHED_TOTAL: Final = "hypercache_dist_requests_shed_total"
@@ -98,7 +98,7 @@ class ClientTurns:
         self._busiest: Final = busiest
         self._has_timekeeper = False
         """Whether a waiter is `KEEPING_TIME`; one is whenever any is `WAITING`."""
-        self._shaky_bit = 0
+        self._degraded_bit = 0
         self._busy_until: float | None = None
         self._unsampled = 0
         """Requests since the last sample."""
@@ -173,17 +173,17 @@ class ClientTurns:
         if line:
             line.first.wake(_State.KEEPING_TIME)
 
-    def set_shaky(self, *, is_shaky: bool) -> None:
+    def set_degraded(self, *, is_degraded: bool) -> None:
         """Note whether most peers answer this node late."""
-        self._shaky_bit = SHAKY if is_shaky else 0
+        self._degraded_bit = DEGRADED if is_degraded else 0
 
-    def strain(self) -> int:
-        """Return what the node tells its clients about itself: the bits `BUSY` and `SHAKY`."""
+    def health_flags(self) -> int:
+        """Return what the node tells its clients about itself: the bits `BUSY` and `DEGRADED`."""
         if self._busy_until is not None:
             if self._environment.now() < self._busy_until:
-                return BUSY | self._shaky_bit
+                return BUSY | self._degraded_bit
             self._busy_until = None
-        return self._shaky_bit
+        return self._degraded_bit
 
     def use(self, place: LinePlace, work: int) -> None:
         """Count the work of a turn."""

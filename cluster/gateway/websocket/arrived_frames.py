@@ -27,22 +27,22 @@ class ArrivedFrames:
         connection: has the frames that were read, and decompresses them.
         read_ahead: reads more, see `AcceptedConnection.read_ahead`.
         kept: counts the bytes.
-        party: for which they count.
+        tenant: for which they count.
 
     Attributes:
         frames: each with the time of its arrival, the oldest first.
     """
 
     def __init__(
-        self, connection: Connection, read_ahead: Callable[[], bool], kept: KeptBytes, party: str
+        self, connection: Connection, read_ahead: Callable[[], bool], kept: KeptBytes, tenant: str
     ) -> None:
         self.frames: Final = deque[tuple[float, bytes]]()
         self._size_bytes = 0
         self._take_arrived: Final = connection.take_arrived
         self._read_ahead: Final = read_ahead
         self._kept: Final = kept
-        self._holding: Final = kept.holding(Held.PIPELINE, lambda: party, lambda: None)
-        self._holding.is_pinned = True  # without them, requests would have no answer
+        self._reservation: Final = kept.reservation(Held.PIPELINE, lambda: tenant, lambda: None)
+        self._reservation.is_pinned = True  # without them, requests would have no answer
 
     def add(self, first: bytes, arrived_at: float, bytes_max: int = USUAL_BYTES) -> None:
         """Add a frame, and those that were read with it, until all reach a size."""
@@ -81,10 +81,10 @@ class ArrivedFrames:
 
     def count_as_kept(self, decoded_bytes: int) -> None:
         """Count the frames in `KeptBytes` while they wait, and the rest of a decoded one."""
-        self._holding.clear()
+        self._reservation.clear()
         if self._size_bytes + decoded_bytes > USUAL_BYTES:
-            self._holding.add(self._size_bytes + decoded_bytes)
+            self._reservation.add(self._size_bytes + decoded_bytes)
 
     def release(self) -> None:
         """Stop counting the frames in `KeptBytes`."""
-        self._holding.clear()
+        self._reservation.clear()

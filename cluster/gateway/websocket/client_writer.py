@@ -147,14 +147,14 @@ class UnreadReplies:
     """Counts the large replies for one client, from its session's mailbox until they are written.
 
     Attributes:
-        holding: their bytes.
+        reservation: their bytes.
         is_dropped: whether others have got their room, so that the client has to be cut off.
         is_closed: whether they count no longer.
     """
 
-    def __init__(self, kept: KeptBytes, party: str) -> None:
+    def __init__(self, kept: KeptBytes, tenant: str) -> None:
         self._kept: Final = kept
-        self.holding: Final = kept.holding(Held.ANSWERS, lambda: party, self._drop)
+        self.reservation: Final = kept.reservation(Held.ANSWERS, lambda: tenant, self._drop)
         self.is_dropped = False
         self.is_closed = False
 
@@ -167,13 +167,13 @@ class UnreadReplies:
         size_bytes = weigh(message)
         if size_bytes <= LARGE_BYTES or self.is_closed or not isinstance(message, Replies):
             return size_bytes
-        holding = self.holding
+        reservation = self.reservation
         if not self._kept.size:  # the only reply of a node is taken, whatever the budget
-            holding.add(size_bytes)
+            reservation.add(size_bytes)
             return 0
-        if not self._is_too_much(size_bytes) and holding.grow(size_bytes):
+        if not self._is_too_much(size_bytes) and reservation.grow(size_bytes):
             return 0
-        if holding.size_bytes or self._kept.free_bytes < 0:
+        if reservation.size_bytes or self._kept.free_bytes < 0:
             message.replies = [without_values(each) for each in message.replies]
             size_bytes = weigh(message)
         if size_bytes <= LARGE_BYTES:
@@ -181,7 +181,7 @@ class UnreadReplies:
         if self._is_too_much(size_bytes):
             self._drop()
             return size_bytes
-        holding.add(size_bytes)
+        reservation.add(size_bytes)
         return 0
 
     def has_room_to_encode(self, size_bytes: int) -> bool:
@@ -192,16 +192,18 @@ class UnreadReplies:
         kept_bytes = self._kept.size
         if self.is_closed:
             return False
-        return kept_bytes == size_bytes or self._kept.has_room(self.holding.party(), kept_bytes)
+        return kept_bytes == size_bytes or self._kept.has_room(
+            self.reservation.tenant(), kept_bytes
+        )
 
     def _is_too_much(self, size_bytes: int) -> bool:
-        waiting_bytes = self.holding.size_bytes
+        waiting_bytes = self.reservation.size_bytes
         return waiting_bytes > 0 and waiting_bytes + size_bytes > REPLIES_BYTES
 
     def close(self) -> None:
         """Count no replies any more."""
         self.is_closed = True
-        self.holding.clear()
+        self.reservation.clear()
 
     def _drop(self) -> None:
         self.is_dropped = True
@@ -230,7 +232,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         *,
         on_cut_off: Callable[[str, str], None],
         may_follow: Callable[[], bool] = lambda: True,
-        strain: Callable[[], int] = lambda: 0,
+        health_flags: Callable[[], int] = lambda: 0,
         flight: InFlight | None = None,
         keep: Keep | None = None,
         unread: UnreadReplies | None = None,
@@ -246,7 +248,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             on_cut_off: called with the address of a client that is cut off, and the reason.
             may_follow: whether the client may still get invalidations: its permissions may have
                 changed.
-            strain: returns that of the node, for each frame.
+            health_flags: returns those of the node, for each frame.
             flight: counts the requests in flight.
             keep: limits the large replies of many clients together; None does not.
             unread: has counted the large replies that this actor gets; None: they are not counted.
@@ -263,7 +265,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         self._may_follow: Final = may_follow
         self._on_cut_off: Final = on_cut_off
         self._connection: Final = connection
-        self._outbox: Final = Outbox(codec, traffic, _too_large, strain)
+        self._outbox: Final = Outbox(codec, traffic, _too_large, health_flags)
         self._environment: Final = environment
         self._answer: Final = answer
         self._asked: dict[int, None] = {}
@@ -372,14 +374,14 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
     def _note_encoded_written(self) -> None:
         if self._unread is not None:
-            self._unread.holding.shrink(self._encoded_bytes)
+            self._unread.reservation.shrink(self._encoded_bytes)
         self._encoded_bytes = 0
 
     def _note_written(self, size_bytes: int) -> None:
         size_bytes = min(size_bytes, self._counted_bytes)
         self._counted_bytes -= size_bytes
         if self._unread is not None:
-            self._unread.holding.shrink(size_bytes)
+            self._unread.reservation.shrink(size_bytes)
 
     def _next_replies(self) -> tuple[list[tuple[FrameHeader, Any]], int]:
         """Take the next replies that are sent together, and how many bytes they hold."""

@@ -276,7 +276,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case RootsChanged():
                 reader_context.cluster_ids = merged(reader_context.cluster_ids, message.cluster_ids)
             case ShakinessChanged():
-                self._options.access_control.turns.set_shaky(is_shaky=message.is_shaky)
+                self._options.access_control.turns.set_degraded(is_degraded=message.is_degraded)
             case BootsKnown():
                 self._options.known_boots.restore(message.rows)
             case _Listening():
@@ -437,7 +437,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             welcome = attrs.evolve(
                 answer,
                 ticket_before=self._options.tickets.get(hello.boot),
-                strain=self._options.access_control.turns.strain(),
+                health_flags=self._options.access_control.turns.health_flags(),
             )
             return welcome if refusal is None else Reject(refusal)
         return answer
@@ -496,7 +496,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         """Provide the session and the reader of a client while its connection is served."""
         principal, flight = self._principals[number], self._client_slots[number]
         keep = self._keep(number)  # the writer may begin only after the connection has ended
-        unread = UnreadReplies(self._options.access_control.kept, principal.party)
+        unread = UnreadReplies(self._options.access_control.kept, principal.tenant)
         session: Ref[ToClientWriter] = ctx.start_child(
             ChildSpec(
                 f"session-{number}",
@@ -508,7 +508,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                     partial(self._options.answer, principal),
                     on_cut_off=partial(_note_cut_off, self._node, self._metrics.cut_off),
                     may_follow=partial(may_follow, principal),
-                    strain=self._options.access_control.turns.strain,
+                    health_flags=self._options.access_control.turns.health_flags,
                     flight=flight,
                     keep=keep,
                     unread=unread,
@@ -556,7 +556,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
 
     def _keep(self, number: int) -> Keep:
         """Limits what the node keeps for a client and for others together."""
-        return partial(self._options.access_control.kept.keeping, self._principals[number].party)
+        return partial(self._options.access_control.kept.keeping, self._principals[number].tenant)
 
     async def _disconnect_clients(self, reply: Reply[None], idle: bool) -> None:
         await self._clients.close_all(self._reader_context, idle=idle)

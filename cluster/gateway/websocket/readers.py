@@ -226,7 +226,7 @@ class ClientReader:
         self._has_tiny_turns: Final = _has_tiny_turns(context)
         self._place: Final = LinePlace()
         self._arrived: Final = ArrivedFrames(
-            connection, read_ahead, context.access_control.kept, principal.party
+            connection, read_ahead, context.access_control.kept, principal.tenant
         )
         self._open: _OpenFrame | None = None
         """The oldest frame, if a turn has ended within it."""

@@ -328,7 +328,7 @@ class _ControlEndpoints:
             return Response(media_type=EVENT_STREAM)
         principal: Principal = request.state.principal
         full = _error(Overloaded(f"{STREAMS_MAX} streams of events are open", RETRY_AFTER_S))
-        return self._streams.response(after, principal.party, full, lambda: principal.may(()))
+        return self._streams.response(after, principal.tenant, full, lambda: principal.may(()))
 
     async def openapi(self, _: Request) -> Response:
         """The description of this API."""
@@ -338,7 +338,7 @@ class _ControlEndpoints:
 class _Gate:
     """Limits how many requests are handled at a time; further ones wait for a limited time.
 
-    One party may take three quarters of the places: its requests may wait for bodies that it never
+    One tenant may take three quarters of the places: its requests may wait for bodies that it never
     sends.
     """
 
@@ -351,7 +351,7 @@ class _Gate:
         self._places = trio.Semaphore(requests_max)
         self._share = max(1, requests_max * 3 // 4)
         self._shares: dict[str, trio.Semaphore] = {}
-        """How many places each party may still take, if it has any."""
+        """How many places each tenant may still take, if it has any."""
         self._waiting = 0
         """How many requests wait for a place."""
         self._kept = kept
@@ -360,8 +360,8 @@ class _Gate:
         """The page with this limit."""
 
         async def guarded(request: Request) -> ASGIApp:
-            party = _party_of(request)
-            own = self._shares.setdefault(party, trio.Semaphore(self._share))
+            tenant = _tenant_of(request)
+            own = self._shares.setdefault(tenant, trio.Semaphore(self._share))
             try:
                 await self._enter(request, own)
                 try:
@@ -371,9 +371,9 @@ class _Gate:
                     own.release()
             finally:
                 if own.value == self._share:
-                    self._shares.pop(party, None)
+                    self._shares.pop(tenant, None)
             if isinstance(response, Response) and len(response.body) > LARGE_BYTES:
-                return self._kept_until_taken(response, party)
+                return self._kept_until_taken(response, tenant)
             return response
 
         return guarded
@@ -410,12 +410,12 @@ class _Gate:
             self._turns.note_refused(PORT, request.state.principal, 1, arrived_at)
         raise Overloaded(f"{self._requests_max} requests are being worked on", RETRY_AFTER_S)
 
-    def _kept_until_taken(self, response: Response, party: str) -> ASGIApp:
+    def _kept_until_taken(self, response: Response, tenant: str) -> ASGIApp:
         """The response, if there is room to keep it until the client has taken it."""
 
         async def send_it(scope: Scope, receive: Receive, send: Send) -> None:
             with trio.CancelScope() as sending:
-                kept = self._kept.enter(party, len(response.body), sending.cancel)
+                kept = self._kept.enter(tenant, len(response.body), sending.cancel)
                 if kept is None:
                     text = f"{self._kept.size} bytes of answers wait for clients to take them"
                     await _error(Overloaded(text, RETRY_AFTER_S))(scope, receive, send)
@@ -449,10 +449,10 @@ def _chain_header(request: Request) -> dict[str, str]:
     return {CHAIN_HEADER: f"{chain:x}"} if chain else {}
 
 
-def _party_of(request: Request) -> str:
-    """The party behind a request; by its address if the page is open to all."""
+def _tenant_of(request: Request) -> str:
+    """The tenant behind a request; by its address if the page is open to all."""
     principal: Principal | None = getattr(request.state, "principal", None)
-    return request.scope["client"][0] if principal is None else principal.party
+    return request.scope["client"][0] if principal is None else principal.tenant
 
 
 def _as_call(page: Page, name: str, node: NodeContext) -> Page:

@@ -20,7 +20,7 @@ from cluster.core.telemetry.events import Event, EventLog
 from cluster.gateway.bodies import event_body
 
 STREAMS_MAX: Final = 16
-"""Most streams open at a time. Beyond it, the party with the most makes room, or the new one is
+"""Most streams open at a time. Beyond it, the tenant with the most makes room, or the new one is
 refused."""
 
 KEEP_ALIVE_S: Final = 15.0
@@ -38,17 +38,17 @@ class EventStreams:
         )
 
     def response(
-        self, after: int, party: str, full: ASGIApp, may_go_on: Callable[[], bool]
+        self, after: int, tenant: str, full: ASGIApp, may_go_on: Callable[[], bool]
     ) -> Response:
         """Stream the events with a greater number, then each new one.
 
         Args:
             after: the number.
-            party: whose stream it is; see `core.identity.shared_capacity`.
+            tenant: whose stream it is; see `core.identity.shared_capacity`.
             full: the response if there is no room for one more stream.
             may_go_on: returns False once the client has lost its permission, which ends the stream.
         """
-        return _Stream(self, after, party, full, may_go_on)
+        return _Stream(self, after, tenant, full, may_go_on)
 
 
 class _Stream(Response):
@@ -58,7 +58,7 @@ class _Stream(Response):
         self,
         streams: EventStreams,
         after: int,
-        party: str,
+        tenant: str,
         full: ASGIApp,
         may_go_on: Callable[[], bool],
     ) -> None:
@@ -66,7 +66,7 @@ class _Stream(Response):
         del self.headers["content-length"]
         self._streams: Final = streams
         self._after = after
-        self._party: Final = party
+        self._tenant: Final = tenant
         self._full: Final = full
         self._scope: Final = trio.CancelScope()
         self._may_go_on = may_go_on
@@ -79,7 +79,7 @@ class _Stream(Response):
     async def __call__(self, scope: Scope, receive: Receive, send: Send) -> None:
         """Serve the stream; stop at once when the client disconnects."""
         capacity = self._streams.capacity
-        if not capacity.enter(self._party, self, trio.current_time()):
+        if not capacity.enter(self._tenant, self, trio.current_time()):
             await self._full(scope, receive, send)
             return
         forget = self._streams.events.listen(self._wake)

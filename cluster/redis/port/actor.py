@@ -418,7 +418,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 nursery,
                 lambda: client.principal is not None,
                 on_overrun,
-                client.party,
+                client.tenant,
             )
             connection = RespConnection(
                 self._services,
@@ -524,7 +524,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                     break
                 data = b""
                 parsed = left or Parsed([])
-            is_late = self._lone.has_stood_still(self._services.reports.log.now())
+            is_late = self._lone.has_stalled(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():
                 self._note_end(client, "given_up", "it has left while this node stood still")
                 await self._note_dropped(
@@ -642,7 +642,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             trio.BrokenResourceError: it has lost its room while commands were executed.
         """
         kept = self._services.access_control.kept
-        party = connection.call.client.party()
+        tenant = connection.call.client.tenant()
         parser = connection.parser
         problem = ""
         is_executing = is_closed = False
@@ -656,7 +656,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 keeping.cancel()
 
         while not problem and (size_bytes := parser.unfinished_bytes) >= KEPT_BYTES_MIN:
-            async with kept.keeping(party, size_bytes, on_loss) as keeping:
+            async with kept.keeping(tenant, size_bytes, on_loss) as keeping:
                 while not problem and 0 < parser.unfinished_bytes <= size_bytes:
                     data = b""
                     with trio.move_on_after(REST_WITHIN_S):

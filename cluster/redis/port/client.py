@@ -90,9 +90,9 @@ class RespClient:
         """The number that its database has at its port."""
         return self.port.databases.index(self.database)
 
-    def party(self) -> str:
+    def tenant(self) -> str:
         """The identity or address for which its bytes count in `KeptBytes`."""
-        return self.remote if self.principal is None else self.principal.party
+        return self.remote if self.principal is None else self.principal.tenant
 
     @property
     def may_read_all(self) -> bool:

@@ -218,16 +218,16 @@ class LoneCommands:
         if (served := self._served.get(stream)) and served.parsed is None:
             self._give_back(served, Leftover(is_end=True))
 
-    def has_stood_still(self, now: float) -> bool:
+    def has_stalled(self, now: float) -> bool:
         """Whether commands that are read now may have waited for seconds."""
         return now > self._tick_at + STILL_S
 
     async def tick(self) -> None:
-        """Keep `has_stood_still` false while the node runs, until cancelled."""
+        """Keep `has_stalled` false while the node runs, until cancelled."""
         while True:
             self._tick_at = self._log.now() + TICK_S
             await trio.sleep(TICK_S)
-            if self.has_stood_still(self._log.now()):
+            if self.has_stalled(self._log.now()):
                 await trio.sleep(TICK_S)  # until those commands are read
 
     async def run(self) -> None:
@@ -286,7 +286,7 @@ class LoneCommands:
         is_whole = not (parsed.problem or parsed.has_more or served.parser.unfinished_bytes)
         now = self._log.begin(served.call)
         call = None
-        if is_whole and commands and not self.has_stood_still(now):
+        if is_whole and commands and not self.has_stalled(now):
             if has_waited and self._is_overdue(commands, len(data), now):
                 self._refuse(served, commands)
                 return READ_WORK + REFUSAL_WORK

@@ -25,7 +25,7 @@ from cluster.core.identity.fair_line import (
     FairAccount,
     LinePlace,
 )
-from cluster.gateway.access.buffer_limit import Held, Holding, KeptBytes
+from cluster.gateway.access.buffer_limit import Held, KeptBytes, Reservation
 from cluster.gateway.access.turns import ClientTurns
 from cluster.redis.core.ordered.transactions import Words
 from cluster.redis.port.parsing import Parsed
@@ -73,7 +73,7 @@ class PipelineRoom:
         """Most bytes of them now, beyond one read for each connection."""
         return min(self.bytes_max, self.taken_bytes + self.kept.free_bytes)
 
-    def make_room(self, stuck: Holding) -> bool:
+    def make_room(self, stuck: Reservation) -> bool:
         """Make room for a connection whose answers are not taken; True if it may read once more."""
         if self.taken_bytes < self.bytes_max and stuck.grow(RECEIVE_BYTES):
             stuck.shrink(RECEIVE_BYTES)
@@ -92,7 +92,7 @@ class PipelineStream:
         is_known: returns whether the client has authenticated; only then it gets room.
         on_overrun: called when its commands are dropped. Further ones are discarded, so that the
             client gets to read why.
-        party: returns the identity or address that the commands count for.
+        tenant: returns the identity or address that the commands count for.
 
     Attributes:
         held_bytes: of the commands that wait.
@@ -110,7 +110,7 @@ class PipelineStream:
         nursery: trio.Nursery,
         is_known: Callable[[], bool],
         on_overrun: Callable[[], None],
-        party: Callable[[], str] = str,
+        tenant: Callable[[], str] = str,
     ) -> None:
         self.stream: Final = stream
         self._room: Final = room
@@ -121,7 +121,7 @@ class PipelineStream:
         self.is_reset = False
         self.is_input_ended = False
         self.is_held_up = False
-        self._holding: Final = room.kept.holding(Held.PIPELINE, party, self.overrun)
+        self._reservation: Final = room.kept.reservation(Held.PIPELINE, tenant, self.overrun)
         self._chunks: Final = deque[bytes]()
         self._ahead: tuple[trio.CancelScope, trio.Event] | None = None
         """The scope of the task that receives ahead, and whether it has ended."""
@@ -287,9 +287,9 @@ class PipelineStream:
         self.held_bytes += size_bytes
         self._room.taken_bytes += size_bytes
         if size_bytes > 0:
-            self._holding.add(size_bytes)
+            self._reservation.add(size_bytes)
         else:
-            self._holding.shrink(-size_bytes)
+            self._reservation.shrink(-size_bytes)
 
     def _start(self) -> None:
         is_idle = self._ahead is None and self._error is None and not self._is_receiving
@@ -320,7 +320,7 @@ class PipelineStream:
             if room.taken_bytes < room.size_bytes // (1 if waited_s >= BLOCKED_S else 2):
                 return
             if waited_s >= STUCK_S:
-                if room.make_room(self._holding):
+                if room.make_room(self._reservation):
                     return
             else:
                 await trio.sleep(LOOK_AGAIN_S)

@@ -22,7 +22,7 @@ from cluster.services.following import FollowedRing
 from cluster.services.inboxes import ToFailureDetector
 from cluster.services.messages.failure_detector import (
     ForgetMember,
-    IsShaky,
+    IsDegraded,
     Leave,
     LinkTo,
     MemberVerdict,
@@ -43,8 +43,8 @@ BUGGIFIED_LOSS_RATE: Final = 0.1
 BUGGIFIED_LATE_S: Final = 0.15
 """How late a node wakes up when buggify lets it seem ill."""
 
-_SHAKY: Final = "most peers answer this node late: clients are told to prefer other nodes"
-_NOT_SHAKY: Final = "peers answer this node in time again"
+_DEGRADED: Final = "most peers answer this node late: clients are told to prefer other nodes"
+_NOT_DEGRADED: Final = "peers answer this node in time again"
 
 _LEVELS: Final = {ObservedState.ALIVE: "info", ObservedState.LEFT: "info"}
 _TEXTS: Final = {
@@ -90,7 +90,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._wake_at: float | None = None
         """When the core has work next, by its last output."""
         self._verdicts: Final[dict[NodeId, MemberChange]] = {}
-        self._is_shaky = False
+        self._is_degraded = False
         """What the front door was last told."""
         self._leaving: Final[list[Reply[None]]] = []
 
@@ -123,8 +123,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             case Republish():
                 for verdict in self._verdicts.values():
                     message.to.tell_control(_as_message(verdict))
-            case IsShaky():
-                ctx.answer(message, self._is_shaky)
+            case IsDegraded():
+                ctx.answer(message, self._is_degraded)
             case Leave():
                 self._leaving.append(ctx.answer_later(message))
                 self._carry_out(ctx, self._swim.leave(ctx.now()))
@@ -184,8 +184,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._metrics.probe_times.observe(took_s)
         for node in output.late:
             self._metrics.late_probes.add(node)
-        if output.is_shaky != self._is_shaky:
-            self._report_shakiness(is_shaky=output.is_shaky)
+        if output.is_degraded != self._is_degraded:
+            self._report_shakiness(is_degraded=output.is_degraded)
         if output.has_left:
             for reply in self._leaving:
                 reply.send(None)
@@ -214,10 +214,10 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._node.environment.asked(node, message.seq)
         return message
 
-    def _report_shakiness(self, *, is_shaky: bool) -> None:
-        self._is_shaky = is_shaky
-        self._node.refs.front_door.tell_control(ShakinessChanged(is_shaky))
-        self._node.log("info", _SHAKY if is_shaky else _NOT_SHAKY)
+    def _report_shakiness(self, *, is_degraded: bool) -> None:
+        self._is_degraded = is_degraded
+        self._node.refs.front_door.tell_control(ShakinessChanged(is_degraded))
+        self._node.log("info", _DEGRADED if is_degraded else _NOT_DEGRADED)
 
     def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:
         """Tell `peers` the new state of a member, and write it into metrics, log and trace."""

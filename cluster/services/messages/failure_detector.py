@@ -59,5 +59,5 @@ class Leave(Request[None]):
 
 
 @attrs.frozen
-class IsShaky(Request[bool]):
+class IsDegraded(Request[bool]):
     """Asks whether most peers answer this node late, so that the fault is its own."""

@@ -51,7 +51,7 @@ class RootsChanged:
 class ShakinessChanged:
     """Tells the front door whether most peers answer this node late, so that clients learn it."""
 
-    is_shaky: bool
+    is_degraded: bool
 
 
 @attrs.frozen

@@ -19,7 +19,7 @@ from cluster.core.ring_tenders.absence import (
 from cluster.errors import ClusterError, Unavailable
 from cluster.services.asking import ask
 from cluster.services.inboxes import ToRingKeeper
-from cluster.services.messages.failure_detector import IsShaky
+from cluster.services.messages.failure_detector import IsDegraded
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, MemberStatus
 from cluster.services.messages.replicator import GetPurging, GetRecovery
 from cluster.services.messages.ring_keeper import (
@@ -91,7 +91,7 @@ class AbsenceTender(Tender):
         recovery = await ask(node.refs.replicator, GetRecovery(), ASK_TIMEOUT_S)
         purging = await ask(node.refs.replicator, GetPurging(), ASK_TIMEOUT_S)
         detector = node.refs.failure_detector
-        is_shaky = detector is not None and await ask(detector, IsShaky(), ASK_TIMEOUT_S)
+        is_degraded = detector is not None and await ask(detector, IsDegraded(), ASK_TIMEOUT_S)
         lacking = Counter({**recovery.peers, node.node_id: recovery.recovering})
         lacking.update({name: count for name, count in ring.unsynced.items() if count > 0})
         return Observation(
@@ -106,7 +106,7 @@ class AbsenceTender(Tender):
             marker_bytes=purging.marker_bytes,
             is_disk_behind=purging.is_disk_behind,
             is_too_small=recovery.is_too_small,
-            is_shaky=is_shaky,
+            is_degraded=is_degraded,
             is_hasty=node.environment.buggify("tender_voids_hastily", 1.0),
         )
 

@@ -19,7 +19,7 @@ GROUPS = {
     "the code that counts answers and decides": """
         core/replicator/replication/verdict core/replicator/replication/quorum
         core/replicator/replication/shares core/replicator/replication/write_back core/owners/tally
-        core/owners/joint_quorum core/owners/calm core/storage/overwritten
+        core/owners/joint_quorum core/owners/recent_refusals core/storage/overwritten
         core/replicator/requests/undecided_guesses core/replicator/paxos/proposal""",
     "the code that carries decisions out, with its limits and checks of input": """
         core/replicator/replication/writes core/replicator/replication/reads

@@ -99,7 +99,7 @@ def dropped_commands_count_as_done():
     """A transaction that has lost a SET for lack of room still runs, and answers OK for it."""
 
     def queue(self, command, words, size_bytes):
-        if not self._holding.grow(size_bytes) and command.name == "set":
+        if not self._reservation.grow(size_bytes) and command.name == "set":
             command, words = COMMANDS["unwatch"], [b"unwatch"]
         self._queued.commands.append((command, words))
 

@@ -103,7 +103,7 @@ class FakeNode:
     """The highest tag of requests that it knows; an older release knows fewer."""
     reports: list[CallReport] = attrs.field(factory=list)
     inquiries: list[Inquiry] = attrs.field(factory=list)
-    strain: int = 0
+    health_flags: int = 0
     has_lost: bool = False
     """Whether it answers inquiries; if not, it seems to work on every unanswered request."""
     seen: int = 0
@@ -115,7 +115,7 @@ class FakeNode:
         return Welcome(
             PROTOCOL_VERSION, "default", self.node_id, self.boot, 256, self.value_max,
             self.frame_max, ring, request_tag_max=self.request_tag_max, roots=list(self.roots),
-            strain=self.strain,
+            health_flags=self.health_flags,
         )  # fmt: skip
 
     def header(self) -> FrameHeader:

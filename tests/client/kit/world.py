@@ -103,7 +103,7 @@ class World:
                 self._receive(address, node.header(), replies)
 
     def _receive(self, address: str, header: FrameHeader, replies: list[Any]) -> None:
-        if self.core.received(address, header, replies, self.now, self.nodes[address].strain):
+        if self.core.received(address, header, replies, self.now, self.nodes[address].health_flags):
             self.core.send_now(address)
 
     def release(self) -> None:

@@ -1,4 +1,4 @@
-"""Parties share places: the one with the most makes room."""
+"""Tenants share places: the one with the most makes room."""
 
 from hypothesis import given
 from hypothesis import strategies as st
@@ -9,29 +9,29 @@ NEVER = float("inf")
 
 
 class Places:
-    """A `Room` whose holders are tuples `(party, number, due)`."""
+    """A `Room` whose holders are tuples `(tenant, number, due)`."""
 
     def __init__(self, size):
         self.ended = []
         self.capacity = SharedCapacity(size, due=lambda holder: holder[2], end=self.ended.append)
         self.held = {}
 
-    def enter(self, party, number, due=NEVER, now=0.0):
-        holder = (party, number, due)
+    def enter(self, tenant, number, due=NEVER, now=0.0):
+        holder = (tenant, number, due)
         before = len(self.ended)
-        has_place = self.capacity.enter(party, holder, now)
+        has_place = self.capacity.enter(tenant, holder, now)
         for gone in self.ended[before:]:
             self.held[gone[0]].remove(gone)
         if has_place:
-            self.held.setdefault(party, []).append(holder)
+            self.held.setdefault(tenant, []).append(holder)
         return has_place
 
     def leave(self, holder):
         self.capacity.leave(holder)
         self.held[holder[0]].remove(holder)
 
-    def count(self, party):
-        return len(self.held.get(party, ()))
+    def count(self, tenant):
+        return len(self.held.get(tenant, ()))
 
 
 def test_a_flood_from_one_address_keeps_nobody_out():
@@ -60,20 +60,20 @@ def test_no_places_are_no_places():
     st.integers(1, 8),
     st.lists(st.tuples(st.sampled_from("abcd"), st.sampled_from((0.0, 3.0, NEVER)), st.booleans())),
 )
-def test_a_smaller_party_gets_a_place_and_the_largest_makes_room(size, steps):
+def test_a_smaller_tenant_gets_a_place_and_the_largest_makes_room(size, steps):
     places = Places(size)
-    for now, (party, due, leaves) in enumerate(steps):
-        if leaves and places.count(party):
-            places.leave(places.held[party][0])
+    for now, (tenant, due, leaves) in enumerate(steps):
+        if leaves and places.count(tenant):
+            places.leave(places.held[tenant][0])
             continue
         before = {name: len(held) for name, held in places.held.items()}
-        own, most = before.get(party, 0), max(before.values(), default=0)
+        own, most = before.get(tenant, 0), max(before.values(), default=0)
         was_full, ended = sum(before.values()) == size, len(places.ended)
-        has_place = places.enter(party, now, due, now)
+        has_place = places.enter(tenant, now, due, now)
         gone = places.ended[ended:]
         assert len(places.capacity) == sum(map(len, places.held.values())) <= size
         assert has_place or (was_full and own + 1 >= most)
         assert len(gone) == (was_full and has_place)
         for name, _, was_due in gone:
-            assert before[name] == most, "one of the largest parties makes room"
+            assert before[name] == most, "one of the largest tenants makes room"
             assert own + 1 < most or was_due <= now

@@ -247,14 +247,14 @@ def test_a_member_that_soon_fails_again_stays_void_for_a_whole_pause(well_s, voi
     assert member.now_s - other.now_s == pytest.approx(void_s, abs=5)
 
 
-def test_a_shaky_node_blames_only_a_dead_member_and_returns_only_if_it_is_needed():
-    assert Watcher(ring()).due_within(LONG_S, ROOM, unreachable=["n3"], is_shaky=True) is None
-    assert void_after(Watcher(ring()).due_within(LONG_S, ROOM, lost=["n3"], is_shaky=True)) == [
+def test_a_degraded_node_blames_only_a_dead_member_and_returns_only_if_it_is_needed():
+    assert Watcher(ring()).due_within(LONG_S, ROOM, unreachable=["n3"], is_degraded=True) is None
+    assert void_after(Watcher(ring()).due_within(LONG_S, ROOM, lost=["n3"], is_degraded=True)) == [
         "n3"
     ]
     member = Watcher(voided(ring(), "n3"), "n3")
-    assert member.due_within(LONG_S, is_shaky=True) is None
-    assert member.due_within(AWAY_S, lost=["n2"], is_shaky=True) == Return()
+    assert member.due_within(LONG_S, is_degraded=True) is None
+    assert member.due_within(AWAY_S, lost=["n2"], is_degraded=True) == Return()
 
 
 def test_a_member_that_is_needed_returns_despite_a_broken_link():

@@ -136,7 +136,7 @@ async def test_a_subscriber_that_leaves_is_not_cut_off_and_gets_its_last_error()
 
 
 def lose_answers(kept):
-    kept.holding(Held.TRANSACTION, lambda: "other", list).grow(kept.free_bytes + 1)
+    kept.reservation(Held.TRANSACTION, lambda: "other", list).grow(kept.free_bytes + 1)
 
 
 def lose_transfer(kept):
@@ -145,8 +145,8 @@ def lose_transfer(kept):
 
 
 def lose_pipeline(kept):
-    [holding] = [each for each in kept._holdings if each.kind is Held.PIPELINE]
-    kept._drop(holding)
+    [reservation] = [each for each in kept._reservations if each.kind is Held.PIPELINE]
+    kept._drop(reservation)
 
 
 WRITES = [["set", f"k{number}", "1"] for number in range(1100)]

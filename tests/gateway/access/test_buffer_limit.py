@@ -1,4 +1,4 @@
-"""The memory that a node keeps for clients has a limit; slow clients and large parties make
+"""The memory that a node keeps for clients has a limit; slow clients and large tenants make
 room.
 """
 
@@ -24,16 +24,16 @@ from cluster.gateway.access.buffer_limit import (
 MB = 1 << 20
 
 
-async def keep_for_ever(kept, party, size_bytes, log):
-    async with kept.keeping(party, size_bytes) as scope:
-        log.append((party, "came", trio.current_time()))
+async def keep_for_ever(kept, tenant, size_bytes, log):
+    async with kept.keeping(tenant, size_bytes) as scope:
+        log.append((tenant, "came", trio.current_time()))
         await trio.sleep_forever()
     assert scope.cancelled_caught
-    log.append((party, "left", trio.current_time()))
+    log.append((tenant, "left", trio.current_time()))
 
 
 @virtual()
-async def test_the_buffers_of_one_party_are_limited_and_others_get_room():
+async def test_the_buffers_of_one_tenant_are_limited_and_others_get_room():
     kept, log = KeptBytes(MB), []
     async with trio.open_nursery() as nursery:
         for _ in range(150):
@@ -48,7 +48,7 @@ async def test_the_buffers_of_one_party_are_limited_and_others_get_room():
 
 
 @virtual()
-async def test_slow_ones_make_room_for_others_of_their_party():
+async def test_slow_ones_make_room_for_others_of_their_tenant():
     kept, log = KeptBytes(MB), []
     async with trio.open_nursery() as nursery:
         nursery.start_soon(keep_for_ever, kept, "web", KEPT_BYTES_MAX, log)
@@ -76,16 +76,16 @@ async def test_a_waiting_task_continues_as_soon_as_there_is_room():
     assert kept.size == 0
 
 
-def holding_of(kept, kind, party, ended):
-    return kept.holding(kind, lambda: party, lambda: ended.append((party, kind)))
+def reservation_of(kept, kind, tenant, ended):
+    return kept.reservation(kind, lambda: tenant, lambda: ended.append((tenant, kind)))
 
 
 @virtual()
-async def test_the_party_that_holds_the_most_loses_its_largest_holding():
+async def test_the_tenant_that_holds_the_most_loses_its_largest_reservation():
     kept, ended = KeptBytes(MB, lambda: 100), []
     for kind, size_bytes in ((Held.MESSAGES, 30), (Held.TRANSACTION, 20), (Held.PIPELINE, 10)):
-        assert holding_of(kept, kind, "flood", ended).grow(size_bytes)
-    web = holding_of(kept, Held.TRANSACTION, "web", ended)
+        assert reservation_of(kept, kind, "flood", ended).grow(size_bytes)
+    web = reservation_of(kept, Held.TRANSACTION, "web", ended)
     assert web.grow(50)
     assert (ended, kept.size) == ([("flood", Held.MESSAGES)], 80)
     assert not web.grow(30), "now it holds the most itself"
@@ -93,22 +93,22 @@ async def test_the_party_that_holds_the_most_loses_its_largest_holding():
 
 
 @virtual()
-async def test_a_holding_that_has_stalled_makes_room_for_a_larger_one_that_has_not():
+async def test_a_reservation_that_has_stalled_makes_room_for_a_larger_one_that_has_not():
     kept, ended = KeptBytes(MB, lambda: 100), []
-    subscriptions = holding_of(kept, Held.SUBSCRIPTIONS, "web", ended)
-    messages = holding_of(kept, Held.MESSAGES, "web", ended)
+    subscriptions = reservation_of(kept, Held.SUBSCRIPTIONS, "web", ended)
+    messages = reservation_of(kept, Held.MESSAGES, "web", ended)
     assert subscriptions.grow(15)
     assert messages.grow(5)
     await trio.sleep(USUAL_S)
     assert messages.grow(5), "more messages are no progress"
-    assert holding_of(kept, Held.TRANSACTION, "web", ended).grow(80)
+    assert reservation_of(kept, Held.TRANSACTION, "web", ended).grow(80)
     assert ended == [("web", Held.MESSAGES)]
 
 
 @virtual()
-async def test_a_pinned_holding_stays_and_leaves_a_little_room_for_others():
+async def test_a_pinned_reservation_stays_and_leaves_a_little_room_for_others():
     kept, ended = KeptBytes(MB, lambda: 800), []
-    large, small = (holding_of(kept, Held.TRANSACTION, party, ended) for party in "ab")
+    large, small = (reservation_of(kept, Held.TRANSACTION, tenant, ended) for tenant in "ab")
     assert large.grow(800)
     with large.pinned():
         assert small.grow(100)
@@ -118,9 +118,9 @@ async def test_a_pinned_holding_stays_and_leaves_a_little_room_for_others():
 
 
 @virtual()
-async def test_what_can_wait_takes_half_of_the_budget_at_most_and_holdings_make_room_for_it():
+async def test_what_can_wait_takes_half_of_the_budget_at_most_and_reservations_make_room_for_it():
     kept, ended = KeptBytes(MB, lambda: 100), []
-    assert holding_of(kept, Held.MESSAGES, "web", ended).grow(70)
+    assert reservation_of(kept, Held.MESSAGES, "web", ended).grow(70)
     assert (kept.has_room("web", 30), kept.has_room("web", 31)) == (True, False)
     first = kept.enter("web", 40, list)
     assert (ended, kept.size) == ([("web", Held.MESSAGES)], 40)
@@ -137,16 +137,16 @@ async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
 
     def new(kind):
         def end():
-            own[holding], shares[holding] = 0, set()
+            own[reservation], shares[reservation] = 0, set()
 
-        holding = kept.holding(kind, partial(str, rng.randrange(3)), end)
+        reservation = kept.reservation(kind, partial(str, rng.randrange(3)), end)
         end()
-        return holding
+        return reservation
 
-    holdings = [new(kind) for kind in Held if kind is not Held.ANSWERS for _ in range(3)]
+    reservations = [new(kind) for kind in Held if kind is not Held.ANSWERS for _ in range(3)]
     shared = [SharedBytes(bytes(rng.randrange(1, 100))) for _ in range(10)]
     for _ in range(500):
-        each, size_bytes, some = rng.choice(holdings), rng.randrange(1, 200), rng.choice(shared)
+        each, size_bytes, some = rng.choice(reservations), rng.randrange(1, 200), rng.choice(shared)
         if rng.random() < 0.3:
             each.shrink(size_bytes)
             each.unshare([some])
@@ -173,10 +173,10 @@ async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
 @virtual()
 async def test_a_stuck_subscriber_makes_room_before_many_that_share_a_message(stuck_bytes, wait_s):
     kept, ended = KeptBytes(MB, lambda: 100_000), []
-    assert holding_of(kept, Held.MESSAGES, "stuck", ended).grow(stuck_bytes)
+    assert reservation_of(kept, Held.MESSAGES, "stuck", ended).grow(stuck_bytes)
     await trio.sleep(wait_s)
     message = SharedBytes(bytes(100_000 - stuck_bytes))
-    healthy = [holding_of(kept, Held.MESSAGES, "web", ended) for _ in range(20)]
+    healthy = [reservation_of(kept, Held.MESSAGES, "web", ended) for _ in range(20)]
     for each in healthy:
         each.share(message)
     assert kept.make_room(healthy[0])
@@ -184,21 +184,21 @@ async def test_a_stuck_subscriber_makes_room_before_many_that_share_a_message(st
 
 
 @virtual()
-async def test_a_pinned_holding_cannot_grow_beyond_the_budget():
+async def test_a_pinned_reservation_cannot_grow_beyond_the_budget():
     kept, ended = KeptBytes(MB, lambda: 100), []
-    answers = holding_of(kept, Held.ANSWERS, "web", ended)
+    answers = reservation_of(kept, Held.ANSWERS, "web", ended)
     with answers.pinned():
         assert (answers.grow(100), answers.grow(1)) == (True, False)
     assert (ended, kept.size) == ([], 100)
 
 
 @virtual()
-async def test_stalled_holdings_end_if_they_are_large_or_the_budget_shrinks():
+async def test_stalled_reservations_end_if_they_are_large_or_the_budget_shrinks():
     kept, ended = KeptBytes(MB), []
-    assert holding_of(kept, Held.MESSAGES, "large", ended).grow(STALLED_MESSAGES_BYTES + 1)
-    assert holding_of(kept, Held.MESSAGES, "small", ended).grow(10)
-    assert holding_of(kept, Held.TRANSACTION, "medium", ended).grow(50)
-    assert holding_of(kept, Held.SUBSCRIPTIONS, "idle", ended).grow(60)
+    assert reservation_of(kept, Held.MESSAGES, "large", ended).grow(STALLED_MESSAGES_BYTES + 1)
+    assert reservation_of(kept, Held.MESSAGES, "small", ended).grow(10)
+    assert reservation_of(kept, Held.TRANSACTION, "medium", ended).grow(50)
+    assert reservation_of(kept, Held.SUBSCRIPTIONS, "idle", ended).grow(60)
     with trio.move_on_after(2 * USUAL_S):
         await kept.watch_stalled()
     assert ended == [("large", Held.MESSAGES)]

@@ -19,7 +19,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.environment import RealEnvironment
 from cluster.gateway.access import turns as module
 from cluster.gateway.access.turns import SAMPLED_EVERY, ClientTurns
-from cluster.wire.client_messages import BUSY, SHAKY
+from cluster.wire.client_messages import BUSY, DEGRADED
 
 CLIENT = SimpleNamespace(shown_as="billing")
 
@@ -49,18 +49,18 @@ async def test_many_connections_of_one_account_get_no_more_than_one_of_another()
     assert 13 <= done[20:50].count("single") <= 17
 
 
-@pytest.mark.parametrize(("clients", "strain"), [(2, 0), (30, BUSY)])
+@pytest.mark.parametrize(("clients", "health_flags"), [(2, 0), (30, BUSY)])
 @virtual()
-async def test_a_node_is_busy_for_a_while_after_a_long_wait_for_a_first_turn(clients, strain):
+async def test_a_node_is_busy_for_a_while_after_a_long_wait_for_a_first_turn(clients, health_flags):
     turns, _, _ = turns_of(trio.sleep_forever)
     async with trio.open_nursery() as nursery:
         for _ in range(clients):
             nursery.start_soon(flood, turns, [], "", None, 1)
-    assert turns.strain() == strain
-    turns.set_shaky(is_shaky=True)
-    assert turns.strain() == strain | SHAKY
+    assert turns.health_flags() == health_flags
+    turns.set_degraded(is_degraded=True)
+    assert turns.health_flags() == health_flags | DEGRADED
     await trio.sleep(module.BUSY_S)
-    assert turns.strain() == SHAKY
+    assert turns.health_flags() == DEGRADED
 
 
 async def test_begun_work_ends_before_the_next_cycle(monkeypatch):

@@ -379,7 +379,7 @@ async def test_a_client_is_read_again_if_its_large_reply_leaves_at_the_second_at
 async def test_a_large_reply_asks_for_room_when_others_hold_much(monkeypatch):
     monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
     async with client_writer() as world:
-        UnreadReplies(world.budget, "other").holding.add(400_000)
+        UnreadReplies(world.budget, "other").reservation.add(400_000)
         await trio.sleep(0.1)
         world.client_writer.hand_over(Replies(HEADER, [value(0)]))
         assert world.messages == []
@@ -430,7 +430,7 @@ async def test_values_that_can_be_read_again_are_refused_when_clients_have_no_ro
 async def test_a_client_is_cut_off_if_too_many_replies_wait_that_it_cannot_ask_for_again():
     kept = KeptBytes(0)
     unread = UnreadReplies(kept, "web")
-    unread.holding.add(REPLIES_BYTES)
+    unread.reservation.add(REPLIES_BYTES)
     assert unread.weigh(Replies(HEADER, [ReadReply(2, [bytes(10)] * 10_000, [], 3, 2)])) == 100_000
     assert (unread.is_dropped, kept.size) == (True, 0)
 
@@ -446,7 +446,7 @@ async def test_replies_count_until_they_are_written_and_their_loss_cuts_the_clie
         world.connection.taken = trio.Event()
         world.client_writer.tell(large)
         await trio.sleep(LEAST_S)
-        assert UnreadReplies(world.budget, "other").holding.grow(300_000)
+        assert UnreadReplies(world.budget, "other").reservation.grow(300_000)
         world.connection.taken.set()
         await trio.sleep(0.1)
         assert [reason for _, reason in world.cut_off] == [session_module.CUT_OFF]

@@ -65,7 +65,7 @@ from cluster.core.messages.operations import (
     chain_of,
     sum_of,
 )
-from cluster.core.owners.calm import Calm
+from cluster.core.owners.recent_refusals import RecentRefusals
 from cluster.core.rare_branches import Rare, reach
 from cluster.core.replicator.replication.shares import TOGETHER_S
 from cluster.core.storage.clock import STAMP_BYTES, hlc_of, is_ballot
@@ -123,7 +123,7 @@ class DirectQuorums:
         self._owners: Final = OwnerChoice(router)
         self._unsent: Final = UnsentRounds(self._owners, operations.requests)
         self._outcomes: Final = DirectOutcomes(session, router, operations, self._choice)
-        self._calm: Final = Calm()
+        self._recent_refusals: Final = RecentRefusals()
         self._sent: dict[int, DirectRound] = {}
         """Rounds that are open or done, by request id and in the order of sending."""
         self._boots: dict[NodeId, BootId] = {}
@@ -147,7 +147,7 @@ class DirectQuorums:
             and suits_direct_path(operation, operations.placement.request_bytes_max)
         )
         ways = self._owners.ways_of(operation.keys) if may_go_direct else ()
-        if not ways or (self._calm.refused_at and self._is_risky_write(operation, ways)):
+        if not ways or (self._recent_refusals.refused_at and self._is_risky_write(operation, ways)):
             operations.submit(operation)
             return
         if not operations.open.admit(operation):
@@ -166,8 +166,8 @@ class DirectQuorums:
     def _is_risky_write(self, operation: BatchOperation, ways: Sequence[Way]) -> bool:
         """Whether a write should not guess its stamp, since an owner has refused lately."""
         owners = (link.node_id for way in ways for link in way)
-        is_calm = self._calm.holds_among(owners, self._heard_at)
-        return not is_calm and type(operation) is not ReadOperation
+        are_healthy = self._recent_refusals.are_healthy(owners, self._heard_at)
+        return not are_healthy and type(operation) is not ReadOperation
 
     def renew_session(self, session_id: int) -> None:
         """Stamp further writes with the id of another session."""
@@ -293,7 +293,7 @@ class DirectQuorums:
         # Without a pause, OVERLOADED means only that the request was too large.
         if reply.code is FailureCode.OVERLOADED and reply.retry_after_ms:
             self._on_refusal(link, [refusal_of(index=0, reply=reply)], now)
-            if self._calm.count_among(round_.owners, now) > round_.spare_owners:
+            if self._recent_refusals.count_among(round_.owners, now) > round_.spare_owners:
                 round_.overload = reply
         self._advance(round_, now)
         return True
@@ -302,7 +302,7 @@ class DirectQuorums:
         """Record a refusal in its round, and for later writes if its cause is likely to last."""
         round_.refused[node] = code
         if code in _LASTING:
-            self._calm.note_refusal(node, now)
+            self._recent_refusals.note_refusal(node, now)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a node: answers of older ones do not count any more."""

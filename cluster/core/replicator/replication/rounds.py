@@ -24,8 +24,8 @@ import attrs
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import FailureCode
-from cluster.core.owners.calm import Calm
 from cluster.core.owners.peer_latency import PeerLatency
+from cluster.core.owners.recent_refusals import RecentRefusals
 from cluster.core.owners.routes import Route, Routes, names_of, void_remark
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
@@ -102,7 +102,7 @@ class Rounds:
         self.gathered: list[Round] = []
         """All rounds that wait for `flush`, oldest first."""
         self.peer_latency: Final = PeerLatency()
-        self.calm: Final = Calm()
+        self.recent_refusals: Final = RecentRefusals()
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
@@ -221,13 +221,13 @@ class Rounds:
         """Decide when an owner that has refused is asked again.
 
         Another ring (`NOT_OWNER`) passes in a moment. After any other refusal the owner is not
-        *calm* for a while: writes ask for its stamps first, instead of guessing.
+        *healthy* for a while: writes ask for its stamps first, instead of guessing.
         """
         self._counters.answers_refused += 1
         if code == FailureCode.NOT_OWNER:
             self._resend_soon(round_)
         else:
-            self.calm.note_refusal(node, self._time.now)
+            self.recent_refusals.note_refusal(node, self._time.now)
         if code in (FailureCode.OVERLOADED, FailureCode.NOT_OWNER):
             round_.turned_away += (node,)
 

@@ -377,7 +377,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return None  # as a new owner, this node takes no writes yet
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, origin):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
-            self._rounds.calm.note_refusal(own, self._time.now)
+            self._rounds.recent_refusals.note_refusal(own, self._time.now)
             return None
         is_recount = round_.kind is WriteKind.RECOUNT
         higher = self._copies.write(keys, records, origin, is_recount=is_recount)

@@ -10,7 +10,7 @@ Any node coordinates for any key. The sections of `Coordinator` follow the way o
 4. `_follow_agenda` carries that out.
 5. When its last part is done, `_end_stage` answers the request, or begins its next stage.
 
-    set, delete       WRITING, or ASKING_FIRST if an owner is not calm     `writes`
+    set, delete       WRITING, or ASKING_FIRST if an owner is not healthy     `writes`
     get               READING                                              `reads`
     touch, expire     READING_VALUES, then WRITING_EXPIRIES                `reads`, `expiries`
     incr, add, ...    PROPOSING                                            `intake`, `proposer`
@@ -274,7 +274,7 @@ class Coordinator:
     def _begin_write(
         self, pending: PendingRequest, groups: Groups, request: Write | Delete
     ) -> None:
-        """Begin a write: guess the stamp of keys whose owners are calm, and else ask them first."""
+        """Begin a write: guess the stamp of keys whose owners are healthy, or else ask first."""
         parts = self._parts
         wall_ms = self.time.wall_ms
         reading = self.clock.tick(wall_ms)
@@ -320,7 +320,7 @@ class Coordinator:
             route = self.copies.route_for(pending.keys[0], route)
         if not route.is_stable or route.reachable < len(route.owners):
             return route.serves[pending.level]  # with too few owners it fails without asking
-        if self._rounds.calm.holds_among(route.owners, self.time.now):
+        if self._rounds.recent_refusals.are_healthy(route.owners, self.time.now):
             return False
         reach(Rare.ASKED_AFTER_REFUSAL)
         return True

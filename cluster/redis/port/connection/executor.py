@@ -504,8 +504,9 @@ class RespConnection:
     ) -> None:
         """Execute a command that has too many keys for one batch."""
         await self._execute_before(words)
-        with self.writer.holding() as holding:  # the answers of writes do not count: `run_large`
-            room = AnswerRoom(self.writer.answer_bytes_max, holding.grow)
+        # The answers of writes do not count: `run_large`.
+        with self.writer.reservation() as reservation:
+            room = AnswerRoom(self.writer.answer_bytes_max, reservation.grow)
             answer = await run_large(partial(self._new_batch, room=room), command, words, prefix)
             self._log_refusal(words, answer)
             if command.is_write:
@@ -564,9 +565,9 @@ class RespConnection:
             answer = await self._transaction.execute_ordered()
             await self.writer.write(answer)
         else:
-            with self.writer.holding() as holding:
-                room = AnswerRoom(self.writer.answer_bytes_max, holding.grow)
-                with holding.pinned():  # a loss of the room would cancel it between its writes
+            with self.writer.reservation() as reservation:
+                room = AnswerRoom(self.writer.answer_bytes_max, reservation.grow)
+                with reservation.pinned():  # a loss of the room would cancel it between its writes
                     answer = await self._transaction.execute(room)
                 await self.writer.write_in_pieces(answer)
         if may_write:

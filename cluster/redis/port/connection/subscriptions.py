@@ -82,10 +82,10 @@ class ClientSubscriptions:
         self._bytes_max: Final = bytes_max
         self._state = _State.UNUSED
         self._listener: Final = ChannelListener(
-            lambda: client.protocol, kept, client.party, self._may_hear
+            lambda: client.protocol, kept, client.tenant, self._may_hear
         )
-        self._holding: Final = kept.holding(
-            Held.SUBSCRIPTIONS, client.party, partial(self._listener.lose_room, LISTENS_TO_MOST)
+        self._reservation: Final = kept.reservation(
+            Held.SUBSCRIPTIONS, client.tenant, partial(self._listener.lose_room, LISTENS_TO_MOST)
         )
         self._last_confirmation = 0
         """The number that the latest confirmation has among the messages."""
@@ -172,14 +172,14 @@ class ClientSubscriptions:
         if name in self._names(is_pattern=is_pattern):
             return
         size_bytes = _counted_bytes(name, is_pattern=is_pattern)
-        if self._holding.size_bytes + size_bytes > self._bytes_max:
+        if self._reservation.size_bytes + size_bytes > self._bytes_max:
             raise CommandError(exceeds("the subscriptions of a client", self._bytes_max))
-        if not self._holding.grow(size_bytes):
+        if not self._reservation.grow(size_bytes):
             raise CommandError(NO_ROOM_TO_LISTEN)
         try:
             self._publisher.channels.listen(self._listener, name, is_pattern=is_pattern)
         except CommandError:
-            self._holding.shrink(size_bytes)
+            self._reservation.shrink(size_bytes)
             raise
         if may_carry_events(client_name(name), is_pattern=is_pattern):
             self._count_filtered(1)
@@ -188,7 +188,7 @@ class ClientSubscriptions:
         """End a subscription if the client has it."""
         if name in self._names(is_pattern=is_pattern):
             self._publisher.channels.leave(self._listener, name, is_pattern=is_pattern)
-            self._holding.shrink(_counted_bytes(name, is_pattern=is_pattern))
+            self._reservation.shrink(_counted_bytes(name, is_pattern=is_pattern))
             if may_carry_events(client_name(name), is_pattern=is_pattern):
                 self._count_filtered(-1)
 
@@ -209,7 +209,7 @@ class ClientSubscriptions:
     def leave_all(self) -> None:
         """End all subscriptions without confirming that."""
         self._publisher.channels.forget(self._listener)
-        self._holding.clear()
+        self._reservation.clear()
         if self._filtered_count:
             self._count_filtered(-self._filtered_count)
 

@@ -16,7 +16,7 @@ from typing import Final
 
 import trio
 
-from cluster.gateway.access.buffer_limit import Holding, KeptBytes
+from cluster.gateway.access.buffer_limit import KeptBytes, Reservation
 from cluster.net.tcp.stream import UntakenError
 from cluster.redis.core.commands.answers import OK, Answer, bytes_in, encoded, pieces
 from cluster.redis.core.ordered.sending.pending import LATE_START_S
@@ -88,8 +88,8 @@ class AnswerWriter:
         self._buffer_bytes = 0
         self._was_followed = False
         """Whether further commands had arrived before the last answers left."""
-        self._holding: Holding | None = None
-        """The room of the answer that is being sent, during a block of `holding`."""
+        self._reservation: Reservation | None = None
+        """The room of the answer that is being sent, during a block of `reservation`."""
         self._stream_lock: Final = trio.Lock()
         """A stream takes the bytes of one task at a time."""
         self._answer_lock: Final = trio.Lock()
@@ -112,12 +112,12 @@ class AnswerWriter:
         self._buffer_bytes = 0
 
     async def write(self, answer: Answer) -> None:
-        """Write an answer of any size; raises as `holding` does."""
+        """Write an answer of any size; raises as `reservation` does."""
         size_bytes = bytes_in(answer)
         if size_bytes < LARGE_BYTES:
             self.add(answer)
             return
-        with self.holding(size_bytes):
+        with self.reservation(size_bytes):
             await self.write_in_pieces(answer)
 
     async def write_small(self, answers: Sequence[Answer], size_bytes: int) -> None:
@@ -130,12 +130,12 @@ class AnswerWriter:
             await self.flush()
 
     async def write_encoded(self, answers: Sequence[bytes]) -> None:
-        """Write encoded answers of any size; raises as `holding` does."""
+        """Write encoded answers of any size; raises as `reservation` does."""
         size_bytes = sum(map(len, answers))
         self._buffer += answers
         self._buffer_bytes += size_bytes
         if size_bytes >= LARGE_BYTES:
-            with self.holding(size_bytes):
+            with self.reservation(size_bytes):
                 await self.flush()
         elif self._buffer_bytes >= SENT_AT_BYTES:
             await self.flush()
@@ -162,7 +162,7 @@ class AnswerWriter:
 
     def has_room(self, size_bytes: int) -> bool:
         """Whether the node has room for answers of this size now."""
-        return self._kept.has_room(self._call.client.party(), size_bytes)
+        return self._kept.has_room(self._call.client.tenant(), size_bytes)
 
     @asynccontextmanager
     async def reserving(self, size_bytes: int) -> AsyncIterator[None]:
@@ -173,29 +173,29 @@ class AnswerWriter:
         """
         piece_bytes = min(size_bytes, self._value_max)  # the piece that is being sent is a copy
         needed_bytes = min(size_bytes + piece_bytes, self.answer_bytes_max)
-        async with self._kept.keeping(self._call.client.party(), needed_bytes) as scope:
+        async with self._kept.keeping(self._call.client.tenant(), needed_bytes) as scope:
             yield
         if scope.cancelled_caught:
             raise trio.BrokenResourceError(SLOW)
 
     @contextmanager
-    def holding(self, size_bytes: int = 0) -> Iterator[Holding]:
+    def reservation(self, size_bytes: int = 0) -> Iterator[Reservation]:
         """Take room during the block for an answer that cannot be made again, and so cannot wait.
 
         Raises:
             trio.BrokenResourceError: the node has no room for `size_bytes`; or the client takes the
                 answer slowly, and others need the room.
         """
-        assert self._holding is None, "a connection makes one answer at a time"
-        party = self._call.client.party()
-        with trio.CancelScope() as scope, self._kept.making(party, scope) as holding:
-            if size_bytes and not holding.grow(min(size_bytes, self.answer_bytes_max)):
+        assert self._reservation is None, "a connection makes one answer at a time"
+        tenant = self._call.client.tenant()
+        with trio.CancelScope() as scope, self._kept.making(tenant, scope) as reservation:
+            if size_bytes and not reservation.grow(min(size_bytes, self.answer_bytes_max)):
                 raise trio.BrokenResourceError("other answers take all the room")
-            self._holding = holding
+            self._reservation = reservation
             try:
-                yield holding
+                yield reservation
             finally:
-                self._holding = None
+                self._reservation = None
         if scope.cancelled_caught:
             raise trio.BrokenResourceError(SLOW)
 
@@ -252,8 +252,8 @@ class AnswerWriter:
             return
         data = self._take_buffer(is_answered=is_answered)
         await self.send(data)
-        if self._holding is not None:
-            self._holding.note_progress()
+        if self._reservation is not None:
+            self._reservation.note_progress()
         if len(data) >= SENT_AT_BYTES:  # copying it has taken a while
             await trio.lowlevel.checkpoint()
 

@@ -119,8 +119,8 @@ class TransactionCommands:
         self._refusal: Final = refusal
         self._handle: Final = handle
         self._bytes_max = services.request_max
-        self._holding: Final = services.access_control.kept.holding(
-            Held.TRANSACTION, client.party, self._drop
+        self._reservation: Final = services.access_control.kept.reservation(
+            Held.TRANSACTION, client.tenant, self._drop
         )
         self._watch = Watch()
         self.reset()
@@ -128,7 +128,7 @@ class TransactionCommands:
     def reset(self) -> None:
         """End the transaction, and forget the watched keys."""
         self._close()
-        self._holding.clear()
+        self._reservation.clear()
 
     def abort(self) -> None:
         """End a transaction whose EXEC is refused. If it records a task, that comes back."""
@@ -142,7 +142,7 @@ class TransactionCommands:
 
     def _drop(self) -> None:
         """Free the commands and watched keys for lack of room. The next EXEC does nothing."""
-        self._holding.clear()
+        self._reservation.clear()
         self._queued.commands = []
         self._queued.is_dropped = self.is_open
         self._forget_watched()
@@ -213,7 +213,7 @@ class TransactionCommands:
     def _queue(self, command: RedisCommand, words: Sequence[bytes], size_bytes: int) -> None:
         if self._queued.is_dropped:
             return
-        if self._holding.grow(size_bytes):
+        if self._reservation.grow(size_bytes):
             self._queued.commands.append((command, words))
         else:
             self._drop()
@@ -250,11 +250,11 @@ class TransactionCommands:
         if (before + len(words) - 1) * WATCHED_BYTES > self._bytes_max:
             return self.refuse("watch", exceeds("the watched keys of a client", self._bytes_max))
         long_bytes = sum([len(key) for key in words if len(key) > KEY_BYTES_MAX])  # until EXEC
-        if not self._holding.grow((len(words) - 1) * WATCHED_BYTES + long_bytes):
+        if not self._reservation.grow((len(words) - 1) * WATCHED_BYTES + long_bytes):
             return self.refuse("watch", NO_ROOM_TO_WATCH)
-        with self._holding.pinned():
+        with self._reservation.pinned():
             answer = await self._read_watched(words)
-        self._holding.shrink((before + len(words) - 1 - self._count_watched()) * WATCHED_BYTES)
+        self._reservation.shrink((before + len(words) - 1 - self._count_watched()) * WATCHED_BYTES)
         return answer
 
     def _count_watched(self) -> int:
@@ -303,7 +303,7 @@ class TransactionCommands:
         try:
             if self._watch.until == -inf:
                 return NO_LIST
-            with self._holding.pinned():
+            with self._reservation.pinned():
                 for number, each in enumerate(self._queued.commands, 1):
                     if problem := self._refusal(*each):  # its rights have changed
                         self.abort()
@@ -319,10 +319,10 @@ class TransactionCommands:
         if problem := self._why_not_executed():
             return problem
         try:
-            with self._holding.pinned():
+            with self._reservation.pinned():
                 return await self._execute(room)
         finally:
-            self._holding.clear()
+            self._reservation.clear()
 
     async def _execute(self, room: AnswerRoom) -> Answer:
         queued, watched, until = self._queued, self._watch.versions, self._watch.until

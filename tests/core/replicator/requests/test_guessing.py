@@ -10,7 +10,7 @@ from cluster.core.messages.operations import (
     ReplicaWriteReply,
     WriteReply,
 )
-from cluster.core.owners.calm import CALM_AFTER_S
+from cluster.core.owners.recent_refusals import HEALTHY_AFTER_S
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import boot_of, is_final, stamp
 from cluster.core.values import COUNTER_BITS, Level
@@ -72,7 +72,7 @@ def test_writes_ask_first_for_a_while_after_a_refusal(monkeypatch):
     assert not is_final(written(cluster).stamp)
     monkeypatch.undo()
     assert is_final(written(cluster).stamp)
-    cluster.run(CALM_AFTER_S)
+    cluster.run(HEALTHY_AFTER_S)
     assert not is_final(written(cluster).stamp)
 
 

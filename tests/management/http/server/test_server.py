@@ -609,8 +609,8 @@ async def dribble(stream):
 
 
 async def test_health_checks_are_answered_beside_a_flood_of_slow_uploads(monkeypatch):
-    party = "flood"
-    monkeypatch.setattr(server, "place_of", lambda _: party)
+    tenant = "flood"
+    monkeypatch.setattr(server, "place_of", lambda _: tenant)
     monkeypatch.setattr(server, "REFUSALS_MAX", 3)
     options = {"connections_max": 8, "checks": ("/refuse",)}
     async with (
@@ -625,7 +625,7 @@ async def test_health_checks_are_answered_beside_a_flood_of_slow_uploads(monkeyp
             assert len(served.server._connections) <= 8 + 3 + 1
         other = await say(served, request("/upload", "GET", CLOSE))
         assert other.startswith(b"HTTP/1.1 429")
-        party = "another address"
+        tenant = "another address"
         assert (await say(served, request("/upload", "GET", CLOSE))).startswith(b"HTTP/1.1 200")
         nursery.cancel_scope.cancel()
 
@@ -843,7 +843,7 @@ async def test_a_port_on_its_way_to_tls_takes_both():
 
 
 @pytest.mark.slow
-async def test_downloads_that_nobody_reads_keep_out_only_their_own_party(monkeypatch):
+async def test_downloads_that_nobody_reads_keep_out_only_their_own_tenant(monkeypatch):
     monkeypatch.setattr(buffer_limit, "KEPT_BYTES_MAX", 2 * len(VALUE))
     monkeypatch.setattr(buffer_limit, "LEAST_S", 0.0)
     kept = buffer_limit.KeptBytes(0)
@@ -853,7 +853,7 @@ async def test_downloads_that_nobody_reads_keep_out_only_their_own_party(monkeyp
 
     async def app(scope, receive, send):
         request = Request(scope, receive)
-        request.state.principal = SimpleNamespace(party=request.url.path)
+        request.state.principal = SimpleNamespace(tenant=request.url.path)
         response = await http_app._Gate(10, kept).guard(page)(request)
         await response(scope, receive, send)
 

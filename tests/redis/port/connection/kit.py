@@ -27,7 +27,7 @@ class Wire:
         self.repeats = RepeatGuard()
         self.client = RespClient(None, 1, "host:1")
         self.client.principal = SimpleNamespace(
-            party="app", may=lambda *_: True, identity=SimpleNamespace(key_prefixes=())
+            tenant="app", may=lambda *_: True, identity=SimpleNamespace(key_prefixes=())
         )
         self.writer = AnswerWriter(
             self,

@@ -43,8 +43,8 @@ async def test_no_message_gets_into_a_large_answer(nursery):
 
 async def test_an_answer_that_loses_its_room_ends_the_connection():
     async def lose_room():
-        with Wire().writer.holding(100) as holding:
-            holding.end()
+        with Wire().writer.reservation(100) as reservation:
+            reservation.end()
             await trio.lowlevel.checkpoint()
 
     with pytest.raises(trio.BrokenResourceError, match=SLOW):

@@ -8,7 +8,7 @@ import trio
 
 from actors import Ref
 from actors.testing import virtual
-from cluster.gateway.access.buffer_limit import Held, Holding
+from cluster.gateway.access.buffer_limit import Held, Reservation
 from cluster.redis.core.ordered import confirmations
 from cluster.redis.core.ordered.leading.execution import Executor
 from cluster.redis.core.ordered.leading.tasks import tag_of
@@ -87,7 +87,7 @@ async def test_a_task_comes_back_if_the_memory_for_clients_has_no_room_for_its_r
     """Seed 6100058 of the swarm found it."""
     async with ordered(1) as (_, connect):
         worker, other = await taken(await connect("n1"), pop), await connect("n1")
-        with patch.object(Holding, "grow", lambda held, _: held.kind is not Held.TRANSACTION):
+        with patch.object(Reservation, "grow", lambda held, _: held.kind is not Held.TRANSACTION):
             assert "no room" in (await say(worker if pop == "RPOP q" else other, *RECORD)).text
         assert await say(worker, pop) is None
         assert await returned(other) == 1

@@ -58,7 +58,7 @@ async def test_writes_count_whose_client_has_left_while_the_node_stood_still():
         client = await talker(cluster)
         await client("PING")
         with (
-            patch.object(LoneCommands, "has_stood_still", return_value=True),
+            patch.object(LoneCommands, "has_stalled", return_value=True),
             patch.object(PipelineStream, "is_open", return_value=False),
         ):
             await client.stream.send_all(b"GET k\r\nSET k v\r\nSET k w\r\n")

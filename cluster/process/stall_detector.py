@@ -1,8 +1,8 @@
 """Notes in the trace when this process stood still or was busy, and when it was neither.
 
 A request that lies in a socket leaves no record. So without these notes, a slow node could not be
-told from a slow network. The pulse beats only while there are requests: an idle node is not woken.
-Simulated nodes have none, since their faults leave records themselves.
+told from a slow network. The detector runs only while there are requests: an idle node is not
+woken. Simulated nodes have none, since their faults leave records themselves.
 """
 
 import time
@@ -21,7 +21,7 @@ UNSEEN_S: Final = (0.05, 0.25)
 """The longest time without a record is rounded up to one of these; else the beats limit it."""
 REPORT_S: Final = 2.0
 QUIET_REPORTS: Final = 3
-"""The pulse pauses after so many reports without a request."""
+"""The stall detector pauses after so many reports without a request."""
 BUSY_SHARE: Final = 0.8
 """The event loop is busy if it works, or waits for a core, for this part of the time."""
 WORK_SHARE: Final = 0.1
@@ -32,8 +32,8 @@ def _loop_times() -> tuple[float, float]:
     return time.thread_time(), core_wait_s() or 0.0
 
 
-class Pulse:
-    """The pulse of one node.
+class StallDetector:
+    """The stall detector of one node.
 
     Args:
         trace: gets the notes.

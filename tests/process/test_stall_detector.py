@@ -1,10 +1,10 @@
-"""The pulse tells a process that works from one that lacks a core, or stands still."""
+"""The stall detector tells a process that works from one that lacks a core, or stands still."""
 
 import pytest
 import trio
 
 from actors import TraceLog
-from cluster.process.pulse import BEAT_S, QUIET_REPORTS, Pulse
+from cluster.process.stall_detector import BEAT_S, QUIET_REPORTS, StallDetector
 
 
 @pytest.mark.parametrize(
@@ -16,9 +16,9 @@ async def test_a_late_beat_is_noted_with_its_cause(
 ):
     trace = TraceLog("n1", prefix=1)
     times = (1.0, 1.0)
-    nursery.start_soon(Pulse(trace, lambda: times).run)
+    nursery.start_soon(StallDetector(trace, lambda: times).run)
     await trio.sleep(60)
-    assert not trace.raw(), "an idle node has no pulse"
+    assert not trace.raw(), "an idle node is not watched"
     trace.add("call", "/n1/http", "GET", chain=1, outcome="ok")
     await trio.sleep(BEAT_S / 2)
     times = (1.0 + worked_s, 1.0 + waited_s)
@@ -34,7 +34,7 @@ async def test_a_late_beat_is_noted_with_its_cause(
 
 async def test_records_show_that_a_node_runs_between_its_beats(autojump_clock, nursery):
     trace = TraceLog("n1", prefix=1)
-    nursery.start_soon(Pulse(trace, lambda: (trio.current_time(), 0.0)).run)
+    nursery.start_soon(StallDetector(trace, lambda: (trio.current_time(), 0.0)).run)
     for pause_s in [0.03] * 100 + [0.2] + [0.03] * 100:
         await trio.sleep(pause_s)
         trace.add("call", "/n1/http", "GET", chain=1, outcome="ok")

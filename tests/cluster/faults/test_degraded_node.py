@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.failure_detector.prober import SHAKY_S
+from cluster.core.failure_detector.prober import DEGRADED_S
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 NOTICED_S = 15.0
@@ -31,12 +31,12 @@ async def test_the_calls_of_old_and_new_clients_succeed(nodes):
             await trio.sleep(1)
 
         cluster.network.faults.clear()
-        await trio.sleep(SHAKY_S + 2)
+        await trio.sleep(DEGRADED_S + 2)
         assert cluster.logged("peers answer this node in time again")
 
 
 @virtual()
-async def test_one_bad_link_makes_no_node_shaky():
+async def test_one_bad_link_makes_no_node_degraded():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:
         cluster.network.faults.drop("n1", "n2", 0.5)
         await trio.sleep(NOTICED_S)

@@ -1,4 +1,4 @@
-"""A client sends only requests while nodes say that they are busy, and avoids a shaky node."""
+"""A client sends only requests while nodes say that they are busy, and avoids a degraded node."""
 
 import pytest
 
@@ -7,18 +7,18 @@ from cluster.client.machine.links import BUSY_S, EXPECTED_S
 from cluster.client.machine.silence import BUSY_CLOSE_AFTER_S
 from cluster.core.messages.operations import AtomicKind, FailureCode, Refused
 from cluster.errors import Overloaded
-from cluster.wire.client_messages import BUSY, SHAKY
+from cluster.wire.client_messages import BUSY, DEGRADED
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster, key_of
 
 N1, N2, N3 = map(address_of, ("n1", "n2", "n3"))
 
 
-def start(*strains, **options):
-    """Return the world of three nodes with these strains, and a key whose first owner is n1."""
+def start(*flags_of_nodes, **options):
+    """Return the world of three nodes with these flags, and a key whose first owner is n1."""
     nodes = cluster("n1", "n2", "n3")
-    for node, strain in zip(nodes, strains, strict=True):
-        node.strain = strain
+    for node, health_flags in zip(nodes, flags_of_nodes, strict=True):
+        node.health_flags = health_flags
     world = World(nodes, [N1], **options)
     return world, key_of(world.core.view, "n1")
 
@@ -78,30 +78,32 @@ def test_a_refusal_holds_up_no_other_call():
 
 @pytest.mark.parametrize("call", [World.set, World.get, add])
 @pytest.mark.parametrize(
-    ("strains", "is_asked"),
-    [((SHAKY, 0, 0), False), ((SHAKY, SHAKY, 0), True), ((SHAKY, BUSY, 0), True)],
+    ("flags_of_nodes", "is_asked"),
+    [((DEGRADED, 0, 0), False), ((DEGRADED, DEGRADED, 0), True), ((DEGRADED, BUSY, 0), True)],
 )
-def test_a_shaky_node_is_avoided_unless_most_are_shaky_or_one_is_busy(call, strains, is_asked):
-    world, key = start(*strains)
+def test_a_degraded_node_is_avoided_unless_most_are_degraded_or_one_is_busy(
+    call, flags_of_nodes, is_asked
+):
+    world, key = start(*flags_of_nodes)
     assert call(world, key).done
     assert bool(world.asked()["n1"]) == is_asked
 
 
-def test_a_held_write_leaves_a_node_that_has_become_shaky_and_later_ones_return():
+def test_a_held_write_leaves_a_node_that_has_become_degraded_and_later_ones_return():
     world, key = start(0, 0, 0)
-    world.nodes[N1].strain = SHAKY
+    world.nodes[N1].health_flags = DEGRADED
     world.advance(1.0)
     assert add(world, key).done
     assert not world.asked()["n1"]
-    world.nodes[N1].strain = 0
+    world.nodes[N1].health_flags = 0
     world.advance(HEARTBEAT_S + 1)
     assert add(world, key).done
     assert world.asked()["n1"]
 
 
 @pytest.mark.parametrize("has_other", [True, False])
-def test_a_new_client_waits_a_moment_for_a_node_that_is_not_shaky(has_other):
-    world, key = start(SHAKY, 0, 0, unanswered=[N2, N3])
+def test_a_new_client_waits_a_moment_for_a_node_that_is_not_degraded(has_other):
+    world, key = start(DEGRADED, 0, 0, unanswered=[N2, N3])
     write = world.set(key)
     if has_other:
         world.unanswered.remove(N2)
