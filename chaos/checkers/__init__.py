@@ -2,7 +2,7 @@
 
 Pure: the standard library and attrs, no clock and no I/O. Each module checks one promise and
 returns the few operations that show how it was broken. `promises.check_history` runs all checkers
-of a history; the checkers in `nodes` judge the copies, gauges and counters of nodes.
+of a history; the checkers in `nodes` judge the replicas, gauges and counters of nodes.
 
 Those in `reads_and_writes` combine three modules: `levels` finds which operations share an owner,
 `key_history` what can explain that a key is absent, and `reads_and_writes.floors` which operations

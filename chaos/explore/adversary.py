@@ -44,17 +44,17 @@ def draw_setup(rng: random.Random, troubles: Collection[str], words: str = "") -
     """Draw a setup for these troubles; `words` of its text form take precedence."""
     pick = rng.choice
     nodes = pick((4, 4, 4, 5)) if "ring" in troubles else pick((3, 4))
-    members, copies = pick((3, nodes)), 3
+    members, replicas = pick((3, nodes)), 3
     if "five" in troubles:
-        nodes, members, copies = pick((5, 5, 6)), pick((5, 5, 5, 4)), 5
+        nodes, members, replicas = pick((5, 5, 6)), pick((5, 5, 5, 4)), 5
     elif "few" in troubles:
-        nodes, members, copies = pick((3, 3, 4)), pick((1, 1, 2, 3)), pick((2, 3, 3, 4))
+        nodes, members, replicas = pick((3, 3, 4)), pick((1, 1, 2, 3)), pick((2, 3, 3, 4))
     elif "batch" in troubles and "ring" not in troubles and pick((0, 1)):
         nodes = members = pick((4, 4, 5))
     apart_ms = pick((0, 5, 30, 30, 70))
     skew = ",".join(str(apart_ms * each) for each in rng.sample(range(nodes), nodes))
     told = [
-        f"nodes={nodes} ring={'123456'[:members]} copies={copies} skew={skew}",
+        f"nodes={nodes} ring={'123456'[:members]} copies={replicas} skew={skew}",
         f"order={pick((0, rng.randrange(50)))} batches={pick((0, 0, 1))}",
         f"ttl_ms={3_600_000 * ('touch' in troubles or 'clocks' in troubles or pick((0, 0, 1)))}",
         f"timeout_ms={pick((2000, 30_000, 30_000) if 'long' in troubles else (400, *[2000] * 5))}",

@@ -173,8 +173,8 @@ class Invariants(WorldPart):
         stamps = self.stamps.get((operation.key, operation.value or None))
         if operation.kind not in WRITES or not stamps or (operation.value and is_final(stamps[-1])):
             return False
-        copies = [node.record(operation.key)[:STAMP_BYTES] for node in self.world.nodes.values()]
-        return max(copies) > min(stamps) or bool(self.world.setup.parts)
+        replicas = [node.record(operation.key)[:STAMP_BYTES] for node in self.world.nodes.values()]
+        return max(replicas) > min(stamps) or bool(self.world.setup.parts)
 
     def finish(self) -> None:
         """Check that no call is open long after its deadline."""

@@ -55,7 +55,7 @@ class Moves:
         yield from self._hindered(caller, (kind, caller, keys or self._pick(some), level), chance)
 
     def _patterns(self) -> list[Callable[[], Iterable[Step]]]:
-        """The moves that make copies differ."""
+        """The moves that make replicas differ."""
         more = (self._interrupt, self._prepare_past) if "registers" in self._troubles else ()
         return [self._contest, self._miss, self._linger, self._reach_one, self._split_reads, *more]
 

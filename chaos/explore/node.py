@@ -133,7 +133,7 @@ class NodeHost:
 
     @property
     def is_lacking(self) -> bool:
-        """Whether it has to confirm the ring, or to pull copies."""
+        """Whether it has to confirm the ring, or to pull replicas."""
         return bool(self.voting.recovering_bits | self.voting.unsynced) or not self.voting.confirmed
 
     def adopt(self, view: RingView, *, confirmed: bool) -> None:

@@ -24,7 +24,7 @@ _Found: TypeAlias = Iterator[tuple[Hashable, int]]
 
 
 class Situations(WorldPart):
-    """The situations of the quorum rules: of answers, rare branches, copies and open writes."""
+    """The situations of the quorum rules: of answers, rare branches, replicas and open writes."""
 
     def __init__(self, world: World) -> None:
         super().__init__(world)
@@ -68,31 +68,31 @@ class Situations(WorldPart):
     def _of_key(self, key: str, pending: list[KeyOperation]) -> _Found:
         world, partition = self.world, PARTITION_OF[key]
         owners = [world.nodes[n] for n in world.view.rows[partition] if n in world.nodes]
-        copies = {node: node.record(key)[:STAMP_BYTES] for node in owners}
+        replicas = {node: node.record(key)[:STAMP_BYTES] for node in owners}
         mute = {node for node in owners if node.voting.is_non_voting(partition)}
         for each in pending:
             if each.kind == "set" and (key, each.value) in self._facts.stamps:
-                yield from self._of_write(each, pending, copies, mute)
-        floor, newest = self._facts.floors.get(key, b""), max(copies.values(), default=b"")
+                yield from self._of_write(each, pending, replicas, mute)
+        floor, newest = self._facts.floors.get(key, b""), max(replicas.values(), default=b"")
         if pending and any(k == key and stamp > newest for k, stamp in self._facts.holders):
             yield ("lost", pending[0].caller[0], pending[0].level, len(owners) - len(mute)), 3
-        yield from self._of_old_register(key, pending, copies)
+        yield from self._of_old_register(key, pending, replicas)
         lags = sorted(world.view.epoch - node.view.epoch for node in world.nodes.values())
         if lags[-1]:
             yield (
                 ("lagging", *lags, len(owners), bool(pending)),
                 min(2, lags[-1]) * (len({*lags}) - 1),
             )
-        if min(copies.values(), default=b"") == newest:
+        if min(replicas.values(), default=b"") == newest:
             return
         states = sorted(
             (
-                copy < floor,
-                copy == newest,
+                replica < floor,
+                replica == newest,
                 node in mute,
-                bool(node.coordinator.copies.promises.open),
+                bool(node.coordinator.replicas.promises.open),
             )
-            for node, copy in copies.items()
+            for node, replica in replicas.items()
         )
         empty = [node for node in mute if node.boot >> COUNTER_BITS > EPOCH_MS]  # after a restart
         is_split = "reply_bytes_max" in world.setup.options and any(
@@ -100,9 +100,9 @@ class Situations(WorldPart):
         )
         marks = world.view.is_changing, len(empty), is_split, sum(e.is_lacking for e in owners)
         if pending and newest > max(floor, LOWEST_BALLOT):
-            is_owner = world.nodes.get(pending[0].caller) in copies
+            is_owner = world.nodes.get(pending[0].caller) in replicas
             yield ("proposed", *states, marks, len(pending) > 1, is_owner), 3 - is_owner
-        elif behind := {node for node in owners if copies[node] < floor}:
+        elif behind := {node for node in owners if replicas[node] < floor}:
             tables = world.view.owner_sets[world.view.groups[partition]]
             lacking = {node.name for node in behind if node in empty or not node.voting.incomplete}
             is_thin = any(2 * len(lacking.intersection(each)) > len(each) for each in tables)
@@ -112,30 +112,30 @@ class Situations(WorldPart):
             yield ("thin" if is_thin else "behind", *states, marks, floor > LOWEST_BALLOT), danger
 
     def _of_old_register(
-        self, key: str, pending: list[KeyOperation], copies: Mapping[NodeHost, Stamp]
+        self, key: str, pending: list[KeyOperation], replicas: Mapping[NodeHost, Stamp]
     ) -> _Found:
         """Name a register that an owner has missed or forgotten, so that it takes other writes."""
-        newest = max(copies.values(), default=b"")
+        newest = max(replicas.values(), default=b"")
         if not newest:
-            retired = sum(bool(node.table.retired_registers.of(KEYS[key])) for node in copies)
-            if 0 < retired < len(copies):
+            retired = sum(bool(node.table.retired_registers.of(KEYS[key])) for node in replicas)
+            if 0 < retired < len(replicas):
                 yield ("retired", retired), 6
-        for node, copy in copies.items() if newest > LOWEST_BALLOT else ():
+        for node, replica in replicas.items() if newest > LOWEST_BALLOT else ():
             age_ms = node.coordinator.time.wall_ms - (hlc_of(newest) >> COUNTER_BITS)
             if node.coordinator.counters.register_adoptions and node.coordinator.pending:
                 yield ("late", "adopted", min(3, len(pending))), 5
             elif (
-                copy < LOWEST_BALLOT
+                replica < LOWEST_BALLOT
                 and age_ms > SUCCESSOR_MAX_MS
-                and not node.coordinator.copies.promises.open
+                and not node.coordinator.replicas.promises.open
             ):
-                yield ("late", bool(copy), bool(pending), len(node.links)), 5 - bool(pending)
+                yield ("late", bool(replica), bool(pending), len(node.links)), 5 - bool(pending)
 
     def _of_write(
         self,
         write: KeyOperation,
         pending: list[KeyOperation],
-        copies: Mapping[NodeHost, Stamp],
+        replicas: Mapping[NodeHost, Stamp],
         mute: set[NodeHost],
     ) -> _Found:
         world, facts = self.world, self._facts
@@ -145,10 +145,10 @@ class Situations(WorldPart):
         epoch, running, floor = self._beginnings[write]
         guess, *later = facts.stamps[write.key, write.value]
         holders = {name for _, name in facts.holders.get((write.key, guess), ())}
-        newer = {node for node, copy in copies.items() if copy > guess}
-        having = sum(copy == guess for copy in copies.values())
+        newer = {node for node, replica in replicas.items() if replica > guess}
+        having = sum(replica == guess for replica in replicas.values())
         has_reader = any(each.kind in READS and each.began < write.began for each in pending)
-        is_shaken = world.view.epoch > epoch or any(e not in running or e.refusal for e in copies)
+        is_shaken = world.view.epoch > epoch or any(e not in running or e.refusal for e in replicas)
         if is_final(guess):
             kind, danger = "final", int(is_shaken)
         elif later:  # the guess must never get a majority
@@ -159,7 +159,7 @@ class Situations(WorldPart):
             kind, danger = "below", 1 + bool(holders) * (1 + has_reader + is_shaken)
         else:
             kind, danger = "open", bool(newer) * (1 + is_shaken) + bool(having)
-        states = sorted((e.name in holders, e in newer, e in mute, e in running) for e in copies)
-        is_register = max(copies.values(), default=b"") > LOWEST_BALLOT
-        marks = write.caller[0], world.nodes.get(write.caller) in copies, has_reader, is_register
+        states = sorted((e.name in holders, e in newer, e in mute, e in running) for e in replicas)
+        is_register = max(replicas.values(), default=b"") > LOWEST_BALLOT
+        marks = write.caller[0], world.nodes.get(write.caller) in replicas, has_reader, is_register
         yield (kind, *states, marks, min(2, world.view.epoch - epoch), is_shaken), danger

@@ -114,7 +114,7 @@ class World:
         self.history: Final[list[KeyOperation]] = []
         self._killed: Final[dict[str, NodeHost]] = {}
         self._reports: Final[set[tuple[int, str]]] = set()
-        """Epochs and nodes: a boot that has ended had all its copies for that ring change."""
+        """Epochs and nodes: a boot that has ended had all its replicas for that ring change."""
         self._last_values: Final[dict[str, int | None]] = {}
         self._ttl_ms: int | None = None
         """The time to live that the last `ttl` step has set."""
@@ -427,7 +427,7 @@ class World:
                 self.do_trust(name, peer)
 
     def restore(self) -> None:
-        """Bring all nodes back, with the last ring, equal clocks and all their copies."""
+        """Bring all nodes back, with the last ring, equal clocks and all their replicas."""
         for name in list(self._killed):
             self.step(("start", name))
         latest_ms = max(node.timed().header().clock for node in self.nodes.values()) >> COUNTER_BITS
@@ -435,7 +435,8 @@ class World:
             node.skew_ms += latest_ms - node.coordinator.time.wall_ms - self.network.rewound_ms
             self._skews_ms.add(node.skew_ms)
             node.send(node, [self.view])
-            for peer in node.links.values():  # comparisons of copies carry clocks between all nodes
+            # Comparisons of replicas carry clocks between all nodes.
+            for peer in node.links.values():
                 node.send(peer, [WarmBitsHeard(0)])
         for _ in range(3):
             self._pull_and_wait("1000")
@@ -484,15 +485,19 @@ class _NoRoom(MemoryLimit):
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
         del origin
         held = self._table.get_many(keys)
-        return all(record <= (copy or b"") for record, copy in zip(records, held, strict=True))
+        return all(
+            record <= (replica or b"") for record, replica in zip(records, held, strict=True)
+        )
 
 
 def _set_fullness(node: NodeHost, *, is_full: bool) -> None:
     """Fill a node without `memory_max`, or give it room. As a real one, it keeps a limit then."""
     if is_full:
-        node.coordinator.copies.memory_limit = _NoRoom(node.table, 1, evicts=False)
-    elif node.coordinator.copies.memory_limit is not None:
-        node.coordinator.copies.memory_limit = MemoryLimit(node.table, ROOM_BYTES_MAX, evicts=False)
+        node.coordinator.replicas.memory_limit = _NoRoom(node.table, 1, evicts=False)
+    elif node.coordinator.replicas.memory_limit is not None:
+        node.coordinator.replicas.memory_limit = MemoryLimit(
+            node.table, ROOM_BYTES_MAX, evicts=False
+        )
 
 
 @contextlib.contextmanager
@@ -510,9 +515,9 @@ def _members(digits: str) -> tuple[RingMember, ...]:
 
 
 @functools.cache
-def _first_view(digits: str, copies: int, partitions: int) -> RingView:
+def _first_view(digits: str, replicas: int, partitions: int) -> RingView:
     with _patched(limits, "VIRTUAL_NODES_MIN", PARTITIONS):
-        return RingView(1, _members(digits), partitions, copies)
+        return RingView(1, _members(digits), partitions, replicas)
 
 
 @functools.lru_cache(maxsize=4096)

@@ -137,9 +137,9 @@ class ProcessWorld(World):
         return await ask_node(self._local.node(node).ws, topic, arguments, timeout_s)
 
     async def copy_of(self, node: str, key: str) -> str | None:
-        """Return the version of the node's own copy, or None.
+        """Return the version of the node's own replica, or None.
 
-        None stands for no copy, and for a deleted or expired one.
+        None stands for no replica, and for a deleted or expired one.
         """
         body = await self.ask(node, "record", key=key)
         if body is None:

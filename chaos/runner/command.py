@@ -59,7 +59,7 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
         "--seeds", type=int, metavar="N", help="try N seeds from --seed on, until one fails"
     )
     parser.add_argument("--nodes", type=int, help="how many (what the scenario says, else 5)")
-    parser.add_argument("--replication-factor", type=int, metavar="N", help="copies of every key")
+    parser.add_argument("--replication-factor", type=int, metavar="N", help="replicas of every key")
     parser.add_argument(
         "--option", action="append", default=[], metavar="NAME=VALUE", type=_option,
         help="an option of all nodes, as in memory_max=64MiB; repeatable",

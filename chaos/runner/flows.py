@@ -57,7 +57,7 @@ def flows_of(
 def _window(violation: Violation, history: History) -> tuple[float, float]:
     operations = violation.operations
     if violation.key and not operations:
-        # Owners hold different copies. The last write matters, not the time of the comparison.
+        # Owners hold different replicas. The last write matters, not the time of the comparison.
         operations = tuple(each for each in history.of_key(violation.key) if each.is_write)[-1:]
     moments = [each.invoke_s for each in operations] + [each.complete_s for each in operations]
     moments = moments or [violation.at_s]

@@ -15,7 +15,7 @@ NEW = ["n4", "n5", "n6"]
 
 
 async def scenario(world: World) -> None:
-    """Keep n6 without its copies, so that the change waits; cancel, write, and change for good."""
+    """Keep n6 without replicas, so that the change waits; cancel, write, and change for good."""
     for _ in NEW:
         await world.add_node()
     async with world.workload(clients=6, keys=200, rate=100, levels=("QUORUM", "LINEARIZABLE")):

@@ -10,7 +10,7 @@ from chaos.world import World
 
 NODES = 4
 STAGES = ("TransferReply", "WarmBits")
-"""Messages that are lost until the node is killed: copies, or the reports that they have arrived.
+"""Messages that are lost until the node is killed: replicas, or the reports that they have arrived.
 """
 STAGE_S = 0.5
 """Seconds that a change needs to reach this stage."""

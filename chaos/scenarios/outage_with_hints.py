@@ -12,7 +12,7 @@ DRAINED_S = 20
 
 
 async def scenario(world: World) -> None:
-    """Cut one node off, write and delete, reconnect it, and expect its copies soon after."""
+    """Cut one node off, write and delete, reconnect it, and expect its replicas soon after."""
     async with world.workload(clients=3, keys=60, rate=20, mix={"get": 3, "set": 5, "delete": 2}):
         await world.sleep(3)
         world.isolate("n3")

@@ -13,7 +13,7 @@ NEW = ["n4", "n5", "n6"]
 
 
 async def scenario(world: World) -> None:
-    """Lose the writes to the new owners until they take over; and for a while the copies of n6."""
+    """Lose the writes to new owners until they take over; and for a while the replicas of n6."""
     for _ in NEW:
         await world.add_node()
     async with world.workload(clients=6, keys=40, rate=100):

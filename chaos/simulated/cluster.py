@@ -506,9 +506,12 @@ class SimulatedCluster:
         return await self.lives[name].node.control.answer(topic, arguments, ASK_TIMEOUT_S)
 
     async def held(self, key: str) -> dict[str, str | None]:
-        """Return the stamp of every node's own copy of a key; None where there is none."""
-        copies = {name: await self.ask(name, "record", key=key) for name in self.names}
-        return {name: None if copy is None else copy["stamp"] for name, copy in copies.items()}
+        """Return the stamp of every node's own replica of a key; None where there is none."""
+        replicas = {name: await self.ask(name, "record", key=key) for name in self.names}
+        return {
+            name: None if replica is None else replica["stamp"]
+            for name, replica in replicas.items()
+        }
 
     # ------------------------------------------------------------------ clients
 

@@ -89,7 +89,7 @@ def _page_keys(life: Life, prefix: bytes) -> list[bytes]:
     """Return those that are not removed. A removal expires, late if clocks were set back."""
     replicator = behaviour_of(life, "replicator", Replicator)
     assert replicator is not None, "it has just answered"
-    table = replicator._table  # noqa: SLF001 - its own copies
+    table = replicator._table  # noqa: SLF001 - its own replicas
     return [
         key
         for partition in range(table.partitions)

@@ -158,7 +158,7 @@ class SimulatedWorld(World):
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
         defaults = Config()
         self._interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
-        self._copies: Final = options.get("replication_factor", defaults.replication_factor)
+        self._replicas: Final = options.get("replication_factor", defaults.replication_factor)
         self._forgetting: Final = Forgetting(self._interval_s)
         self._disk_copies: Final[dict[str, MemoryFiles]] = {}
         self._unreachable: set[str] = set()
@@ -533,7 +533,7 @@ class SimulatedWorld(World):
     def _majority(self) -> int:
         """The fewest nodes that have been a majority of the owners of a key."""
         members = min((len(each.after) for each in self.planned), default=self._founders)
-        return quorum(min(self._copies, self._founders, members))
+        return quorum(min(self._replicas, self._founders, members))
 
     @property
     def majority_crashes(self) -> int:

@@ -138,7 +138,7 @@ In the others, all levels meet on the same keys.
 """
 
 UNPACED_SHARE: Final = 0.2
-"""Part of the plans with ring changes in which copies move without regard for clients."""
+"""Part of the plans with ring changes in which replicas move without regard for clients."""
 
 NEAR_SHARE: Final = 0.25
 """Part of the plans in which some clients have a near cache."""
@@ -181,7 +181,7 @@ DISK_LOAD_SHARE: Final = 0.4
 """Part of their usual rate at which clients work in plans with disks, which last longer."""
 
 DISK_MOVES_FACTOR: Final = 4
-"""How much faster copies move in plans with disks. These have more keys, and a power cut makes a
+"""How much faster replicas move in plans with disks. These have more keys, and a power cut makes a
 move begin again; it still has to end in the time that all plans allow."""
 
 NODES: Final = (3, 3, 4, 5, 5, 6)
@@ -389,13 +389,13 @@ def _ordinary_loads(
 
 
 def _pace(rng: random.Random) -> int | None:
-    """Draw how fast copies move: mostly slowly, so that faults happen during a ring change."""
+    """Draw how fast replicas move: mostly slowly, so that faults happen during a ring change."""
     slow = rng.choice((0, 300, 2_000))
     return None if rng.random() < UNPACED_SHARE else slow
 
 
 def _options(rng: random.Random, nodes: int) -> dict[str, Any]:
-    many = nodes >= 5 and rng.random() < 0.3  # noqa: PLR2004 - five copies need five nodes
+    many = nodes >= 5 and rng.random() < 0.3  # noqa: PLR2004 - five replicas need five nodes
     return {
         "replication_factor": 5 if many else 3,
         "virtual_nodes": 256,
@@ -556,9 +556,10 @@ def _redis(rng: random.Random) -> list[dict[str, Any]]:
 def _with_own_reads(
     rng: random.Random, loads: list[dict[str, Any]], options: dict[str, Any]
 ) -> list[dict[str, Any]]:
-    """Often let Redis clients read the copy of their node, by a command or by an option.
+    """Often let Redis clients read the replica of their node, by a command or by an option.
 
-    Some get keys that change slowly, since nodes do not answer from a copy that has just changed.
+    Some get keys that change slowly, since nodes do not answer from a replica that has just
+    changed.
     """
     if "resp" not in options:
         return loads

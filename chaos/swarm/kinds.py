@@ -3,7 +3,7 @@
 A kind is switched on or off for a whole run. If it is on, it occurs a few times. Each function here
 draws one occurrence: steps without a number, whose times are relative to a moment of the run. The
 checkers must be able to account for every fault drawn here: no wall clock is ever wrong by more
-than they allow, and no more nodes end for good than the copies of a key survive (`draw` ensures
+than they allow, and no more nodes end for good than the replicas of a key survive (`draw` ensures
 this).
 """
 

@@ -2,15 +2,15 @@
 
 Safety: clients work while steps overlap. Then every fault ends except one: if the plan has an
 outcast, that node stays cut off or paused. Liveness: the other nodes form a core with a majority of
-the copies of every key, and in it every operation must succeed within a time limit, also in a
+the replicas of every key, and in it every operation must succeed within a time limit, also in a
 burst on one key. Finally all faults end, the cluster comes to rest, and all promises are checked.
 Then come the `trials` of usefulness.
 
 A step that has become impossible, such as the pause of a node that has crashed, is skipped: a plan
 that is being shrunk must stay playable whatever is missing. A step is also skipped if it would
-destroy more memory than the copies survive: at most a minority of the copies of a key may be lost,
-or recovering, at once (`_may_forget`). So no acknowledged write may ever be lost, and no node may
-report a loss.
+destroy more memory than the replicas survive: at most a minority of the replicas of a key may be
+lost, or recovering, at once (`_may_forget`). So no acknowledged write may ever be lost, and no node
+may report a loss.
 
 With disks, any number of nodes may crash, and a power cut waits for nothing (`outage`). The first
 phase goes on until its nodes are back. The world knows which writes may be lost then.
@@ -306,7 +306,7 @@ class _Steps:
         return bool(self._plan.lost) or fates > 1 or any(s.method == "lose_disk" for s in steps)
 
     async def _may_forget(self, step: PlanStep) -> bool:
-        """Whether, after this step, at most a minority of a key's copies has lost its memory.
+        """Whether, after this step, at most a minority of a key's replicas has lost its memory.
 
         With disks any number may end, if all come back.
         """
@@ -472,7 +472,7 @@ async def _end_changes(world: World) -> None:
 
 
 async def _recovered(world: World, *, has_pages: bool) -> None:
-    """Wait until no node is recovering, so that the outcast has no copy that another node needs."""
+    """Wait until no node is recovering, so that the outcast has no replica that others need."""
     within_s = BACK_S if world.has_disks or has_pages else RECOVERY_S
     until_s = world.now_s() + within_s
     while recovering := await world.recovering():

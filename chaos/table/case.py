@@ -51,7 +51,8 @@ class Illness:
             when the illness ends or all nodes stop, and begins anew after such a stop.
         loses: what of its data the node loses.
         has_two_ends: whether the peer suffers as much, so that either may be made void.
-        hinders_pulls: whether some peer reaches the node, but not all can pull its copies quickly.
+        hinders_pulls: whether some peer reaches the node, but not all can pull its replicas
+            quickly.
         needs_restart: whether a node gets and loses the fault only by a restart.
         needs_disks: whether the nodes need disks for it.
         needs_secrets: whether they need access control for it.

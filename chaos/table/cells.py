@@ -29,12 +29,12 @@ OPTIONS: Final[dict[str, Any]] = {
 """Only sizes differ from the defaults."""
 
 TWO_HAVE_LOST_WRITES: Final = (
-    "the sick node has lost writes, and the dead one may have their last copy; "
+    "the sick node has lost writes, and the dead one may have their last replica; "
     "so the keys of both wait for the dead one"
 )
 """Why a cell cannot hold: no cluster could serve these keys without the risk of a wrong result."""
 MAY_HAVE_LAST_WRITES: Final = (
-    "the sick node runs, and may have the only copy of the last writes before the power cut; "
+    "the sick node runs, and may have the only replica of the last writes before the power cut; "
     "so its keys wait until each replica has pulled from it"
 )
 

@@ -52,7 +52,7 @@ CONNECT_PATIENCE_S: Final = 30.0
 CONNECT_AGAIN_S: Final = 0.1
 
 SYNC_INTERVAL_S: Final = 10.0
-"""Longest time between two comparisons of copies, unless the run sets another one."""
+"""Longest time between two comparisons of replicas, unless the run sets another one."""
 
 
 @attrs.frozen(kw_only=True)
@@ -76,7 +76,7 @@ class HeldPages:
 
     Attributes:
         missing: those that it refers to, but that cannot be read.
-        unused: the copies of those that it does not refer to.
+        unused: the replicas of those that it does not refer to.
         has_checkpoint_ahead: whether its leader is still going to write changes into pages.
     """
 
@@ -134,7 +134,7 @@ class WorldBase(abc.ABC):
         self.planned: Final[list[Planned]] = []
         """The plans of the ring changes that this world has begun."""
         self.at_rest: AtRest | None = None
-        """The copies of each node after these changes, once the cluster was at rest."""
+        """The replicas of each node after these changes, once the cluster was at rest."""
         self.evictions: Final = Evictions()
         self.may_evict = False
         """Whether nodes may reach a memory limit, so that they are asked for their evictions."""
@@ -145,7 +145,7 @@ class WorldBase(abc.ABC):
         self.begins_readonly = False
         """Whether their connections begin as if they had sent READONLY."""
         self.sync_interval_s = SYNC_INTERVAL_S
-        """The longest time between two comparisons of copies."""
+        """The longest time between two comparisons of replicas."""
         self.clock_error_ms = 0
         """The largest error of any wall clock so far, in milliseconds."""
         self._recorder: Final = Recorder(self.history, self.now_s)

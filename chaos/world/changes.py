@@ -1,6 +1,6 @@
 """Ring changes: ask the cluster for new ring members or weights while it works.
 
-A change begins when a node is asked for it. It ends once every copy is in place, or when it is
+A change begins when a node is asked for it. It ends once every replica is in place, or when it is
 cancelled. The world asks as an operator would, and polls the ring so that the timeline shows how
 long each change took.
 """
@@ -36,7 +36,7 @@ class Changes(WorldBase):
         super().__init__(seed, nodes, nursery)
         self._dropped_s: Final[list[float]] = []
         """Times at which some nodes, but not all, or just all knew that a node was removed, and
-        times at which a member was void: copies that only it had are lost then.
+        times at which a member was void: replicas that only it had are lost then.
         """
 
     async def change(
@@ -151,7 +151,7 @@ class Changes(WorldBase):
                 try:
                     epochs.append(SeenRing.of(await self.ask(node, RING)).epoch)
                 except ClusterError:
-                    epochs.append(0)  # it may still have copies that it will drop
+                    epochs.append(0)  # it may still have replicas that it will drop
             if max(epochs, default=0) > epoch:
                 self._dropped_s.extend((before_s, self.now_s()))
                 if min(epochs) > epoch:

@@ -83,7 +83,7 @@ class Forgetting:
         return stall
 
     def recovered(self, node: str, now_s: float) -> None:
-        """Note that a node has all its copies."""
+        """Note that a node has all its replicas."""
         self._recovered_s.setdefault(node, now_s)
         for crash in self.crashes:
             if node not in crash.recovering:

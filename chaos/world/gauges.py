@@ -110,7 +110,7 @@ def work_of(counters: Mapping[str, float]) -> dict[str, float]:
 
 
 def frames_of_comparisons(nodes: int, idle_s: float, interval_s: float) -> float:
-    """Return the most frames that owners need to compare equal copies.
+    """Return the most frames that owners need to compare equal replicas.
 
     Args:
         nodes: number of nodes that live.

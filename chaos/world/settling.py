@@ -5,11 +5,11 @@
 1. Every living node is ready and reaches all others, and QUORUM operations work on every set of
    owners that the history has used (with keys of their own, since a read repairs what it reads).
 2. No node keeps hints for a node that lives: "hints drained".
-3. Owners hold equal copies, without any read: "convergence". If the ring has changed, no other node
-   holds one: "owners only".
+3. Owners hold equal replicas, without any read: "convergence". If the ring has changed, no other
+   node holds one: "owners only".
 4. A new client can read every key at QUORUM (the history's final reads).
-5. Keys whose owners all live are read at ALL. After that their copies are equal: "convergence after
-   reads".
+5. Keys whose owners all live are read at ALL. After that their replicas are equal: "convergence
+   after reads".
 6. Ordered databases work, and keep no pages that nothing refers to; see `ordered`.
 7. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
 8. Without requests, nothing is repaired, and only comparisons send frames: "idle silence".
@@ -18,7 +18,7 @@ A failed check becomes a violation, never an exception. If too many owners are l
 nothing is promised. Checks that are skipped for that reason are recorded as events; if none is
 left, that is a violation, since such a run shows nothing.
 
-Equal copies and silence are promised only once the faults have ended. While one still holds up
+Equal replicas and silence are promised only once the faults have ended. While one still holds up
 messages, a cluster that does not come to rest is "not live", and its silence is not judged.
 """
 
@@ -85,8 +85,8 @@ NOT_LOOKED_AT: Final = "not looked at: "
 Enough = Callable[[tuple[str, ...], list[str]], bool]
 """Whether enough of these owners are among the living nodes."""
 
-Copies = dict[str, dict[str, str | None]]
-"""Key -> owner -> version as text; None: it has no copy."""
+Replicas = dict[str, dict[str, str | None]]
+"""Key -> owner -> version as text; None: it has no replica."""
 
 
 class Settling(Transacting):
@@ -289,7 +289,7 @@ class Settling(Transacting):
     # ------------------------------------------------------------------ agreeing
 
     async def _agrees(self, own_keys: list[str], timeout_s: float) -> None:
-        """Check that copies are equal, that keys can be read, and that copies are still equal.
+        """Check that replicas are equal, that keys can be read, and that replicas are still equal.
 
         The keys of the application are not read: no checker knows their values.
         """
@@ -333,9 +333,9 @@ class Settling(Transacting):
         found = convergence.check(apart, name, self.now_s())
         self.found([self._with_writes(each, apart[each.key]) for each in found])
 
-    def _with_writes(self, violation: Violation, copies: Mapping[str, str | None]) -> Violation:
+    def _with_writes(self, violation: Violation, replicas: Mapping[str, str | None]) -> Violation:
         """Add the writes whose versions the owners hold, and point at the newest of them."""
-        stamps = {copy.partition(" ")[0] for copy in copies.values() if copy is not None}
+        stamps = {replica.partition(" ")[0] for replica in replicas.values() if replica is not None}
         writes = [each for each in self.history.of_key(violation.key) if each.is_write]
         held = [each for each in writes if each.stamp in stamps]
         newest = next((each for each in held if each.stamp == max(stamps)), None)
@@ -351,22 +351,22 @@ class Settling(Transacting):
         )
         return attrs.evolve(violation, text=text, at_s=newest.invoke_s, operations=tuple(held))
 
-    async def _apart(self, keys: list[str]) -> Copies:
-        """Return the keys whose living owners hold different copies, with these."""
-        apart: Copies = {}
+    async def _apart(self, keys: list[str]) -> Replicas:
+        """Return the keys whose living owners hold different replicas, with these."""
+        apart: Replicas = {}
         living = self.up()
         try:
             for key in keys:
                 owners = [node for node in await self._owners(key) if node in living]
-                copies = {node: await self.copy_of(node, key) for node in owners}
-                if len(set(copies.values())) > 1:
-                    apart[key] = copies
+                replicas = {node: await self.copy_of(node, key) for node in owners}
+                if len(set(replicas.values())) > 1:
+                    apart[key] = replicas
         except ClusterError as error:
-            self._not_live(f"the copies of {key} cannot be compared: {error}")
+            self._not_live(f"the replicas of {key} cannot be compared: {error}")
         return apart
 
     async def _drops_strays(self, keys: list[str], timeout_s: float) -> None:
-        """Check that only owners hold copies of a key.
+        """Check that only owners hold replicas of a key.
 
         Without ring changes there can be no others.
         """
@@ -390,13 +390,13 @@ class Settling(Transacting):
         for key in keys:
             owners = await self._owners(key)
             for node in self.up():
-                copy = None if node in owners else await self.copy_of(node, key)
-                if copy is not None:
-                    strays.setdefault(node, {})[key] = copy
+                replica = None if node in owners else await self.copy_of(node, key)
+                if replica is not None:
+                    strays.setdefault(node, {})[key] = replica
         return strays
 
     async def _looks_at_shares(self) -> None:
-        """Record the copies that each node owns and has dropped, if the ring was changed."""
+        """Record the replicas that each node owns and has dropped, if the ring was changed."""
         if not self.planned:
             return
         ended = {node for _, node, state in self.members if state in (CRASHED, STOPPED, FAILED)}
@@ -497,7 +497,7 @@ class Settling(Transacting):
         try:
             leaves = self.differing_leaves()
         except NotPossible as error:
-            self._not_looked_at(f"the need for long comparisons of copies: {error}")
+            self._not_looked_at(f"the need for long comparisons of replicas: {error}")
             return []
         if not leaves and not _rise(PURGED, before, after):
             return moved

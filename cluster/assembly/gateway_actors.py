@@ -42,7 +42,7 @@ from cluster.redis.port.ordered import OrderedAccess
 from cluster.redis.port.port import RespPort
 from cluster.redis.port.publisher import Publisher
 from cluster.redis.port.records.local_requests import LocalRequests
-from cluster.redis.port.records.own_copy import LocalReads
+from cluster.redis.port.records.own_replica import LocalReads
 from cluster.redis.port.records.store import RecordStore
 from cluster.redis.port.reports.refusals import RefusalLog
 from cluster.redis.port.reports.server import Reports, settings_of
@@ -50,7 +50,7 @@ from cluster.redis.port.scripts import Scripts
 from cluster.redis.port.transactions.execution import Transactions
 from cluster.services.asking import ask
 from cluster.services.messages.peers import GetMembers, Members
-from cluster.services.replicator.copy_reader import CopyReader
+from cluster.services.replicator.replica_reader import ReplicaReader
 from cluster.services.ring_tenders.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
@@ -66,7 +66,7 @@ class GatewayParts:
 
     Attributes:
         control: returns the object that answers questions about the node.
-        copy_reader: returns the reader of the local records.
+        replica_reader: returns the reader of the local records.
         bind: returns the address to listen at, `host:port`.
         on_bound: called with the address once the node listens.
         http_listeners: the sockets on which HTTP is served; none: HTTP is off.
@@ -78,7 +78,7 @@ class GatewayParts:
     """
 
     control: Callable[[], ControlApi]
-    copy_reader: Callable[[], CopyReader]
+    replica_reader: Callable[[], ReplicaReader]
     bind: Callable[[], str]
     on_bound: Callable[[str], None]
     http_listeners: Sequence[socket.socket]
@@ -192,10 +192,10 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         config.request_timeout_s,
         wiring.node.refs.front_door,
         node_id=config.node_id,
-        own=LocalReads(gateway.copy_reader(), wiring.registry, environment.wall_ms),
+        own=LocalReads(gateway.replica_reader(), wiring.registry, environment.wall_ms),
         registry=wiring.registry,
     )
-    # Where the own copy cannot answer, a read has to see the writes. The session of the client
+    # Where the own replica cannot answer, a read has to see the writes. The session of the client
     # knows only those at ONE, since this node coordinates the others itself.
     reads_own = config.read_consistency is Level.ONE
     needs_quorum = reads_own and config.write_consistency is not Level.ONE
@@ -246,7 +246,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     )
     return RedisActor(
         services,
-        Transactions(services, wiring.registry, rng, may_fill=gateway.copy_reader().may_fill),
+        Transactions(services, wiring.registry, rng, may_fill=gateway.replica_reader().may_fill),
         client,
         gateway.resp_ports,
         registry=wiring.registry,

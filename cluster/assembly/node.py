@@ -353,7 +353,7 @@ class Node:
         on_failure = partial(self._on_outdated, 0)
         gateway = GatewayParts(
             control=lambda: self.control,
-            copy_reader=lambda: self._replicator.copy_reader,
+            replica_reader=lambda: self._replicator.replica_reader,
             bind=self._bind_address,
             on_bound=self._on_bound,
             http_listeners=self._http_listeners,

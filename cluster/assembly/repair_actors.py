@@ -1,4 +1,4 @@
-"""The actors that keep copies equal: rebalancer, anti-entropy, hint queue."""
+"""The actors that keep replicas equal: rebalancer, anti-entropy, hint queue."""
 
 from typing import Final
 

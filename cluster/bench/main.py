@@ -68,7 +68,7 @@ BATCH_MAX: Final = 10_000
 VALUE_BYTES_MAX: Final = 1024 * 1024
 BENCH_KEYS_MAX: Final = 10_000_000
 DATA_BYTES_MAX: Final = 8 * 1024**3
-"""Most bytes of one copy: with more, the benchmark would measure the machine's swap."""
+"""Most bytes of one replica: with more, the benchmark would measure the machine's swap."""
 
 
 def make_parser() -> argparse.ArgumentParser:

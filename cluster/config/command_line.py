@@ -13,7 +13,7 @@ AS_MODULE: Final = "python -m cluster.node"
 """The two names by which users start a node."""
 
 _DESCRIPTION: Final = """\
-Three nodes on this machine, with three copies of each key. Give each a terminal:
+Three nodes on this machine, with three replicas of each key. Give each a terminal:
 
   {program} --node-id n1 --bootstrap-expect 3
   {program} --node-id n2 --bootstrap-expect 3 --seed 7946 --bind 7947 --http 8947

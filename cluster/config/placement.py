@@ -16,7 +16,7 @@ REPLICATION_FACTOR_MAX: Final = 16
 class PlacementOptions:
     """The number of replicas, and this node's share of them."""
 
-    TITLE: ClassVar[str] = "Copies and their placement"
+    TITLE: ClassVar[str] = "Replicas and their placement"
 
     replication_factor: int = count(
         "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "replicas of every key"

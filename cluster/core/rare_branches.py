@@ -28,7 +28,7 @@ class Rare(Enum):
     REGISTER_MET = "a record that was sent meets a register, and continues there"
     GUESS_RECOUNTED = "a register was made from a record above a guess, so its owners decide"
     REGISTER_MET_LATE = "a write at ONE meets a register after its answer"
-    ACK_WITHOUT_VOTE = "a copy without a vote acknowledges a write"
+    ACK_WITHOUT_VOTE = "a replica without a vote acknowledges a write"
     ACK_VOID = "an owner has restarted, so its answer to an open write no longer counts"
     SHARE_REFUSED = "an owner refuses its share of a mixed round, whose keys continue apart"
     WRITE_IN_NEW_RING = "the ring changes during a write, which begins again"

@@ -144,7 +144,7 @@ def _shown(histogram: Histogram) -> dict[str, Any]:
 
 
 def state_of(pages: Sequence[RecordPage | CountedKeys]) -> dict[str, Any]:
-    """Return what a listing has to know about the copies from which these slices were read."""
+    """Return what a listing has to know about the replicas from which these slices were read."""
     return {
         "epoch": max((page.epoch for page in pages), default=0),
         "recovering": any(page.is_recovering for page in pages),

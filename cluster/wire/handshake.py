@@ -51,15 +51,15 @@ class Hello:
         id: node id; empty for a client.
         boot: boot id of a node; a random 64-bit session id for a client.
         virtual_nodes: number of partitions; 0 for a client.
-        replication_factor: copies of a record; 0 for a client.
+        replication_factor: replicas of a record; 0 for a client.
         address: where a node can be dialled, `host:port`; empty for a client.
         changes_ring: whether a node supports ring changes, and the messages that decide them. Nodes
             that do not must not be sent such messages.
         nonce: drawn for this connection; empty for a release that cannot prove its identity.
         compression: format in which the dialler can compress and decompress frames; see
             `formats.frame_compression`. Empty if there is none.
-        keeps_hints: whether a node keeps hints for coordinators that own no copy. Nodes that do not
-            must not be sent `DirectMissed`.
+        keeps_hints: whether a node keeps hints for coordinators that own no replica. Nodes that do
+            not must not be sent `DirectMissed`.
         journal_boots: the boots in which a node has used the journal that it has loaded, ascending;
             empty if it began without records. See `known_boots`.
         journal_end_ms: until when that journal was written, in milliseconds since the epoch.
@@ -70,8 +70,8 @@ class Hello:
             empty up to release 0.3.0.
         sought: id of that member; empty if the node knows of none at this address.
         is_to_seed: whether a node dials one of its seeds.
-        knows_void: whether a node purges and recovers without the copies of void members; false up
-            to release 0.4.0.
+        knows_void: whether a node purges and recovers without the replicas of void members; false
+            up to release 0.4.0.
         journal_ends_ms: until when the journal was written in each of `journal_boots`; empty up to
             release 0.5.0.
     """
@@ -176,7 +176,7 @@ class Welcome:
         value_max: largest value it stores, bytes.
         frame_max: largest frame it accepts, bytes.
         ring: its ring view as `RingView.as_wire`, or None while it has none.
-        replication_factor: copies of a record in the cluster; 0 from releases without this field.
+        replication_factor: replicas of a record in the cluster; 0 from releases without this field.
         wall_ms: the clock of its machine; 0 from releases without this field.
         request_tag_max: the highest tag of client requests that it knows. A client must not send
             higher ones: they would end the connection.

@@ -95,7 +95,7 @@ def test_requests_of_one_frame_share_a_round_and_keep_their_answers():
     assert values(found[6]) == [b"3"]
 
 
-def test_a_read_answers_the_newer_of_two_copies():
+def test_a_read_answers_the_newer_of_two_replicas():
     three = Trio()
     three.ask(0, write(1, a=b"old"))
     three.ask(0, write(2, a=b"new"))
@@ -106,7 +106,7 @@ def test_a_read_answers_the_newer_of_two_copies():
         assert values(reply) == [b"new"]
 
 
-def test_equal_copies_are_not_sent_again():
+def test_equal_replicas_are_not_sent_again():
     three = Trio()
     three.ask(0, write(1, a=b"x"))
     record = three.nodes[0].table[b"a"]

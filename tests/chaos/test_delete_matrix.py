@@ -129,15 +129,15 @@ COLUMNS = (
 OPTIONS_OF = {hint_expired: {"hint_ttl_s": 2.0}}
 
 
-async def copies(cluster, key):
-    """Return the version of each node's copy of a key; None if it has none, or one past its age
+async def replicas(cluster, key):
+    """Return the version of each node's replica of a key; None if it has none, or one past its age
     limit.
     """
     asked = GetRecord(key.encode())
     held, now_ms = {}, round(trio.current_time() * 1000)
     for name in cluster.names:
-        copy = await cluster[name].node.system.ref("replicator").ask(asked, timeout_s=2.0)
-        version = ABSENT if copy is None else rec.version(copy)
+        replica = await cluster[name].node.system.ref("replicator").ask(asked, timeout_s=2.0)
+        version = ABSENT if replica is None else rec.version(replica)
         over = version == ABSENT or LIMITS.is_purgeable(version, WALL_START_MS + now_ms)
         held[name] = None if over else version
     return held
@@ -146,7 +146,7 @@ async def copies(cluster, key):
 async def look(cluster, wanted):
     """Check that all owners hold the same, and that each node returns it at level ONE."""
     for key in KEYS:
-        held = await copies(cluster, key)
+        held = await replicas(cluster, key)
         assert len(set(held.values())) == 1, (key, held)
     for name in NAMES:
         async with cluster.only(name) as one:

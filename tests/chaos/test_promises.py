@@ -136,7 +136,7 @@ def test_promises_hold_without_hedges_and_repairs_in_the_background():
     ids="+".join,
 )
 def test_promises_hold_whatever_is_switched_off(switches):
-    """Copies become equal only if they are compared; all other guarantees hold without that."""
+    """Replicas become equal only if they are compared; all other guarantees hold without that."""
     run = played(("QUORUM", "ONE+QUORUM"), **switches)
     promised = (ALWAYS | FOR_ALL_CLIENTS | {SESSION_GUARANTEES}) - {CONVERGENCE_AFTER_READS}
     if "no_anti_entropy" not in switches:

@@ -22,8 +22,8 @@ def forwarded(*, node="n1"):
 
 async def test_one_node_behind_a_forwarded_port():
     world = forwarded()
-    three_copies = [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]
-    world.nodes["localhost:7000"]["ring"] = RING | {"nodes": three_copies}
+    three_replicas = [{"id": f"n{n}", "copies": 513, "primaries": 171} for n in (1, 2, 3)]
+    world.nodes["localhost:7000"]["ring"] = RING | {"nodes": three_replicas}
     ran = await world.run("keys")
     assert (ran.code, ran.out) == (0, b"a\nb\n")
     assert "node n1" not in ran.err

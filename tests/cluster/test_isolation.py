@@ -33,7 +33,7 @@ ALLOWED = {
         "AccessControl IdentityResolver Principal Usages InFlight KeptBytes ClientTurns FairLine",
         "UnreadReplies ClientBudget",
     ),
-    "`READONLY` reads need no message": ("replicator resp", "CopyReader"),
+    "`READONLY` reads need no message": ("replicator resp", "ReplicaReader"),
     "the node above the actors knows their names and its address, and ends them": (
         "*",
         "Wiring.local Node._bind_address Node._client_environment Node._on_bound",

@@ -3,7 +3,7 @@
     python tests/measure/repair.py [--records 1000000] [--divergent 1000]
 
 The nodes are simulated, so waiting times are virtual; CPU time is real, of both nodes together.
-Prints the time from the divergence to equal copies, the bytes of frames relative to those of the
+Prints the time from the divergence to equal replicas, the bytes of frames relative to those of the
 records that differ, and the cost of a comparison without differences.
 """
 

@@ -23,7 +23,7 @@ from cluster.core.hint_queue.handoff import HintedHandoff
 from cluster.core.hint_queue.store import HintLedger, HintLimits
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.routes import Routes
-from cluster.core.owners.voting_copies import VotingCopies, bits_of
+from cluster.core.owners.voting_replicas import VotingReplicas, bits_of
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
@@ -43,9 +43,9 @@ BODY = b"\x01" + bytes(100)
 TTL_MS = 4 * 3_600_000
 
 
-def view_of(members, copies=3):
+def view_of(members, replicas=3):
     rows = tuple(RingMember(f"n{n}", f"127.0.0.1:{7000 + n}") for n in range(1, members + 1))
-    return RingView(1, rows, PARTITIONS, copies)
+    return RingView(1, rows, PARTITIONS, replicas)
 
 
 def key_of(number):
@@ -259,12 +259,12 @@ def measure_pulls(members, source_table):
     clock, view = Clock(), view_of(members, min(members, 3))
     ids, now = itertools.count(1), 0.0
     pulls = Pulls("n1", lambda: next(ids))
-    voting, table = VotingCopies("n1", PARTITIONS), RecordTable(PARTITIONS)
+    voting, table = VotingReplicas("n1", PARTITIONS), RecordTable(PARTITIONS)
     clock.time("own", voting.enter_ring, view, 1, {})
     clock.time("want", pulls.set_wanted, view, list(bits_of(voting.recovering_bits)))
     desks = {}
     for member in view.members[1:]:
-        source = VotingCopies(member.id, PARTITIONS)
+        source = VotingReplicas(member.id, PARTITIONS)
         source.enter_ring(view, 1, {})
         desks[member.id] = TransferSource(
             1, source_table, source, lambda: [("n1", 1)], lambda _: {}

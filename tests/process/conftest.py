@@ -42,7 +42,7 @@ def shared_chaos_cluster(clusters, request):
     """Share a cluster started with `--chaos`, and with compressed frames: end the faults that you
     add.
 
-    Lost records stay lost: these nodes do not compare their copies.
+    Lost records stay lost: these nodes do not compare their replicas.
     """
     options = ("--chaos", "--compression", "zstd", "--no-anti-entropy")
     yield from clusters.lent(request.session, *options)

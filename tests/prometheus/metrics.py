@@ -15,7 +15,7 @@ from cluster.process.output import DROPPED
 from cluster.process.trace_recording import TRACE_FAILURES
 from cluster.redis.port.actor import ENDED_TOTAL
 from cluster.redis.port.records.local_requests import SLOW_TOTAL
-from cluster.redis.port.records.own_copy import OWN_READS_TOTAL
+from cluster.redis.port.records.own_replica import OWN_READS_TOTAL
 from cluster.redis.port.reports.activity import COMMANDS_TOTAL
 from cluster.redis.port.transactions.execution import TRANSACTIONS_TOTAL
 from tests.cluster.kit.memory_cluster import memory_cluster

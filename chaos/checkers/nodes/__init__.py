@@ -1,1 +1,1 @@
-"""Checkers of the nodes themselves: their copies, rings, queues and counters."""
+"""Checkers of the nodes themselves: their replicas, rings, queues and counters."""

@@ -1,6 +1,6 @@
 """Convergence: in the end all owners of a key hold the same record.
 
-This compares the copies of nodes, not answers to clients, so it finds an outdated replica even if
+This compares the replicas of nodes, not answers to clients, so it finds an outdated replica even if
 no read has met it. An owner without a record is outdated, too, if another one has it.
 """
 
@@ -13,17 +13,17 @@ _NODES_SHOWN: Final = 8
 
 
 def check(
-    copies: Mapping[str, Mapping[str, str | None]], name: str, at_s: float
+    replicas: Mapping[str, Mapping[str, str | None]], name: str, at_s: float
 ) -> list[Violation]:
     """Return a violation for each key whose owners differ.
 
     Args:
-        copies: by key and owner, the version of the copy as text; None: no copy.
+        replicas: by key and owner, the version of the replica as text; None: no replica.
         name: the property: "convergence", or "convergence after reads".
-        at_s: when the copies were read, in seconds since the start of the run.
+        at_s: when the replicas were read, in seconds since the start of the run.
     """
     found: list[Violation] = []
-    for key, held in copies.items():
+    for key, held in replicas.items():
         if len(set(held.values())) > 1:
             newest = max(stamp for stamp in held.values() if stamp is not None)
             behind = tuple(node for node, stamp in held.items() if stamp != newest)

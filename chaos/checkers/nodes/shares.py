@@ -1,12 +1,12 @@
-"""Planned shares: ring changes move the planned copies, and no others.
+"""Planned shares: ring changes move the planned replicas, and no others.
 
-Before a ring change begins, its plan lists how many copies each node has, receives, and has in the
-end. Once the cluster is at rest, the plans are added up. No announced change may be forgotten.
+Before a ring change begins, its plan lists how many replicas each node has, receives, and has in
+the end. Once the cluster is at rest, the plans are added up. No announced change may be forgotten.
 Every node must have the share that the last plan gave it, and this must be as fair as placement
-promises. Each node must have dropped exactly the copies that moved to others. A node that dropped
-more has pulled copies in vain, or lost them.
+promises. Each node must have dropped exactly the replicas that moved to others. A node that dropped
+more has pulled replicas in vain, or lost them.
 
-A cancelled change leaves the shares as they were. Then each node drops the copies that it had
+A cancelled change leaves the shares as they were. Then each node drops the replicas that it had
 received, or none if it never heard of the change.
 """
 
@@ -21,11 +21,11 @@ from chaos.history.violation import PLANNED_MOVES, PLANNED_SHARES, Violation
 
 UNFAIR: Final = 0.05
 """Largest allowed distance of a share from the fair one, relative to it; rounded up to whole
-copies."""
+replicas."""
 ROUNDING: Final = 1e-6
 
-Copies = Mapping[str, int]
-"""Numbers of copies, by node."""
+Replicas = Mapping[str, int]
+"""Numbers of replicas, by node."""
 
 
 @attrs.frozen
@@ -33,16 +33,16 @@ class Planned:
     """A ring change that has begun.
 
     Attributes:
-        before: the copies that each node had.
-        after: the copies that each node is to have.
-        receives: the copies that each node has to pull.
+        before: the replicas that each node had.
+        after: the replicas that each node is to have.
+        receives: the replicas that each node has to pull.
         weights: new weights, of nodes that get one.
         epoch: the epoch of the ring before the change.
     """
 
-    before: Copies
-    after: Copies
-    receives: Copies
+    before: Replicas
+    after: Replicas
+    receives: Replicas
     weights: Mapping[str, float]
     epoch: int = 0
 
@@ -58,21 +58,21 @@ class Planned:
 
 @attrs.frozen
 class AtRest:
-    """The ring and the copies of a cluster at rest.
+    """The ring and the replicas of a cluster at rest.
 
     Attributes:
         at_s: when it was observed.
         rings: how many rings followed the first one: two for each change.
-        copies: the copies that the ring assigns to each node.
+        replicas: the replicas that the ring assigns to each node.
         partitions: the number of partitions.
-        dropped: the copies that each node has dropped, for nodes that were never restarted.
+        dropped: the replicas that each node has dropped, for nodes that were never restarted.
     """
 
     at_s: float
     rings: int
-    copies: Copies
+    replicas: Replicas
     partitions: int
-    dropped: Copies
+    dropped: Replicas
 
 
 def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
@@ -90,9 +90,9 @@ def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
     weights: dict[str, float] = {}
     least, most = dict.fromkeys(end.dropped, 0), dict.fromkeys(end.dropped, 0)
     for number, change in enumerate(changes, 1):
-        found = changes[number].before if number < len(changes) else end.copies
+        found = changes[number].before if number < len(changes) else end.replicas
         if found not in (change.after, change.before):
-            text = f"planned were the copies {_told(change.after)}, and there are {_told(found)}."
+            text = f"planned were the replicas {_told(change.after)}, and there are {_told(found)}."
             return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
         if found == change.after:
             weights = {n: w for n, w in (weights | dict(change.weights)).items() if n in found}
@@ -107,39 +107,39 @@ def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
 def _unfair(weights: Mapping[str, float], end: AtRest) -> list[Violation]:
     """Return a violation for each node whose share is further from the fair one than allowed."""
     found = []
-    known = {node: weights.get(node, 1.0) for node in end.copies}
-    for node, fair in _fair(known, sum(end.copies.values()), end.partitions).items():
+    known = {node: weights.get(node, 1.0) for node in end.replicas}
+    for node, fair in _fair(known, sum(end.replicas.values()), end.partitions).items():
         least = math.floor(fair * (1 - UNFAIR) + ROUNDING)
         most = math.ceil(fair * (1 + UNFAIR) - ROUNDING)
-        if not least <= end.copies[node] <= most:
-            copies = counted(end.copies[node], "copy", "copies")
-            text = f"{node} has {copies}, not {least} to {most}."
+        if not least <= end.replicas[node] <= most:
+            replicas = counted(end.replicas[node], "replica", "replicas")
+            text = f"{node} has {replicas}, not {least} to {most}."
             found.append(Violation(PLANNED_SHARES, text, at_s=end.at_s, nodes=(node,)))
     return found
 
 
-def _fair(weights: Mapping[str, float], copies: int, partitions: int) -> dict[str, float]:
-    """Distribute copies by weight. A node that is too heavy gets one copy of each partition."""
+def _fair(weights: Mapping[str, float], replicas: int, partitions: int) -> dict[str, float]:
+    """Distribute replicas by weight. A node that is too heavy gets one of each partition."""
     total = sum(weights.values())
-    full = [node for node, weight in weights.items() if weight * copies > total * partitions]
+    full = [node for node, weight in weights.items() if weight * replicas > total * partitions]
     if not full:
-        return {node: weight * copies / total for node, weight in weights.items()}
+        return {node: weight * replicas / total for node, weight in weights.items()}
     others = {node: weight for node, weight in weights.items() if node not in full}
-    rest = _fair(others, copies - len(full) * partitions, partitions) if others else {}
+    rest = _fair(others, replicas - len(full) * partitions, partitions) if others else {}
     return dict.fromkeys(full, float(partitions)) | rest
 
 
-def _moved(least: Copies, most: Copies, end: AtRest) -> list[Violation]:
-    """Return a violation for each node that dropped more or fewer copies than planned."""
+def _moved(least: Replicas, most: Replicas, end: AtRest) -> list[Violation]:
+    """Return a violation for each node that dropped more or fewer replicas than planned."""
     found = []
     for node, count in end.dropped.items():
         if not least[node] <= count <= most[node]:
             planned = " to ".join(map(str, sorted({least[node], most[node]})))
-            copies = counted(count, "copy", "copies")
-            text = f"{node} has let go of {copies}, and planned were {planned}."
+            replicas = counted(count, "replica", "replicas")
+            text = f"{node} has let go of {replicas}, and planned were {planned}."
             found.append(Violation(PLANNED_MOVES, text, at_s=end.at_s, nodes=(node,)))
     return found
 
 
-def _told(copies: Copies) -> str:
-    return ", ".join(f"{node} {count}" for node, count in sorted(copies.items()))
+def _told(replicas: Replicas) -> str:
+    return ", ".join(f"{node} {count}" for node, count in sorted(replicas.items()))

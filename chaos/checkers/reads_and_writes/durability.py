@@ -10,7 +10,7 @@ There are three checks.
 * **The last write of a key, at ONE.** An atomic operation of the last seconds before it may win
   over it, if the owner that took the write had not heard of that operation. If there was none, the
   final reads from all owners show the write, whatever its version. Nothing is expected if an owner
-  was lost for good: it may have had the only copy.
+  was lost for good: it may have had the only replica.
 """
 
 from collections.abc import Iterator

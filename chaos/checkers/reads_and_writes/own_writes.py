@@ -1,4 +1,4 @@
-"""A Redis connection sees its own writes, also where it reads the copy of its node (level ONE).
+"""A Redis connection sees its own writes, also where it reads the replica of its node (level ONE).
 
 Redis answers no versions, so this goes by time alone. Take the last write of the connection to the
 key that succeeded, be it a delete that found nothing. A read after it answers what that write left,

@@ -33,8 +33,8 @@ PIPELINE: Final = "pipeline"
 
 ORDINARY: Final = "QUORUM"
 """The level of reads, and of writes that do not depend on what a key holds."""
-OWN_COPY: Final = "ONE"
-"""The level of reads that the copy of the node may answer."""
+OWN_REPLICA: Final = "ONE"
+"""The level of reads that the replica of the node may answer."""
 MODES: Final = ("READONLY",) * 6 + ("READWRITE", "RESET")
 MODE_RATE: Final = 0.3
 """Probability that a client with `readonly` sends one of these commands before a read."""
@@ -83,7 +83,7 @@ class RedisClient(RecordingClient):
         recorder: takes the operations.
         rng: chooses the ways.
         timeout_s: for each round of commands.
-        readonly: whether it often asks for the copy of its node.
+        readonly: whether it often asks for the replica of its node.
         begins_readonly: whether nodes treat new connections as if they had asked.
         is_plain: whether it sends only plain commands, at once, and stays with its node.
     """
@@ -130,7 +130,7 @@ class RedisClient(RecordingClient):
         connection, mode = self._mode
         is_as_new = connection != self._link.count or mode == "RESET"
         is_readonly = self._begins_readonly if is_as_new else mode == "READONLY"
-        return OWN_COPY if is_readonly and way in (PLAIN, PIPELINE) else ORDINARY
+        return OWN_REPLICA if is_readonly and way in (PLAIN, PIPELINE) else ORDINARY
 
     def forget_node(self) -> None:
         """Let a plain client choose any node when it connects again."""
@@ -154,7 +154,7 @@ class RedisClient(RecordingClient):
         return value
 
     async def read_back(self, key: str) -> None:
-        """Read a key at once, before the copy of the node may have the last write."""
+        """Read a key at once, before the replica of the node may have the last write."""
         with self._calls(Action.GET, [key], self._level_of(PLAIN)) as call:
             call.ok(key, value=await self._one(["GET", key]))
 

@@ -1,4 +1,4 @@
-"""Members that become void while they are away, and get their copies back.
+"""Members that become void while they are away, and get their replicas back.
 
 The steps `ring n1 void3` and `ring n3 return` stand in for `AbsenceWatch`, at any moment: the
 member may well be running, and hear of some rings only. Users must notice nothing, so the judge

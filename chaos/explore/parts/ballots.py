@@ -79,7 +79,7 @@ class Balloting(WorldPart):
         yield from self._go_on(rng, links)
 
     def _recover(self) -> Iterator[Step]:
-        """Bring all copies back, so that another node may be killed."""
+        """Bring all replicas back, so that another node may be killed."""
         yield ("heal",)
         for name in self.world.names:
             if name not in self.world.nodes:
@@ -88,7 +88,7 @@ class Balloting(WorldPart):
                 yield "pull", name
 
     def _overrule(self, rng: random.Random, proposer: str, rival: str) -> Iterator[Step]:
-        """Let a rival build on a stalled proposal. Perhaps its record spreads only as a copy."""
+        """Let a rival build on a stalled proposal. Perhaps its record spreads only as a replica."""
         others = [name for name in self._owners() if name != rival]
         is_alone = rng.randrange(3)
         for name in others if is_alone else ():
@@ -99,7 +99,7 @@ class Balloting(WorldPart):
             yield "repair", rival, name, "x"
 
     def _restart(self, rng: random.Random, victim: str, proposer: str) -> Iterator[Step]:
-        """Restart a node. A proposer without a copy may hear of that only in answers."""
+        """Restart a node. A proposer without a replica may hear of that only in answers."""
         informers: list[str] = []
         if proposer in self._owners():
             yield "park", proposer, victim
@@ -123,7 +123,7 @@ class Balloting(WorldPart):
     def situations(self) -> Iterator[tuple[Hashable, int]]:
         """Name the owners while a promise is open. A recovering one is dangerous."""
         owners = [node for name, node in self.world.nodes.items() if name in self._owners()]
-        promising = sum(bool(node.coordinator.copies.promises.open) for node in owners)
+        promising = sum(bool(node.coordinator.replicas.promises.open) for node in owners)
         if promising:
             lacking = sum(node.is_lacking for node in owners)
             unbound = len(self._unbound())

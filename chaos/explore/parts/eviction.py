@@ -135,7 +135,7 @@ class Evicting(WorldPart):
             )
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
-        """Name the copies of `x`. A value beside watermarks is dangerous."""
+        """Name the replicas of `x`. A value beside watermarks is dangerous."""
         world, states = self.world, []
         for name in world.view.rows[PARTITION_OF["x"]]:
             if node := world.nodes.get(name):

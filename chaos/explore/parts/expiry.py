@@ -134,7 +134,7 @@ class Expiring(WorldPart):
                 yield rng.choice(("lose", "park")), caller, name
 
     def _approach_expiry(self, rng: random.Random) -> Iterator[Step]:
-        """Wait until about the time at which a copy expires by the clock of its owner."""
+        """Wait until about the time at which a replica expires by the clock of its owner."""
         if lives_ms := self._lives_ms():
             yield "wait", str(max(1, rng.choice(lives_ms) + rng.choice((-10, 1, 1, 400, 400))))
         for name in list(self.world.nodes):
@@ -142,7 +142,7 @@ class Expiring(WorldPart):
                 yield "sweep", name
 
     def _lives_ms(self) -> list[int]:
-        """Return the time that is left to each copy of `x` that expires soon."""
+        """Return the time that is left to each replica of `x` that expires soon."""
         left_ms = [
             rec.expiry_of(node.record("x")) - node.wall_ms
             for node in self.world.nodes.values()
@@ -151,7 +151,7 @@ class Expiring(WorldPart):
         return [each for each in left_ms if 0 < each < _WAIT_MAX_MS]
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
-        """Name the copies of `x`. It is dangerous if only some of them have expired."""
+        """Name the replicas of `x`. It is dangerous if only some of them have expired."""
         world = self.world
         owners = [world.nodes[n] for n in world.view.rows[PARTITION_OF["x"]] if n in world.nodes]
         stages = sorted(map(_stage_at, owners))

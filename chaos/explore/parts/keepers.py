@@ -83,7 +83,7 @@ class Keepers(WorldPart):
             host.settle()
 
     def do_synced(self, keeper: str) -> None:
-        """Let a keeper hear that it and its peers have all copies for their rings."""
+        """Let a keeper hear that it and its peers have all replicas for their rings."""
         if host := self.running.get(keeper):
             for each in (host, *host.links.values()):
                 if each.core.consensus.confirmed and each.view == host.view:

@@ -1,4 +1,4 @@
-"""Comparisons of copies, and the purging of tombstones and registers that they allow.
+"""Comparisons of replicas, and the purging of tombstones and registers that they allow.
 
 Users must notice neither, so the judge knows nothing of them. Steps stand in for the timers.
 With a `memory_max` nodes purge early, except for the one whose number is `purges_late`.
@@ -191,7 +191,7 @@ class Purging(WorldPart):
         yield "incr", last, "z"
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:
-        """Name the copies of `x`. It is dangerous if only some owners have purged it."""
+        """Name the replicas of `x`. It is dangerous if only some owners have purged it."""
         world, states, has_purged = self.world, [], False
         for name in world.view.rows[PARTITION_OF["x"]] if self._ages else ():
             if node := world.nodes.get(name):
@@ -247,7 +247,7 @@ class _Owner(Extension):
         ttl_ms = 2 * node.dispatcher.replica.age_max_ms
         self._ages: Final = PurgeAges(ttl_ms, coordinator.clock.offset_max_ms, purges_early)
         self.gc: Final = TombstoneGc(
-            node.name, node.table, coordinator.copies.promises, tombstone_ttl_ms=ttl_ms,
+            node.name, node.table, coordinator.replicas.promises, tombstone_ttl_ms=ttl_ms,
             offset_ms=self._ages.offset_ms, is_current=coordinator.routes.is_current,
             purges_early=purges_early,
         )  # fmt: skip

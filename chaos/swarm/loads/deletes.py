@@ -41,7 +41,7 @@ FLOOD_PAUSE_S: Final = 0.2
 """So many absent keys are deleted at a time, so often."""
 
 MOVES_FACTOR: Final = 10
-"""How much faster copies move. At the slowest rate of other plans, the tombstones of this flood
+"""How much faster replicas move. At the slowest rate of other plans, the tombstones of this flood
 alone would take 40 s, which is more than a ring change is given."""
 
 LAST_KEYS: Final = 10

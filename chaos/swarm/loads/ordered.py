@@ -39,7 +39,8 @@ BACKUP_SHARE: Final = 0.3
 LEFT_OUT_SHARE: Final = 0.2
 """Probability that a load lacks a kind of call."""
 MOVES_FACTOR: Final = 300
-"""How much faster copies move: pages have that many times the bytes of the keys of other plans."""
+"""How much faster replicas move: pages have that many times the bytes of the keys of other
+plans."""
 VALUE_MAX_MIN: Final = 1024
 """Nodes with a lower `--value-max` refuse ordered databases."""
 SMALL_VALUE_BYTES: Final = 200

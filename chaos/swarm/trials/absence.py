@@ -25,9 +25,9 @@ TIMEOUT_S: Final = 5.0
 async def spare_node(world: World, rng: random.Random) -> str | None:
     """Draw a member without which every key keeps a majority of its owners; None: there is none."""
     members = SeenRing.of(await world.ask(world.someone(), "ring")).members
-    copies = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
+    replicas = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
     running = [node for node in members if node in world.up()]
-    if len(members) - len(running) >= (copies - 1) // 2:
+    if len(members) - len(running) >= (replicas - 1) // 2:
         world.event("phase", f"{NOT_LOOKED_AT}the absence of a node: none can be spared")
         return None
     return rng.choice(running)

@@ -34,7 +34,8 @@ VALUE_MAX_BYTES: Final = 16 << 10
 TOMBSTONE_MAX_BYTES: Final = (0, 32 << 20)
 """With the first, markers count for the limit, so that nodes replace them by watermarks."""
 PAGE_MOVES_FACTOR: Final = 1_000
-"""How much faster copies move: pages have that many times the bytes of the keys of other plans."""
+"""How much faster replicas move: pages have that many times the bytes of the keys of other
+plans."""
 
 BATCH_PAGES: Final = 8
 BATCH_PAUSE_S: Final = 0.25
@@ -175,7 +176,7 @@ class FullCache:
         async def render(_key: str) -> str:
             return PAGE
 
-        capacity = PAGES_OF_A_NODE * await self._nodes_for_each_copy()
+        capacity = PAGES_OF_A_NODE * await self._nodes_for_each_replica()
         for key in itertools.islice(self._pages, round(TURNOVER * capacity)):
             await render(key)
             await cache.get_many(SESSIONS, consistency=level)
@@ -183,7 +184,7 @@ class FullCache:
 
     async def flood(self, cache: Cache, level: Consistency) -> None:
         """Read the sessions while values that pass for locks fill the whole memory."""
-        count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_copy())
+        count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_replica())
         keys = (f"{FLOOD}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
         refusals, batch = 0, self._flood_batch
         for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // batch):
@@ -226,11 +227,11 @@ class FullCache:
             else:
                 return
 
-    async def _nodes_for_each_copy(self) -> float:
+    async def _nodes_for_each_replica(self) -> float:
         """How many times as much as one node the cluster holds."""
         world = self._world
-        copies = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
-        return len(world.up()) / copies
+        replicas = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
+        return len(world.up()) / replicas
 
     def _names(self, count: int) -> list[str]:
         """Return names of locks that no client has taken yet."""

@@ -4,8 +4,9 @@ The clusters of all sizes run at the same time, and get each load in alternating
 machine that slows down affects all alike. First they are all idle together, without a client.
 
 The frames of a call are those that nodes receive during a slice, without their heartbeats, and
-without as many frames as they received in the same time before it: these are for comparing copies.
-The median of the slices counts, since on a busy machine a late owner causes further frames.
+without as many frames as they received in the same time before it: these are for comparing
+replicas. The median of the slices counts, since on a busy machine a late owner causes further
+frames.
 """
 
 from collections.abc import AsyncIterator, Sequence
@@ -52,7 +53,8 @@ SEED: Final = 1
 SLICES: Final = 3
 WARM_SHARE: Final = 0.1
 REST_SHARE: Final = 0.75
-"""Part of the idle time that nodes get before it, to compare the copies that were just written."""
+"""Part of the idle time that nodes get before it, to compare the replicas that were just
+written."""
 TIMEOUT_S: Final = 30.0
 REDIS_SHARE: Final = 0.25
 """Part of the time that Redis Cluster gets, which makes more calls in it."""

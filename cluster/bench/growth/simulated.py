@@ -49,7 +49,7 @@ TICK_S: Final = 0.001
 PATIENCE_S: Final = 120.0
 POLL_S: Final = 0.02
 REST_S: Final = 15.0
-"""Virtual seconds after the join in which all owners have compared their copies."""
+"""Virtual seconds after the join in which all owners have compared their replicas."""
 IDLE_S: Final = 10.0
 """Virtual seconds: one interval of comparisons."""
 AFTER_S: Final = 0.1

@@ -4,7 +4,7 @@
 four under a steady load (see `steady`), and compares the figures with their bounds. After every
 change all records are read back: none may be missing, and no deleted one may have come back.
 
-The transfer of copies yields to clients. So its top speed is measured separately, in a second
+The transfer of replicas yields to clients. So its top speed is measured separately, in a second
 cluster whose nodes do not yield; the effect on clients there is shown without a bound.
 
 The time to compute the tables of large rings is measured as well, since every node does that at
@@ -33,7 +33,7 @@ from cluster.errors import ClusterError, Unavailable
 CHANGES: Final = (("join", "r4"), ("join", "r5"), ("leave", "r1"))
 EAGER_CHANGES: Final = (("join", "r4"),)
 EAGER: Final = ("--rebalance-rate", "max")
-"""Node options with which the transfer of copies does not yield."""
+"""Node options with which the transfer of replicas does not yield."""
 WATCHED: Final = "--watch-steps"
 RECORDS: Final = 200_000
 DELETED_EVERY: Final = 20
@@ -274,7 +274,7 @@ async def measure_change(
 async def farthest_share(cache: Cache, members: Sequence[str]) -> Figure:
     """Return the largest distance between a node's records and its fair share.
 
-    A member drops the copies that it lost when it hears that the ring has changed.
+    A member drops the replicas that it lost when it hears that the ring has changed.
     """
     await _until_one_ring(cache, members)
     counts = [(await cache.control("status", node=each))["records"] for each in members]

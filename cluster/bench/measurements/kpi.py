@@ -147,12 +147,12 @@ async def measure_down(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
 
 
 async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
-    """Measure how soon comparisons make copies equal again that nothing else repairs."""
+    """Measure how soon comparisons make replicas equal again that nothing else repairs."""
     begin(f"a node is cut off, and misses {DIVERGENT:,} writes")
     interval_s = await stage.option("sync_interval_s")
     name = "diverged copies are equal again after"
     if interval_s is None:
-        return left_out("copies are not compared: --no-anti-entropy", name)[0]
+        return left_out("replicas are not compared: --no-anti-entropy", name)[0]
     others = ",".join(node.id for node in stage.others)
     for id_, sources, targets in (
         ("there", stage.victim.id, others),

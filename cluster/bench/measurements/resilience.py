@@ -7,7 +7,7 @@ steady load (see `steady`), and compares the figures with their bounds:
 * kill: one of the three nodes is killed;
 * busy: frames are lost, and one node gets hardly any processor time: is it taken for dead?
 * pause: one node is suspended and misses writes, which it gets after it has resumed;
-* restart: one node comes back empty and has to recover all its copies;
+* restart: one node comes back empty and has to recover all its replicas;
 * idle: a full cluster gets no requests.
 
 In all parts except the last, the nodes also measure the longest steps of their event loops, in CPU
@@ -238,7 +238,7 @@ async def measure_busy(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
 
 
 async def measure_restart(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
-    """Measure a node that comes back empty and recovers its copies."""
+    """Measure a node that comes back empty and recovers its replicas."""
     begin(f"writing {plan.restart_records:,} records")
     name = f"a node with {plan.restart_records:,} records is ready again after"
     async with open_stage((*plan.node_options, WATCHED), plan.log_dir, rate=plan.rate) as stage:

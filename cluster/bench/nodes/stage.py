@@ -133,7 +133,7 @@ class Stage:
         return written
 
     async def missing_at_victim(self, keys: Iterable[str]) -> int:
-        """Count the keys of which the victim has no copy."""
+        """Count the keys of which the victim has no replica."""
         missing = 0
         for key in keys:
             missing += await self.ask(self.victim, "record", key=key) is None

@@ -9,7 +9,7 @@ from typing import Final
 
 import attrs
 
-from cluster.client.control.answers import copies_per_key, partitions_of
+from cluster.client.control.answers import partitions_of, replicas_per_key
 from cluster.client.control.key_listing import Control
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.values import quorum
@@ -96,6 +96,6 @@ class EvictionWatch:
         with suppress(ClusterError):  # then the writes of the import fail, and name the cause
             ring = await self._control("ring")
             owned = {each["id"]: each["copies"] for each in ring["nodes"] if each["copies"]}
-            copies = copies_per_key(ring)
-            await self._poll([*owned], max(copies - quorum(copies), 0), ask)
+            replicas = replicas_per_key(ring)
+            await self._poll([*owned], max(replicas - quorum(replicas), 0), ask)
         return counts

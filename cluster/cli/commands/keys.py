@@ -17,7 +17,7 @@ from cluster.cli.asking import ask_member, bytes_argument, find_members, find_ri
 from cluster.cli.exits import DONE, NOT_FOUND, UNAVAILABLE
 from cluster.cli.shell import Shell
 from cluster.cli.terminal.quoting import quoted_key
-from cluster.client.control.answers import bytes_of, copies_per_key
+from cluster.client.control.answers import bytes_of, replicas_per_key
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import without_reserved
 from cluster.core.values import Level, quorum
@@ -53,19 +53,19 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
         if page["cursor"] is not None:
             turns.append((member, page["cursor"]))
     await found.read_doubtful()
-    return _ended(shell, found, silent, copies_per_key(ring))
+    return _ended(shell, found, silent, replicas_per_key(ring))
 
 
-def _ended(shell: Shell, found: "_Found", silent: list[str], copies: int) -> int:
+def _ended(shell: Shell, found: "_Found", silent: list[str], replicas: int) -> int:
     """Say what may be wrong with the list, and return the exit code."""
     if shell.output.as_json:
         shell.output.json({"keys": list(found.keys), "partial": silent})
     if found.failure:
         shell.output.remark(f"some of these keys may have been deleted: {found.failure}")
-    if len(silent) >= copies:
+    if len(silent) >= replicas:
         shell.output.remark("keys may be missing: for some of them no owner has answered")
         return UNAVAILABLE
-    if len(silent) >= quorum(copies):
+    if len(silent) >= quorum(replicas):
         shell.output.remark("keys whose writes have reached only silent nodes are not listed")
     return UNAVAILABLE if found.failure else DONE if found.keys else NOT_FOUND
 
@@ -91,8 +91,8 @@ class _Found:
         return self._limit - len(self.keys)
 
     async def add(self, page: Mapping[str, Any], *, is_of_owner: bool) -> None:
-        """Count the keys of a page. Copies that are being moved or recovered prove nothing."""
-        epoch, majority = self._ring["epoch"], quorum(copies_per_key(self._ring))
+        """Count the keys of a page. Replicas that are being moved or recovered prove nothing."""
+        epoch, majority = self._ring["epoch"], quorum(replicas_per_key(self._ring))
         is_moving = self._ring.get("change") or page.get("epoch", epoch) != epoch
         counts = is_of_owner and not (is_moving or page.get("recovering"))
         for key in without_reserved([*map(bytes_of, page["keys"])], b""):  # 0.1.0 lists them

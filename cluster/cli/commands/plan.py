@@ -152,7 +152,7 @@ def _show(shell: Shell, made: Mapping[str, Any]) -> None:
         )
         for each in made["nodes"]
     ]
-    moved = f"{made['text']}: {made['moves']} copies move, about {size_text(made['bytes'])}"
+    moved = f"{made['text']}: {made['moves']} replicas move, about {size_text(made['bytes'])}"
     columns = ("node", "copies", "after", "gets", "bytes", "after, about")
     shell.output.table(columns, rows)
     shell.output.remark(moved)

@@ -63,8 +63,8 @@ async def follow(shell: Shell, made: Mapping[str, Any]) -> None:
                 show(change["partitions"], change["to_go"], waiting_line(change))
             await trio.sleep(LOOK_S)
             ring = await _look(shell, addresses)
-    copies = {each["id"]: each["copies"] for each in ring["nodes"]}
-    if any(copies.get(each["id"], 0) != each["copies_after"] for each in made["nodes"]):
+    replicas = {each["id"]: each["copies"] for each in ring["nodes"]}
+    if any(replicas.get(each["id"], 0) != each["copies_after"] for each in made["nodes"]):
         raise Unavailable(f"it was cancelled ({made['text']}); the ring is as it was before")
 
 

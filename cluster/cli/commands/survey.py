@@ -121,7 +121,7 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 async def _remark_on_idle_nodes(shell: Shell, arguments: argparse.Namespace) -> None:
-    """Print the doctor's finding if keys lack copies while nodes own none."""
+    """Print the doctor's finding if keys lack replicas while nodes own none."""
     situation = Situation.of(await take_survey(shell))
     if situation.nodes and not (finding := check_ownership(situation)).ok:
         advice = advice_with_target(finding, arguments)

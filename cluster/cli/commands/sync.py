@@ -1,4 +1,4 @@
-"""`hypercache sync`: members compare their copies with all others now, and repair differences.
+"""`hypercache sync`: members compare their replicas with all others now, and repair differences.
 
 The members do this one after the other, since each comparison serves both sides. A member that is
 silent and owns nothing has been replaced or removed: it is skipped, unless it was named.

@@ -219,7 +219,7 @@ def _ring_change(change: Mapping[str, Any] | None) -> str:
         return ""
     done, partitions = change["partitions"] - change["to_go"], change["partitions"]
     text = readable(change["text"])
-    progress = f"ring change: {text}, {done:,} of {partitions:,} copies are complete"
+    progress = f"ring change: {text}, {done:,} of {partitions:,} replicas are complete"
     return "\n".join(filter(None, (progress, readable(waiting_line(change)))))
 
 

@@ -10,7 +10,7 @@ def partitions_of(ring: Mapping[str, Any]) -> int:
     return sum(each["primaries"] for each in ring["nodes"])
 
 
-def copies_per_key(ring: Mapping[str, Any]) -> int:
+def replicas_per_key(ring: Mapping[str, Any]) -> int:
     """Return how many nodes own each key; 0 while there is no ring."""
     return sum(each["copies"] for each in ring["nodes"]) // max(1, partitions_of(ring))
 

@@ -3,10 +3,10 @@
 Every node lists its own keys in the same order: by partition, then by key. So the owners are asked
 for the keys after one cursor, and the page ends where the first of them has stopped.
 
-* An owner may have missed writes. So a majority of the owners of each key has to answer. Copies
+* An owner may have missed writes. So a majority of the owners of each key has to answer. Replicas
   that are being recovered, or pulled for a ring change, do not count.
-* Owners drop their copies when the ring changes. So if one of them knows a newer ring, the page is
-  listed again by the owners of that ring.
+* Owners drop their replicas when the ring changes. So if one of them knows a newer ring, the page
+  is listed again by the owners of that ring.
 * An owner may have missed a delete. So a key that few owners list may not exist any more.
 * Owners of release 0.1.0 list reserved keys, too. These are left out here.
 
@@ -24,7 +24,7 @@ from typing import Any, Final, TypeAlias
 
 import attrs
 
-from cluster.client.control.answers import bytes_of, copies_per_key, partitions_of
+from cluster.client.control.answers import bytes_of, partitions_of, replicas_per_key
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import without_reserved
@@ -148,7 +148,7 @@ class KeyListing:
         ring = self._ring or await self._control("ring")
         while ring is not None:
             owners = [each["id"] for each in ring["nodes"]]
-            copies = copies_per_key(ring)
+            replicas = replicas_per_key(ring)
             if not owners:
                 raise Unavailable("the cluster has no ring yet; hypercache status says why")
             _, partition, _ = place_of(cursor)
@@ -156,8 +156,8 @@ class KeyListing:
                 raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
             self._ring = ring
             answers = dict[str, Any]()
-            limit = min(limit, max(LISTED_KEYS_MAX, self._limit_max * copies // len(owners)))
-            spared = copies - quorum(copies)
+            limit = min(limit, max(LISTED_KEYS_MAX, self._limit_max * replicas // len(owners)))
+            spared = replicas - quorum(replicas)
             ask = partial(self._ask, answers, cursor, limit)
             whole, errors = await self._poll(owners, spared, ask)
             has_gap = len(whole) < len(owners) - spared and not _is_covered(ring, answers)
@@ -168,7 +168,7 @@ class KeyListing:
         if has_gap and not (allows_gap and answers):
             refusals = (e for e in errors.values() if isinstance(e, Unauthorized | Forbidden))
             raise next(refusals, Unavailable(gap))
-        # An owner that is behind by a ring may list copies that miss a delete, too.
+        # An owner that is behind by a ring may list replicas that miss a delete, too.
         is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
         lists = [_counting_keys(self._ring, each) for each in answers.values()]
         return ListedPage(
@@ -176,7 +176,7 @@ class KeyListing:
             ends=[place_of(each["cursor"]) for each in answers.values()],
             after=min((each["cursor"] for each in answers.values()), key=place_of),
             partitions=partitions_of(self._ring),
-            witnesses=copies if is_behind else quorum(copies),
+            witnesses=replicas if is_behind else quorum(replicas),
             silent=silent,
             gap=gap,
         )
@@ -192,7 +192,7 @@ class KeyListing:
             self._limit_max = LISTED_KEYS_MAX
             answers[owner] = await ask(limit=LISTED_KEYS_MAX)
         if answers[owner].get("recovering"):
-            raise Unavailable("it is recovering its copies")
+            raise Unavailable("it is recovering its replicas")
 
     async def _keys_of(self, **arguments: Any) -> Any:
         """Ask an owner for its keys. Nodes up to release 0.3.0 cannot list claims."""
@@ -226,9 +226,9 @@ class KeyListing:
 
 
 def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
-    """Whether a majority of the copies of each partition votes, at the owners that answered."""
+    """Whether a majority of the replicas of each partition votes, at the owners that answered."""
     every = (1 << partitions_of(ring)) - 1
-    at_least = [every] + [0] * quorum(copies_per_key(ring))  # partitions with 0, 1, ... votes
+    at_least = [every] + [0] * quorum(replicas_per_key(ring))  # partitions with 0, 1, ... votes
     for each in answers.values():
         votes = int(each["voting"], base=16) if each.get("epoch") == ring["epoch"] else 0
         at_least[1:] = [more | fewer & votes for fewer, more in pairwise(at_least)]
@@ -236,7 +236,7 @@ def _is_covered(ring: Any, answers: Mapping[str, Any]) -> bool:
 
 
 def _counting_keys(ring: Any, answer: Mapping[str, Any]) -> list[bytes]:
-    """Return the keys of an answer, without those of copies that do not vote."""
+    """Return the keys of an answer, without those of replicas that do not vote."""
     keys: list[Any] = answer["keys"]
     types = set(map(type, keys))
     if types == {str}:  # the same as `bytes_of`, but quicker

@@ -1,1 +1,1 @@
-"""The rules of anti-entropy: when to compare copies with other owners, and what to repair."""
+"""The rules of anti-entropy: when to compare replicas with other owners, and what to repair."""

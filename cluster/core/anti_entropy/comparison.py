@@ -57,7 +57,7 @@ from cluster.core.messages.digests import (
     RecordsReply,
     RecordsRequest,
 )
-from cluster.core.owners.voting_copies import bits_of
+from cluster.core.owners.voting_replicas import bits_of
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum, unpacked
 from cluster.core.values import hash_of
 
@@ -103,7 +103,7 @@ class SessionResult:
             `stopped`.
         reason: why it ended early, or left something out, in words.
         at_ms: wall clock before the comparison began.
-        equal: partitions whose copies are equal except for the leaves of `except_leaves`.
+        equal: partitions whose replicas are equal except for the leaves of `except_leaves`.
         except_leaves: partition * 256 + leaf.
         lacking_leaves: leaves in which one of the two nodes lacks a register past its age limit
             (`retired_registers`).

@@ -1,9 +1,9 @@
-"""Finds the differences between the copies of two owners, and decides which of them to repair.
+"""Finds the differences between the replicas of two owners, and decides which of them to repair.
 
-Digests show where copies differ; (key hash, version) pairs show how. Two kinds of differences need
-no repair:
+Digests show where replicas differ; (key hash, version) pairs show how. Two kinds of differences
+need no repair:
 
-* **Writes under way.** A write reaches one owner before the other. So copies are compared twice,
+* **Writes under way.** A write reaches one owner before the other. So replicas are compared twice,
   some time apart. A node is repaired only if it still lacks, the second time, a version that the
   other node held the *first* time. If the other node has got a newer version meanwhile, that one is
   under way, too.

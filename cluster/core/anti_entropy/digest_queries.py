@@ -58,7 +58,7 @@ class AskPeer:
 
 @attrs.frozen
 class MergeHere:
-    """Merge the peer's records into the local copy, then call `RepairSession.on_merged`."""
+    """Merge the peer's records into the local replica, then call `RepairSession.on_merged`."""
 
     exchange_id: int
     keys: list[bytes]

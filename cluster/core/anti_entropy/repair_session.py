@@ -1,4 +1,4 @@
-"""A repair session: one comparison of two owners' copies, and the repair of what differs.
+"""A repair session: one comparison of two owners' replicas, and the repair of what differs.
 
 `comparison` decides what to ask next. This module sends the questions, a few at a time, and repeats
 them until they are answered. It checks each answer against its question. The session continues for

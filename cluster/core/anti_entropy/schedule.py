@@ -1,4 +1,4 @@
-"""Decides when to compare copies with which peer.
+"""Decides when to compare replicas with which peer.
 
 `interval_s` is the longest gap between two comparisons of a pair. In each pair the node with the
 lower id begins, after three quarters of that gap. The node with the higher id begins only if no
@@ -20,12 +20,12 @@ While more is being written to this node than it holds, comparisons are postpone
 `BURST_GAPS` times the longest gap. Digests cost most then, and most records that differ are
 overwritten before they are repaired.
 
-Copies that were equal stay so until one of them changes. So after a comparison that found all roots
-equal, each of the two nodes only checks its own sum of them, for all such peers at once. While the
-sum is the same, a check counts as a comparison. A node whose sum has changed begins the next
-comparison in time, whichever id it has. Each check leaves out the peer whose last session is the
-oldest, so that nothing depends on the other node's checks for ever. An idle node thus takes part in
-as many sessions in a cluster of any size.
+Replicas that were equal stay so until one of them changes. So after a comparison that found all
+roots equal, each of the two nodes only checks its own sum of them, for all such peers at once.
+While the sum is the same, a check counts as a comparison. A node whose sum has changed begins the
+next comparison in time, whichever id it has. Each check leaves out the peer whose last session is
+the oldest, so that nothing depends on the other node's checks for ever. An idle node thus takes
+part in as many sessions in a cluster of any size.
 
 Only a few sessions run at the same time. Further ones wait, and the one that has been due longest
 begins first.

@@ -5,8 +5,8 @@ The idea is Dynamo's (DeCandia et al., SOSP 2007, section 4.6), with dirty keys 
 towards no quorum. A hint replayed late does no harm, since the record with the higher stamp wins.
 
 No loss goes unnoticed. A hint is dropped if it does not fit, waits for too long, is refused by the
-peer or can no longer be read. Then its partition is marked for a comparison of copies, and the loss
-is counted.
+peer or can no longer be read. Then its partition is marked for a comparison of replicas, and the
+loss is counted.
 
 `on_...`, `set_view` and `tick` take events; `take_output` returns what to do; `wake_at` says when
 `tick` is due. Other modules send the deliveries, resend them and watch their deadline.
@@ -105,9 +105,9 @@ class HintOutput:
 
     Attributes:
         deliveries: deliveries to begin.
-        handed_over: missed writes of which this node owns no copy: the owners that are to keep the
-            hints, the peer that missed the writes, and the keys.
-        marks: by peer, the partitions whose copies are to be compared with it.
+        handed_over: missed writes of which this node owns no replica: the owners that are to keep
+            the hints, the peer that missed the writes, and the keys.
+        marks: by peer, the partitions whose replicas are to be compared with it.
         drained: whether some peer has no hints left, so that code waiting for this should check.
         counts: increments of the metrics.
     """
@@ -160,7 +160,7 @@ class HintedHandoff:
         self._paces: dict[NodeId, ReplayPace] = {}
         """For each reachable peer, how fast hints are replayed to it."""
         self._keepers: set[NodeId] = set()
-        """Reachable peers that keep hints for coordinators that own no copy."""
+        """Reachable peers that keep hints for coordinators that own no replica."""
         self._batches: dict[NodeId, _Batch] = {}
         self._output = HintOutput()
 
@@ -193,7 +193,7 @@ class HintedHandoff:
         Args:
             node: the peer.
             now: the time.
-            keeps_hints: whether it keeps hints for coordinators that own no copy.
+            keeps_hints: whether it keeps hints for coordinators that own no replica.
         """
         self._paces[node] = ReplayPace(now + RESUME_S, self._window_max)
         if keeps_hints:
@@ -214,8 +214,8 @@ class HintedHandoff:
     ) -> None:
         """Keep hints for an owner that has not acknowledged completed writes.
 
-        Hints are replayed from the local copy. If this node owns none, the other owners are to keep
-        them.
+        Hints are replayed from the local replica. If this node owns none, the other owners are to
+        keep them.
 
         Args:
             node: the owner.

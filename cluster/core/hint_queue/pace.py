@@ -33,8 +33,8 @@ REST_FACTOR: Final = 3.0
 """Rest after a batch, as a multiple of its duration: hints get at most a quarter of the time."""
 
 DRAIN_S: Final = 8.0
-"""How long a replay may be stretched. The comparison of copies waits for it, but not for ever, and
-both at once send the same records twice."""
+"""How long a replay may be stretched. The comparison of replicas waits for it, but not for ever,
+and both at once send the same records twice."""
 
 REST_MAX_S: Final = 0.1
 """Longest rest that follows from a batch's duration. Two nodes work on a batch for a few

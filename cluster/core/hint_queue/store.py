@@ -4,8 +4,8 @@ A hint is a dirty key, not a log entry: a key that was written a thousand times 
 unreachable is one hint. It consists of the stamp; the record is read from the table for the replay.
 
 The store has limits. If a hint does not fit, or has waited for too long, the caller drops it and
-marks the partition for a comparison of copies. `HintLedger` knows for which peers there were hints
-if the store is lost.
+marks the partition for a comparison of replicas. `HintLedger` knows for which peers there were
+hints if the store is lost.
 """
 
 from collections import Counter

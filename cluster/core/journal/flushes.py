@@ -52,14 +52,14 @@ JournalQuestion: TypeAlias = BeginTurn | ContinueTurn
 
 
 class VoidJournal(enum.Enum):
-    """What becomes of the journal that a node had when its copies became void."""
+    """What becomes of the journal that a node had when its replicas became void."""
 
     SET_ASIDE = "set aside"
     """The earlier segments are that journal."""
     KEEP = "keep"
     """The node has not been refilled yet."""
     DELETE = "delete"
-    """It has all its copies again."""
+    """It has all its replicas again."""
     HAND_OVER = "hand over"
     """The cluster may have lost writes, so the operator decides."""
 
@@ -72,11 +72,11 @@ class FlushStart:
         flush: its number.
         at: when its keys were taken, on the node's clock.
         wall_ms: the wall clock at that time, or shortly before.
-        state: ring, vote and copies at the moment at which its keys were taken.
+        state: ring, vote and replicas at the moment at which its keys were taken.
         begins_again: whether it begins to save all partitions again, in a new segment.
         again_from: `BeginTurn.again_from` of the next flush.
         sets_aside: whether the earlier segments are to be kept.
-        void_journal: what to do with the journal of void copies, if there is one.
+        void_journal: what to do with the journal of void replicas, if there is one.
     """
 
     flush: int
@@ -96,7 +96,8 @@ class ChangesToSave:
     Attributes:
         start: given in the answer to `BeginTurn`, unless that has only the ceiling.
         has_more: whether further portions may follow.
-        is_void: whether copies were dropped since the flush began: its state would call them whole.
+        is_void: whether replicas were dropped since the flush began: its state would call them
+            whole.
     """
 
     question: JournalQuestion

@@ -20,7 +20,7 @@ from cluster.core.values import BootId, NodeId
 class _StateRows:
     """The rows of `SavedState.as_rows`. Journals of earlier releases lack the later ones."""
 
-    copies: Sequence[Any] = ()
+    replicas: Sequence[Any] = ()
     vote: Sequence[Any] = ()
     cluster_ids: Sequence[Any] = ()
     founding: Sequence[Any] = ()
@@ -35,7 +35,7 @@ class FoundJournal:
         size_bytes: its size.
         known_boots: the boots of other nodes. The replicator continues them.
         is_whole: whether there was a journal, and that was undamaged.
-        copies: the row of the states of its copies; empty: unknown.
+        replicas: the row of the states of its replicas; empty: unknown.
         vote: the vote on the next ring that it cast last; empty: unknown.
         founding: the boots of the founders of `ring`; empty: unknown.
         cluster_ids: its cluster ids and its place, from `start_at` on.
@@ -54,7 +54,7 @@ class FoundJournal:
         if replay is not None:
             self.known_boots.restore(replay.known_boots)
             rows = _StateRows(*replay.state[: len(attrs.fields(_StateRows))])
-        self.copies: Final = rows.copies if self.is_whole else ()
+        self.replicas: Final = rows.replicas if self.is_whole else ()
         self.vote: Sequence[Any] = _frozen(rows.vote) if self.is_whole else ()
         self.founding: Final[tuple[tuple[NodeId, BootId], ...]] = _frozen(rows.founding)
         self._cluster_ids_row: Final = rows.cluster_ids

@@ -18,7 +18,7 @@ from cluster.core.journal.flushes import (
     VoidJournal,
 )
 from cluster.core.journal.found import FoundJournal
-from cluster.core.journal.saved_state import SavedCopies, SavedState
+from cluster.core.journal.saved_state import SavedReplicas, SavedState
 from cluster.core.journal.upkeep import is_due, next_partitions, saved_at_once
 from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds, merged
 from cluster.core.ring.ring_spec import RingSpec
@@ -40,8 +40,8 @@ BUSY_FLUSHES: Final = 120
 """Ordered databases count as written for so many flushes after a reply has waited for one."""
 
 CEILING_MS: Final = 5_000
-"""How far the ceiling is saved ahead of the clock. Copies that may have lost writes get their votes
-no earlier than this after a crash; locks wait for a disk that is this far behind."""
+"""How far the ceiling is saved ahead of the clock. Replicas that may have lost writes get their
+votes no earlier than this after a crash; locks wait for a disk that is this far behind."""
 
 
 class JournalLedger:
@@ -86,11 +86,11 @@ class JournalLedger:
         self._cluster_ids = found.cluster_ids
         self._founding = found.founding
         self._has_dropped = False
-        """Whether copies were dropped since the last flush began."""
+        """Whether replicas were dropped since the last flush began."""
         self._sets_aside = False
         """Whether the present segments are to be kept, since they have discarded records."""
         self._void_flush = 0
-        """The first flush since the node last dropped its copies as void; 0: it has not."""
+        """The first flush since the node last dropped its replicas as void; 0: it has not."""
         self._complete_at = 0.0
         self._awaited_flush = 0
         """The last flush that replies wait for."""
@@ -116,18 +116,18 @@ class JournalLedger:
         self._cluster_ids = SavedClusterIds(place, merged(known.cluster_ids, cluster_ids))
 
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
-        """Note that copies are about to be dropped, and whether to keep the files with them."""
+        """Note that replicas are about to be dropped, and whether to keep the files with them."""
         self._has_dropped |= bool(partitions)
         self.trimmed.difference_update(partitions)
         if sets_aside and any(map(self.table.size_of, partitions)):
             self._sets_aside = True
 
     def note_void(self) -> None:
-        """Note that the copies were dropped as void: the next flush sets the journal aside."""
+        """Note that the replicas were dropped as void: the next flush sets the journal aside."""
         self._void_flush = self.flush + 1
 
     def note_completed(self, now: float) -> None:
-        """Note that a copy was completed by pulls. The disk is behind until it has that copy."""
+        """Note that a replica was completed by pulls. The disk is behind until it has it."""
         self._complete_at = now
 
     def save_state_soon(self) -> None:
@@ -153,7 +153,7 @@ class JournalLedger:
         return self._awaited_flush > self.flush or self._has_urgent_state
 
     def begin_flush(
-        self, asked: BeginTurn, copies: SavedCopies, void: VoidJournal, now: float, wall_ms: int
+        self, asked: BeginTurn, replicas: SavedReplicas, void: VoidJournal, now: float, wall_ms: int
     ) -> FlushStart:
         """Take the unsaved keys, the partitions that are saved again, and the state, at once."""
         self.unsaved.failed()  # a flush that was saved has been reported before this question
@@ -169,7 +169,7 @@ class JournalLedger:
         self._has_urgent_state = False
         state = SavedState(
             ring=self.ring,
-            copies=copies,
+            replicas=replicas,
             vote=self._vote,
             boots=self.known_boots.changes,
             fences=tuple(self.known_boots.fences.items()),
@@ -265,11 +265,11 @@ class JournalLedger:
         limit.recent.clear()
 
 
-class CopiesOnDisk(Protocol):
-    """What the recovery of copies adds to each flush."""
+class ReplicasOnDisk(Protocol):
+    """What the recovery of replicas adds to each flush."""
 
-    def saved_copies(self) -> SavedCopies:
-        """Return the states of the copies."""
+    def saved_replicas(self) -> SavedReplicas:
+        """Return the states of the replicas."""
 
     def void_journal(self) -> VoidJournal:
         """Return what becomes of the journal that the node had when it became void."""
@@ -285,10 +285,10 @@ class FlushAnswers:
         is_open: whether the replicator has taken over all that was found, so that it may be saved.
     """
 
-    def __init__(self, ledger: JournalLedger, copies: CopiesOnDisk) -> None:
+    def __init__(self, ledger: JournalLedger, replicas: ReplicasOnDisk) -> None:
         self.ledger: Final = ledger
         self.is_open = False
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._asked: JournalQuestion | None = None
         self._answer: ChangesToSave | None = None
 
@@ -298,15 +298,15 @@ class FlushAnswers:
 
     def answer(self, question: JournalQuestion, now: float, wall_ms: int) -> ChangesToSave:
         """Answer a question. A flush begins only if it is wanted or due."""
-        ledger, copies = self.ledger, self._copies
+        ledger, replicas = self.ledger, self._replicas
         if isinstance(question, BeginTurn) and now < question.due_at and not ledger.is_flush_wanted:
-            return ChangesToSave(question, copies.next_ceiling(wall_ms))
+            return ChangesToSave(question, replicas.next_ceiling(wall_ms))
         self._asked, self._answer = question, None
         start = None
         if isinstance(question, BeginTurn):
-            states, void = copies.saved_copies(), copies.void_journal()
+            states, void = replicas.saved_replicas(), replicas.void_journal()
             start = ledger.begin_flush(question, states, void, now, wall_ms)
-        self._answer = ledger.next_changes(question, start, copies.next_ceiling(wall_ms))
+        self._answer = ledger.next_changes(question, start, replicas.next_ceiling(wall_ms))
         return self._answer
 
     def answer_open(

@@ -2,7 +2,7 @@
 
 Each state replaces the earlier one of its key, and a dropped partition begins empty. So the result
 is what the node held when the last frame was written. It belongs to the ring of that moment, and
-`owners.local_copies` decides which copies still count in a later one.
+`owners.local_replicas` decides which replicas still count in a later one.
 
 After damage nothing from before may be used: the damaged frame may have held a delete that all
 other owners have purged since, and the deleted value would come back. What was saved later is used.

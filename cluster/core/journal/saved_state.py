@@ -1,4 +1,4 @@
-"""What a journal keeps beside records: the states of the copies, and the vote on the next ring.
+"""What a journal keeps beside records: the states of the replicas, and the vote on the next ring.
 
 Both are saved in the same flush as the records, so they describe exactly the records on the disk.
 The cluster ids of the node and the boots of the founders are saved with them.
@@ -10,7 +10,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.core.messages.copies import CopyState
+from cluster.core.messages.replicas import ReplicaState
 from cluster.core.ring.cluster_ids import SavedClusterIds
 from cluster.core.values import BootId, NodeId
 
@@ -19,20 +19,21 @@ NOT_SAVED: Final = -1
 
 
 @attrs.frozen
-class SavedCopies:
-    """The states of the copies of one node; bitmaps are over all partitions.
+class SavedReplicas:
+    """The states of the replicas of one node; bitmaps are over all partitions.
 
     Attributes:
-        states: each state of copies in the current table, with its partitions as a bitmap. Copies
-            that have never been complete are left out.
-        synced: partitions whose copies were pulled for the target table.
+        states: each state of replicas in the current table, with its partitions as a bitmap.
+            Replicas that have never been complete are left out.
+        synced: partitions whose replicas were pulled for the target table.
         synced_in: the earliest boot in which one of these was pulled.
-        doubt_ms: since when loaded copies that do not vote yet may lack writes; 0: they lack none.
+        doubt_ms: since when loaded replicas that do not vote yet may lack writes; 0: they lack
+            none.
         epoch: of the ring that this is about. The journal has it with the ring.
         unsynced: partitions of the target table that are not complete. It follows from the above.
     """
 
-    states: tuple[tuple[CopyState, int], ...] = ()
+    states: tuple[tuple[ReplicaState, int], ...] = ()
     synced: int = 0
     synced_in: BootId = 0
     doubt_ms: int = 0
@@ -40,7 +41,7 @@ class SavedCopies:
     unsynced: int = 0
 
     def supersedes(self) -> dict[tuple[NodeId, BootId], int]:
-        """Return the partitions whose copies supersede a node, by node and fence."""
+        """Return the partitions whose replicas supersede a node, by node and fence."""
         found: dict[tuple[NodeId, BootId], int] = {}
         for state, bits in self.states:
             for pair in state.supersedes:
@@ -53,10 +54,10 @@ class SavedCopies:
         return [states, _packed(self.synced), self.synced_in, self.doubt_ms]
 
     @classmethod
-    def from_row(cls, row: Sequence[Any]) -> "SavedCopies":
+    def from_row(cls, row: Sequence[Any]) -> "SavedReplicas":
         """Read the result of `as_row`; further fields are ignored."""
         states, synced, synced_in, doubt_ms, *_ = row
-        read = tuple((CopyState.from_row(state), _unpacked(bits)) for state, bits in states)
+        read = tuple((ReplicaState.from_row(state), _unpacked(bits)) for state, bits in states)
         return cls(read, _unpacked(synced), synced_in, doubt_ms)
 
 
@@ -66,7 +67,7 @@ class SavedState:
 
     Attributes:
         ring: the ring that the replicator uses, as `RingSpec.as_wire` gives it; empty: none.
-        copies: the states of its copies in this ring.
+        replicas: the states of its replicas in this ring.
         vote: its vote on the next ring, as `RingConsensus.vote_row` gives it; empty: it does not
             know its vote.
         boots: how often the known boots of other nodes had changed, see `KnownBoots.changes`.
@@ -76,7 +77,7 @@ class SavedState:
     """
 
     ring: Sequence[Any] = ()
-    copies: SavedCopies = attrs.field(factory=SavedCopies)
+    replicas: SavedReplicas = attrs.field(factory=SavedReplicas)
     vote: Sequence[Any] = ()
     boots: int = NOT_SAVED
     fences: tuple[tuple[NodeId, BootId], ...] = ()
@@ -84,8 +85,8 @@ class SavedState:
     founding: tuple[tuple[NodeId, BootId], ...] = ()
 
     def as_rows(self) -> tuple[Sequence[Any], ...]:
-        """Return the rows of the copies, the vote, the cluster ids and the founding."""
-        return self.copies.as_row(), self.vote, self.cluster_ids.as_row(), self.founding
+        """Return the rows of the replicas, the vote, the cluster ids and the founding."""
+        return self.replicas.as_row(), self.vote, self.cluster_ids.as_row(), self.founding
 
 
 def _packed(bits: int) -> bytes:

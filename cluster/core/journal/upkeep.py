@@ -113,7 +113,7 @@ class Upkeep:
         has_set_aside: see `BeginTurn`.
         aside: segments that are renamed in place of being deleted, with their endings.
         set_aside_bytes: size of the files with records that were set aside.
-        has_void_journal: whether the journal of void copies is set aside.
+        has_void_journal: whether the journal of void replicas is set aside.
         saved: the last report.
     """
 

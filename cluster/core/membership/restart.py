@@ -1,16 +1,16 @@
 """Checks whether a node can be restarted now, and lists the reasons if not.
 
 A node without a disk loses all its data when it stops. That does no harm if, for each partition
-that it owns, a majority of the owners remains that are reachable and have their copies. Then
+that it owns, a majority of the owners remains that are reachable and have their replicas. Then
 operations at `QUORUM` continue, every write completed at that level is at one of these owners, and
-they are enough for the node to recover its copies (`owners.voting_copies`). The hints that it
+they are enough for the node to recover its replicas (`owners.voting_replicas`). The hints that it
 keeps for other nodes must have been delivered.
 
-So keys with one copy are lost when their owner stops, or unavailable until it is back if it has a
-disk. Keys with two copies are unavailable at `QUORUM` while either owner is down.
+So keys with one replica are lost when their owner stops, or unavailable until it is back if it has
+a disk. Keys with two replicas are unavailable at `QUORUM` while either owner is down.
 
 While the ring is changing, stopping a node loses nothing more. But the change waits until the node
-is back and has recovered its copies. So if a restart can wait, do it after the change.
+is back and has recovered its replicas. So if a restart can wait, do it after the change.
 """
 
 from collections.abc import Iterable, Mapping
@@ -20,10 +20,10 @@ from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
 from cluster.core.values import NodeId
 
-ONLY_COPY: Final = "it holds the only copy of keys, which would be lost"
-SAVED_COPY: Final = "it holds the only copy of keys, which are unavailable until it is back"
-TWO_COPIES: Final = "keys have two copies, and are unavailable at QUORUM until it is back"
-LASTING: Final = (ONLY_COPY, SAVED_COPY, TWO_COPIES)
+ONLY_REPLICA: Final = "it holds the only copy of keys, which would be lost"
+SAVED_REPLICA: Final = "it holds the only copy of keys, which are unavailable until it is back"
+TWO_REPLICAS: Final = "keys have two copies, and are unavailable at QUORUM until it is back"
+LASTING: Final = (ONLY_REPLICA, SAVED_REPLICA, TWO_REPLICAS)
 """Reasons that do not pass by waiting. They come first, as `drain` of release 0.2.0 expects."""
 
 
@@ -46,8 +46,8 @@ def obstacles(
         node: the node to stop.
         view: the current ring; None if there is none, so that nothing was ever written.
         reachable: the nodes that this one can reach.
-        recovering: the nodes that are recovering copies. They do not count, whichever copies these
-            are.
+        recovering: the nodes that are recovering replicas. They do not count, whichever replicas
+            these are.
         hints: how many hints the node keeps, by the peer that missed the writes.
         without_room: the undersized nodes that refuse new keys. They do not count either.
         has_disk: whether the node keeps its records on a disk.
@@ -56,8 +56,8 @@ def obstacles(
     found = []
     if view is not None and view.member(node) is not None:
         found = _missing(node, view, reachable, recovering, without_room)
-        if has_disk and found == [ONLY_COPY]:
-            found = [SAVED_COPY]
+        if has_disk and found == [ONLY_REPLICA]:
+            found = [SAVED_REPLICA]
         if view.is_changing and node not in view.removed:
             found.append(f"the ring is changing ({change_text(view)}), which would wait for it")
     if disk_failure:
@@ -74,12 +74,12 @@ def _missing(
     recovering: set[NodeId],
     without_room: frozenset[NodeId],
 ) -> list[str]:
-    """List the reasons for which the node's copies are needed."""
-    copies = len(view.table.rows[0])
-    if copies == 1:
-        return [ONLY_COPY]
-    found = [TWO_COPIES] if copies - 1 < view.quorum_size else []
-    spare = copies - 1 - view.quorum_size  # other owners that may be missing
+    """List the reasons for which the node's replicas are needed."""
+    replicas = len(view.table.rows[0])
+    if replicas == 1:
+        return [ONLY_REPLICA]
+    found = [TWO_REPLICAS] if replicas - 1 < view.quorum_size else []
+    spare = replicas - 1 - view.quorum_size  # other owners that may be missing
     names = {each.owner_id: each.id for each in view.members}
     unfit = {owner for owner in names if owner not in reachable or owner in recovering}
     unfit |= without_room.intersection(names)
@@ -96,7 +96,7 @@ def _missing(
     if small := needed & reachable & without_room:
         found.append(f"the memory of {_listed(small)} is too small to take its place")
     if awaited := (needed & reachable) - without_room:
-        found.append(f"copies are being recovered at {_listed(awaited)}")
+        found.append(f"replicas are being recovered at {_listed(awaited)}")
     return found
 
 

@@ -1,4 +1,4 @@
-"""Messages with which two owners compare their copies, level by level.
+"""Messages with which two owners compare their replicas, level by level.
 
 Level 0 compares all partitions that both own: by one number first, and if that differs by their
 roots. Level 1 compares the 16 digests below the root of a partition, level 2 the 16 leaves below
@@ -68,7 +68,7 @@ class DigestReply:
             journal of this node is behind, or it is undersized and refuses records. Up to 0.5.0
             also those for which it keeps hints.
         refused: the `FailureCode` if the request was refused, else 0.
-        interval_ms: level 0: this node begins a comparison within this time after its copies have
+        interval_ms: level 0: this node begins a comparison within this time after its replicas have
             changed; 0: it does not promise that.
         purges_early: level 0: whether this node purges tombstones early if all owners do.
     """

@@ -51,7 +51,8 @@ class FailureCode(enum.IntEnum):
     TOO_OLD = 10
     """A stamp is so old that later deletes may have been purged; nothing was attempted."""
     WARMING = 11
-    """The owner is recovering its copy after a restart, or is a new one; nothing was attempted."""
+    """The owner is recovering its replica after a restart, or is a new one; nothing was
+    attempted."""
     FULL = 12
     """The node has no memory left for it; nothing was attempted."""
     LEVEL_CONFLICT = 13
@@ -149,7 +150,7 @@ class NonVoting(enum.IntFlag):
     """Where the answer of an owner does not count; the bits are part of the protocol."""
 
     CURRENT = 1
-    """In the current table: the copy is being recovered."""
+    """In the current table: the replica is being recovered."""
     TARGET = 2
     """In the target table: the node has not confirmed the ring since it started."""
 
@@ -307,7 +308,7 @@ class Inquiry:
 
 @attrs.define
 class DirectWrite:
-    """Merge each record into the receiver's local copy; the client counts the answers itself.
+    """Merge each record into the receiver's local replica; the client counts the answers itself.
 
     The answer is a `ReplicaWriteReply`.
     """
@@ -324,7 +325,7 @@ class DirectWrite:
 
 @attrs.define
 class DirectRead:
-    """Answer with the local copy of each key; the client compares the copies itself.
+    """Answer with the local replica of each key; the client compares the replicas itself.
 
     The answer is a `ReplicaReadReply`.
     """
@@ -345,7 +346,7 @@ class DirectMissed:
     """These nodes have not acked the records that the receiver holds for these keys.
 
     The client that wrote them does not resend them, so the receiver keeps hints for the nodes. A
-    coordinator that owns no copy sends this, too. There is no answer.
+    coordinator that owns no replica sends this, too. There is no answer.
     """
 
     keys: list[bytes]
@@ -520,7 +521,7 @@ ClientReply: TypeAlias = WriteReply | ReadReply | TouchReply | AtomicReply | Inq
 
 @attrs.define
 class ReplicaWrite:
-    """Merge each record into the receiver's copy.
+    """Merge each record into the receiver's replica.
 
     `round_id` is a message id of the sender, unique over all nodes; a resend has the same id and
     the same records. `chains` has the trace ids of the client requests that this serves.
@@ -573,7 +574,7 @@ class ReplicaWriteReply:
 
 @attrs.define
 class ReplicaRead:
-    """Answer with the local copy of each key.
+    """Answer with the local replica of each key.
 
     `versions` (see `core.storage.record.version`; empty bytes for absent keys) has those that the
     sender holds. Keys with an equal version are left out of the reply. If the list is empty, none
@@ -591,7 +592,7 @@ class ReplicaRead:
     """The span of each of the chains; see `ReplicaWrite`."""
     stamps_only: bool = False
     """Whether a write asks, to make its stamp. Then one tombstone with the highest clock reading of
-    all the copies is enough as an answer."""
+    all the replicas is enough as an answer."""
 
 
 @attrs.define
@@ -615,8 +616,8 @@ class ReplicaReadReply:
     boots: list[tuple[str, int]] = attrs.field(factory=list)
     """Boots of nodes that the receiver may not know: answers from older boots no longer count."""
     promised: list[int] = attrs.field(factory=list)
-    """Indices of keys for which a ballot above the copy is promised, so that the copy does not
-    vote."""
+    """Indices of keys for which a ballot above the replica is promised, so that the replica does
+    not vote."""
     warming: int = 0
     """Where this answer does not count: a set of `NonVoting`."""
     left_out: list[tuple[str, int]] = attrs.field(factory=list)

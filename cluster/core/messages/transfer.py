@@ -8,7 +8,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.messages.copies import CopyRow, DiskNews, DiskReport
+from cluster.core.messages.replicas import DiskNews, DiskReport, ReplicaRow
 
 PARTITIONS_MAX: Final = 1024
 """Most partitions that one request may name."""
@@ -24,13 +24,13 @@ class TransferRead:
     Attributes:
         request_id: repeated by the answer.
         partitions: in the order in which they are wanted.
-        roots: for each of them the digest of the requesting node's copy, 0 if it is not known.
+        roots: for each of them the digest of the requesting node's replica, 0 if it is not known.
             Empty if none is known.
         after: the last key received of the first partition; empty to start at its beginning.
         bytes_max: most bytes of keys and records in the answer; a single record may be larger.
         removals: the `removals` of the page that ended with `after`.
-        sums: for the first of the partitions, the `sums_of` the requesting node's copy; empty where
-            they are not known.
+        sums: for the first of the partitions, the `sums_of` the requesting node's replica; empty
+            where they are not known.
         may_withhold: whether the requesting node understands `TransferReply.withheld`.
     """
 
@@ -64,7 +64,7 @@ class TransferReply:
             owners that do not know `promised`; and the promise for all keys of a partition, if
             there is one (see `acceptor`).
         watermarks: for partitions that are complete with this page: the partition, whether none of
-            its records were sent since both copies are the same, and `Watermarks.of_partition`.
+            its records were sent since both replicas are the same, and `Watermarks.of_partition`.
             Partitions without evictions are left out.
         uses: how popular each key is at the source, one byte each; empty if it does not count that.
         promised: for partitions that begin with this page: keys, and the ballots promised for them
@@ -75,12 +75,12 @@ class TransferReply:
             retired registers (see `storage.retired_registers`).
         is_idle: whether the source has not worked for clients lately, so that no client would
             notice more requests.
-        remembers: whether the source recovers its copies though it has forgotten nothing, see
-            `VotingCopies`.
+        remembers: whether the source recovers its replicas though it has forgotten nothing, see
+            `VotingReplicas`.
         withheld: whether the `done` partitions were left out, and have to be requested again later;
-            see `LoadedCopies.is_held_back`.
-        copies: for the partitions that the page is about, the `CopyState` at the source; empty if
-            that has no journal.
+            see `LoadedReplicas.is_held_back`.
+        copies: for the partitions that the page is about, the `ReplicaState` at the source; empty
+            if that has no journal.
         disk: the state of its journal as one item; empty if it has none.
     """
 
@@ -102,7 +102,7 @@ class TransferReply:
     is_idle: bool = False
     remembers: bool = False
     withheld: bool = False
-    copies: list[CopyRow] = attrs.field(factory=list)
+    copies: list[ReplicaRow] = attrs.field(factory=list)
     disk: list[DiskReport] = attrs.field(factory=list)
 
 

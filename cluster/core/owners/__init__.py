@@ -1,1 +1,1 @@
-"""Which owners of a partition may be asked, and which of their copies vote."""
+"""Which owners of a partition may be asked, and which of their replicas vote."""

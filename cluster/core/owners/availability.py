@@ -16,8 +16,8 @@ def partitions_without_quorum(
     Args:
         view: the current ring.
         reachable: members that can be reached.
-        recovering: members that lack copies. They count as if they lacked all copies, so that the
-            number is too high until their last copy is complete.
+        recovering: members that lack replicas. They count as if they lacked all replicas, so that
+            the number is too high until their last replica is complete.
     """
     return sum(
         partitions

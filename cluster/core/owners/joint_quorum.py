@@ -4,9 +4,9 @@ Between the current table and its target, an operation needs enough owners of bo
 consensus of Raft. So a request that uses only one of the tables, a moment earlier or later, meets
 an owner that knows of the operation.
 
-An owner counts in each table that names it. An owner whose copy is being recovered, or was not
+An owner counts in each table that names it. An owner whose replica is being recovered, or was not
 pulled yet, is *late*: it cannot vote about earlier writes. So it counts in the target only, where
-no request relies on it before its copy is complete.
+no request relies on it before its replica is complete.
 """
 
 from collections.abc import Collection, Sequence

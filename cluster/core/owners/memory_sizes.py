@@ -47,7 +47,7 @@ class MemorySizes:
     def hear(self, node: NodeId, size_bytes: int, *, is_recovering: bool) -> bool:
         """Take the size of a peer, 0 if its release names none. Returns whether that is news.
 
-        A peer that has restarted with more memory counts as larger once it has its copies. Until
+        A peer that has restarted with more memory counts as larger once it has its replicas. Until
         then, the cluster cannot do without this node.
         """
         known_bytes = self._peers.get(node)
@@ -77,31 +77,31 @@ class MemorySizes:
         return _is_outvoted(view, self._own, self._far_larger(view, self._own))
 
     def peers_without_room(self, view: RingView, held_bytes: int) -> frozenset[NodeId]:
-        """Return the undersized peers whose copies cannot fit, if the local ones take this much."""
+        """Return the undersized peers whose replicas cannot fit, if local ones take this much."""
         undersized = [
             node
             for node, size_bytes in self._peers.items()
             if 0 < LARGER_FACTOR * size_bytes < self.own_bytes
             and _is_outvoted(view, node, self._far_larger(view, node))
         ]
-        copies = view.table.copies() if undersized else {}
+        replicas = view.table.replicas() if undersized else {}
         return frozenset(
             node
             for node in undersized
-            if held_bytes * copies.get(node, 0) > self._peers[node] * copies.get(self._own, 0)
+            if held_bytes * replicas.get(node, 0) > self._peers[node] * replicas.get(self._own, 0)
         )
 
     def _far_larger(self, view: RingView, than: NodeId) -> set[NodeId]:
-        """Return the nodes that have far more memory, both in all and for each of their copies."""
+        """Return the nodes that have far more memory, both in all and for each replica."""
         sizes = self._peers | {self._own: self.own_bytes}
         least_bytes = LARGER_FACTOR * sizes[than]
         larger = {node for node, size_bytes in sizes.items() if size_bytes > least_bytes}
-        copies = view.table.copies() if larger else {}
+        replicas = view.table.replicas() if larger else {}
         owner = _owner_id(view, than)
         return {
             node
             for node in larger - self._gone
-            if sizes[node] * copies.get(owner, 0) > least_bytes * copies.get(node, 0)
+            if sizes[node] * replicas.get(owner, 0) > least_bytes * replicas.get(node, 0)
         }
 
 

@@ -2,7 +2,7 @@
 
 **Its coordinators leave owners out.** They restamp a guess without waiting for an owner that they
 cannot reach, and name that owner in the write (`ReplicaWrite.left_out`). The owners that store the
-write report it to readers for `LEFT_OUT_MS`. For so long a reader does not count its copies of
+write report it to readers for `LEFT_OUT_MS`. For so long a reader does not count its replicas of
 young guesses. These coordinators do not wait for a recovering owner either, so such an owner
 reports itself, in the partitions of their writes. `OldPeers` is the owner's side of this, and
 `LeftOut` the reader's. `replicator.requests.left_out` has the write-backs of such reads.
@@ -105,7 +105,7 @@ class LeftOut(dict[NodeId, int]):
         return max(self.values()) / 1000
 
     def counted(self, holders: tuple[NodeId, ...], record: bytes) -> tuple[NodeId, ...]:
-        """The holders of a record whose copies count."""
+        """The holders of a record whose replicas count."""
         if is_ballot(record) or is_final(record) or hlc_of(record) >> COUNTER_BITS < self._young_ms:
             return holders
         return tuple(node for node in holders if node not in self)

@@ -8,10 +8,10 @@ are valid only as long as no newer boot of it is known (crash-consistent quorums
 "Recovering Shared Objects Without Stable Storage", DISC 2017). `learn_boot` is where a newer boot
 is noticed.
 
-**A recovering copy does not vote** (`voting_copies`). This module keeps which copies are believed
-to be recovering. That only decides which owners are asked, and which keys may share a round: the
-answer itself says whether it counts. If a node is known to have restarted, all its copies are
-believed to be recovering until it reports which ones are.
+**A recovering replica does not vote** (`voting_replicas`). This module keeps which replicas are
+believed to be recovering. That only decides which owners are asked, and which keys may share a
+round: the answer itself says whether it counts. If a node is known to have restarted, all its
+replicas are believed to be recovering until it reports which ones are.
 
 **While owners change** a route leads to the owners in both tables, and needs a quorum in each
 (`Route.joints`). A read at level ONE uses the current table alone (`Route.current_only`).
@@ -25,7 +25,7 @@ import attrs
 from cluster.core.messages.operations import sum_of
 from cluster.core.owners.joint_quorum import JointQuorum
 from cluster.core.owners.known_boots import KnownBoots
-from cluster.core.owners.voting_copies import bits_of
+from cluster.core.owners.voting_replicas import bits_of
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_PREFIX
 from cluster.core.values import BootId, Level, NodeId, hash_of, is_fence, quorum
@@ -54,17 +54,17 @@ class Route:
     serves: tuple[bool, ...]
     """Whether enough owners can vote now, by the number of the level."""
     recovering: tuple[NodeId, ...] = ()
-    """Owners, reachable or not, that are believed to be recovering their copies: they cannot
+    """Owners, reachable or not, that are believed to be recovering their replicas: they cannot
     vote."""
     votes: bool = True
-    """Whether the local copy votes, if this node is an owner."""
+    """Whether the local replica votes, if this node is an owner."""
     joints: tuple[JointQuorum | None, ...] = (None,) * (1 + len(Level))
     """The quorums needed instead while these owners change, by the number of the level."""
     current_only: "Route | None" = None
     """While these owners change, the route to the current owners alone; None at other times."""
     is_stable: bool = False
-    """Whether keys may share a round with those of other owners: all copies vote, and stay where
-    they are. An owner says only once in an answer whether its copies vote."""
+    """Whether keys may share a round with those of other owners: all replicas vote, and stay where
+    they are. An owner says only once in an answer whether its replicas vote."""
     unreachable: tuple[NodeId, ...] = ()
     """Owners that cannot be reached now."""
 
@@ -126,7 +126,7 @@ class Routes:
     def confirmed(self) -> bool:
         """Whether this node has confirmed the ring since it started.
 
-        Until then its copies vote in neither table.
+        Until then its replicas vote in neither table.
         """
         return self._confirmed
 
@@ -152,7 +152,7 @@ class Routes:
             self.fences[node] = boot
         self.known_boots.note(node, boot)
         self.boots_learned += 1
-        if known != 0 and self.view is not None:  # it has restarted, and may have lost all copies
+        if known != 0 and self.view is not None:  # it has restarted, and may have lost all replicas
             self.set_recovering(node, (1 << len(self.view.table.rows)) - 1)
         return known != 0
 
@@ -201,7 +201,7 @@ class Routes:
         return bool(self._recovering.get(node, 0) >> partition & 1)
 
     def any_recovering(self, keys: Sequence[bytes]) -> bool:
-        """Whether an owner of one of these keys is believed to be recovering its copy."""
+        """Whether an owner of one of these keys is believed to be recovering its replica."""
         return bool(self._recovering) and any(
             self.route(at).recovering for at in self.groups_of(keys)
         )
@@ -267,7 +267,7 @@ class Routes:
         return self._known_boot.get(node, 0) <= boot
 
     def is_closed(self, keys: Iterable[bytes]) -> bool:
-        """Whether the local copy of one of these keys takes no writes yet."""
+        """Whether the local replica of one of these keys takes no writes yet."""
         assert self.view is not None, "partitions are of a ring"
         shift = self.view.shift
         return any(self.closed >> (hash_of(key) >> shift) & 1 for key in keys)
@@ -401,7 +401,7 @@ class Routes:
 
 def recovering_remark(nodes: Sequence[NodeId]) -> str:
     """The part of an error text that names recovering owners; empty if there are none."""
-    return f", where copies are being recovered at {', '.join(nodes)}" if nodes else ""
+    return f", where replicas are being recovered at {', '.join(nodes)}" if nodes else ""
 
 
 def names_of(owners: Iterable[NodeId]) -> str:
@@ -412,4 +412,4 @@ def names_of(owners: Iterable[NodeId]) -> str:
 def void_remark(owners: Iterable[NodeId]) -> str:
     """The part of an error text that says which of these owners are void; empty if none is."""
     void = names_of(owner for owner in owners if owner.startswith(VOID_PREFIX))
-    return f"; the copies of {void} no longer count after a long absence" if void else ""
+    return f"; the replicas of {void} no longer count after a long absence" if void else ""

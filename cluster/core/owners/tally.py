@@ -20,7 +20,7 @@ class QuorumAnswer(NamedTuple, Generic[T]):
     Attributes:
         node: the owner.
         boot: the boot in which it answered.
-        non_voting: where the answer does not count, a set of `NonVoting`; 0: its copy votes.
+        non_voting: where the answer does not count, a set of `NonVoting`; 0: its replica votes.
         content: depends on the question.
     """
 

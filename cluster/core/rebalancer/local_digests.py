@@ -1,4 +1,4 @@
-"""The digests of the local copies of the partitions that a node pulls.
+"""The digests of the local replicas of the partitions that a node pulls.
 
 Requests to sources name them, so that a source sends nothing that is the same here (`source`). The
 owner of the record table looks them up: with each page that is merged, or in advance if most of a

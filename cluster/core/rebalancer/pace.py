@@ -1,10 +1,10 @@
-"""How fast copies for the target owners of a ring are pulled: slowly while clients are active.
+"""How fast replicas for the target owners of a ring are pulled: slowly while clients are active.
 
-No request waits for such a copy: until it is complete, other owners answer. So while clients are
+No request waits for such a replica: until it is complete, other owners answer. So while clients are
 active, all sources are left alone after each page, for several times as long as the page took. That
-keeps the work on copies a small share of the time of both ends, whatever the copies consist of. A
-page waits in the same places as a client's request, so busy nodes are left alone for longer. If the
-network is what takes long, a pause helps no client, so pauses have a maximum.
+keeps the work on replicas a small share of the time of both ends, whatever the replicas consist of.
+A page waits in the same places as a client's request, so busy nodes are left alone for longer. If
+the network is what takes long, a pause helps no client, so pauses have a maximum.
 
 If neither node has worked for clients lately, there is no pause. A limit in bytes per second for
 all sources together can be set, too.
@@ -39,7 +39,7 @@ class MovePace:
         self._free_at = 0.0
         """When the pauses for all pulled pages are over, and the byte rate is within its limit."""
         self.is_gentle: bool = yields
-        """Whether to slow down, since clients may have to wait for the work on copies."""
+        """Whether to slow down, since clients may have to wait for the work on replicas."""
         self.is_owner = False
         """Whether this node already owns partitions."""
 

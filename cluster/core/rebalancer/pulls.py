@@ -1,23 +1,23 @@
-"""Decides which partitions to pull from which owner next, until each copy is complete.
+"""Decides which partitions to pull from which owner next, until each replica is complete.
 
 `wanted` keeps the partitions and the answers about them. Every other owner is a `remote_source`
 with a queue of partitions. This module shares the work among the sources.
 
 There is one request under way per source. Its page is merged into the local table before the next
 request is sent, so a pull is never faster than this node. Each source starts at a different place
-of its queue: when a second source gets to a partition, the local copy is equal already. Requests
-name the digests of the local copies that were pulled; for partitions that come next, these are as
+of its queue: when a second source gets to a partition, the local replica is equal already. Requests
+name the digests of the local replicas that were pulled; for partitions that come next, these are as
 old as the previous page. A source sends nothing that is the same here.
 
-Sources take turns, and a partition that one has sent comes next at the others. So copies are
+Sources take turns, and a partition that one has sent comes next at the others. So replicas are
 completed one after the other: they vote early, and peers can tell a long pull from a stuck one.
 
 A page belongs to the boot of the source that sent it. If a source turns out to have restarted, its
 earlier pages no longer count, and it is asked again. The merged records stay, since merging does no
 harm. Answers from an earlier epoch of the ring do not count either.
 
-This module does not decide whether a copy may vote: it reports the answers of the sources to
-`VotingCopies.try_complete`.
+This module does not decide whether a replica may vote: it reports the answers of the sources to
+`VotingReplicas.try_complete`.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -102,7 +102,7 @@ class Pulls:
             new_id: makes ids of requests.
             page_bytes: most bytes of a page.
             sources_max: how many owners are asked at the same time.
-            pace: pace of copies for the target owners; None for the default.
+            pace: pace of replicas for the target owners; None for the default.
             has_journal: whether a majority of the owners may be enough; see `majority`.
         """
         self._has_journal: Final = has_journal
@@ -187,7 +187,7 @@ class Pulls:
                 self._sources[node].rest_until(now + BEGIN_S * rank / len(owned))
 
     def stop_pulling(self, partitions: Sequence[int]) -> None:
-        """Stop pulling partitions whose copies are complete."""
+        """Stop pulling partitions whose replicas are complete."""
         for partition in partitions:
             self._wanted.remove(partition)
             self._digests.forget(partition)
@@ -229,7 +229,7 @@ class Pulls:
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the unreachable or fenced sources, if copies may get their votes without them."""
+        """Return the unreachable or fenced sources, if replicas may vote without them."""
         if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
@@ -427,7 +427,7 @@ class Pulls:
         """Whether a request counts as one for moves; its first partition decides."""
         return request.partitions[0] in self._wanted.moves
 
-    # ------------------------------------------------------------------ digests of local copies
+    # ------------------------------------------------------------------ digests of local replicas
 
     def to_look_up(self, now: float) -> list[int]:
         """Return some partitions whose digests to look up before any source is asked for them.
@@ -466,7 +466,7 @@ class Pulls:
     def learn_roots(
         self, roots: Iterable[tuple[int, int]], sums: Iterable[tuple[int, bytes]] = ()
     ) -> None:
-        """Store the current digests of the wanted copies, and of their sixteenths."""
+        """Store the current digests of the wanted replicas, and of their sixteenths."""
         self._digests.learn(
             [(partition, root) for partition, root in roots if partition in self._wanted],
             [(partition, packed) for partition, packed in sums if partition in self._wanted],

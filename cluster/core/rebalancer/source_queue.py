@@ -5,9 +5,9 @@ from typing import Final
 
 import attrs
 
-from cluster.core.messages.copies import CopyState
+from cluster.core.messages.replicas import ReplicaState
 from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
-from cluster.core.owners.voting_copies import PulledFrom
+from cluster.core.owners.voting_replicas import PulledFrom
 
 ASK_AGAIN_S: Final = 1.0
 """How long to wait before asking a source again whose answer was not enough: it may have recovered
@@ -22,7 +22,7 @@ class PageCursor:
         partition: the partition of which the source has sent a part.
         after: the last key that it has sent.
         removals: its mark for that place; see `TransferReply`.
-        answer: what it has said about its copy in the pages so far.
+        answer: what it has said about its replica in the pages so far.
     """
 
     partition: int
@@ -118,22 +118,22 @@ class SourceQueue:
         return answers
 
     def _answer(self, request: TransferRead, page: TransferReply, index: int) -> PulledFrom:
-        """Return what the source says about its copy of the request's partition at this index."""
+        """Return what the source says of its replica of the request's partition at this index."""
         is_recovering = is_set(page.warming, index)
         disk = next(iter(page.disk), None)
-        copy = CopyState.from_row(page.copies[index]) if index < len(page.copies) else None
+        replica = ReplicaState.from_row(page.copies[index]) if index < len(page.copies) else None
         cursor = self.cursor
         if index == 0 and cursor is not None and cursor.partition == request.partitions[0]:
             # The earlier pages lack the records that the source has recovered since, so a state
             # that has improved meanwhile does not count.
             is_recovering = is_recovering or cursor.answer.recovering
             disk = cursor.answer.disk
-            if copy is not None and copy.is_whole:
-                copy = cursor.answer.copy
-        if copy is None or disk is None:
+            if replica is not None and replica.is_whole:
+                replica = cursor.answer.replica
+        if replica is None or disk is None:
             return PulledFrom(page.boot, is_recovering, page.remembers)
-        remembers = copy.is_whole and not disk.doubt_ms
-        return PulledFrom(page.boot, is_recovering, remembers, copy, disk)
+        remembers = replica.is_whole and not disk.doubt_ms
+        return PulledFrom(page.boot, is_recovering, remembers, replica, disk)
 
     # ------------------------------------------------------------------ asking again
 

@@ -1,6 +1,6 @@
 """The partitions that a node has to pull, and what their other owners have answered so far.
 
-A wanted partition is either *urgent* or a *move*. An urgent one is a copy that this node is
+A wanted partition is either *urgent* or a *move*. An urgent one is a replica that this node is
 recovering: quorums lack its vote. A move is for the target owners of a ring change only, so no
 request waits for it.
 """
@@ -11,7 +11,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.owners.voting_copies import PulledFrom, is_enough
+from cluster.core.owners.voting_replicas import PulledFrom, is_enough
 from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, NodeId
 
@@ -121,7 +121,7 @@ class WantedPartitions:
         Args:
             partition: the partition, which may no longer be wanted.
             node: the source.
-            answer: what the source has said about its copy.
+            answer: what the source has said about its replica.
             absent: the sources without which a majority of the owners may go on.
 
         Returns:
@@ -156,8 +156,8 @@ class WantedPartitions:
     ) -> list[int]:
         """Return the partitions that a source has withheld, or about which its answer may change.
 
-        An answer changes when the source has recovered its own copy, or has saved the fence of an
-        `absent` owner. Only the wanted partitions in `among` are considered.
+        An answer changes when the source has recovered its own replica, or has saved the fence of
+        an `absent` owner. Only the wanted partitions in `among` are considered.
         """
         return [
             partition

@@ -1,4 +1,4 @@
-"""Answers questions about the digests and records of the local copies.
+"""Answers questions about the digests and records of the local replicas.
 
 Other owners ask them, and this node's own anti-entropy. Answers cover only partitions that both
 nodes own in the current ring (if it is changing, as current or target owners), and only nodes with
@@ -73,7 +73,7 @@ class ResponderCounters:
 
 
 class DigestResponder:
-    """Answers questions about the copies of one node.
+    """Answers questions about the replicas of one node.
 
     Before it answers, the digests of the partitions that `needs` returns must be exact.
 
@@ -101,7 +101,7 @@ class DigestResponder:
             boot: its boot.
             table: its records.
             reply_bytes_max: most bytes of one answer, at most half a frame.
-            recovering: returns the partitions whose local copy is not complete yet, as a bitmap.
+            recovering: returns the partitions whose local replica is not complete yet, as a bitmap.
             is_behind: whether the journal or memory of this node lacks too much for purging.
             interval_ms: the interval of this node's own comparisons; 0: it begins none.
             purges_early: whether this node purges tombstones early if all owners do.

@@ -10,7 +10,7 @@ from typing import Final
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.replicator.recovery.recovery import Recovery
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -37,13 +37,13 @@ class Dispatcher:
         time = coordinator.time
         clock = coordinator.clock
         routes = coordinator.routes
-        copies = coordinator.copies
+        replicas = coordinator.replicas
         counters = coordinator.counters
         self._time: Final = time
         self._clock: Final = clock
         self._routes: Final = routes
         self.coordinator: Final = coordinator
-        self.voting: Final = VotingCopies(settings.node_id, copies.table.partitions)
+        self.voting: Final = VotingReplicas(settings.node_id, replicas.table.partitions)
         self.recovery: Final = Recovery(self.voting, coordinator, journal)
         self._announcer: Final = self.recovery.announcer
         self.replica: Final = Replica(
@@ -51,16 +51,16 @@ class Dispatcher:
             time,
             clock,
             routes,
-            copies,
+            replicas,
             coordinator.old_peers,
             self.voting,
             tombstone_ttl_ms=tombstone_ttl_ms,
         )
         self.direct: Final = DirectOwner(
-            settings, time, clock, routes, copies, coordinator.output, counters, self.replica
+            settings, time, clock, routes, replicas, coordinator.output, counters, self.replica
         )
         self._registers: Final = PaxosReplica(
-            settings, time, copies, counters, coordinator.acceptor, self.replica
+            settings, time, replicas, counters, coordinator.acceptor, self.replica
         )
         self._other_rings: Final[dict[NodeId, tuple[tuple[int, int], float]]] = {}
         """By peer: the digests of its last ring that differed from this node's, and of this node's
@@ -99,7 +99,7 @@ class Dispatcher:
     def _weigh_clock(self, sender: NodeId, reading: int, *, is_refused: bool) -> None:
         view = self.coordinator.view
         if view is not None and view.member(sender) is not None:
-            # While this node recovers copies, it has no vote about clocks either, and does not
+            # While this node recovers replicas, it has no vote about clocks either, and does not
             # count as a member.
             members = len(view.members) - bool(self.voting.recovering_bits)
             self._clock.note_refusal(sender, reading, members, is_refused=is_refused)
@@ -133,7 +133,7 @@ class Dispatcher:
         *,
         same_ring: bool,
     ) -> list[TransferReply | WarmBitsHeard]:
-        """Handle a peer's message about the recovery of copies. Returns the answers."""
+        """Handle a peer's message about the recovery of replicas. Returns the answers."""
         recovery = self.recovery
         if isinstance(message, TransferRead):
             return [recovery.giver.answer(message, same_ring=same_ring)]
@@ -146,7 +146,7 @@ class Dispatcher:
 
     def merge_page(self, sender: NodeId, page: TransferReply, epoch: int) -> str:
         """Merge a page that was pulled at this epoch. Returns why it was not; empty if it was."""
-        if self.recovery.has_trimmed_copies:  # their watermarks would evict the pulled records
+        if self.recovery.has_trimmed_replicas:  # their watermarks would evict the pulled records
             return (
                 "the journal of this node does not fit into its --memory-max, and it has yet to "
                 "hear how much memory the other owners have"

@@ -34,13 +34,13 @@ class ChangeRequest:
     """Nodes that join the ring and get their share of the partitions."""
 
     leave: Collection[NodeId] = ()
-    """Members that leave the ring and hand over their copies."""
+    """Members that leave the ring and hand over their replicas."""
 
     remove: Collection[NodeId] = ()
     """Members that are dead for good."""
 
     replace: Mapping[NodeId, NodeId] = attrs.field(factory=dict)
-    """By member, the node that takes over its copies."""
+    """By member, the node that takes over its replicas."""
 
     weights: Mapping[NodeId, float | None] = attrs.field(factory=dict)
     """By member, its new weight. None stands for the weight and zone that it is configured with."""
@@ -80,7 +80,7 @@ class NodeReport:
     """Whether it is undersized, and has lately refused records."""
 
     is_recovering: bool = False
-    """Whether some of its copies have no vote."""
+    """Whether some of its replicas have no vote."""
 
 
 Reports: TypeAlias = Mapping[NodeId, NodeReport]
@@ -123,7 +123,7 @@ def target_of(ring: RingSpec, request: ChangeRequest, reports: Reports) -> RingT
         )
     if lost := away.intersection(request.leave):
         raise NotNowError(
-            f"{listed(lost)} cannot be reached, and who leaves hands over its copies: start it "
+            f"{listed(lost)} cannot be reached, and who leaves hands over its replicas: start it "
             f"again, or give it up (hypercache plan remove {min(lost)})"
         )
     removed = set(request.remove) | away.intersection(request.replace)

@@ -6,7 +6,7 @@ soon have the same ones, without a vote, and these outlast the nodes that they c
 
 1. Nodes and clients without a common id are strangers. Only a seed introduces strangers.
 2. Cluster ids and addresses on a disk count only at the place where they were saved. Elsewhere the
-   disk may be a copy, whose original still runs.
+   disk may be a replica, whose original still runs.
 
 See docs/protocol/membership.md.
 """

@@ -3,7 +3,7 @@
 Each raises the epoch by one. Between begin and finish there are two tables of owners, the current
 one and the target. An operation that needs a majority then needs one in both. A table is numbered
 by the epoch that began it, and keeps its number if a change is cancelled. So a node that was
-suspended can tell by the number alone whether its copies are still valid.
+suspended can tell by the number alone whether its replicas are still valid.
 
 `ring_consensus` explains which nodes may decide, and why two sides never both do.
 """
@@ -28,7 +28,7 @@ def begin(
     Args:
         ring: a stable ring.
         target: all members after the change.
-        removed: members that are considered dead; the change does not wait for their copies, nor
+        removed: members that are considered dead; the change does not wait for their replicas, nor
             for those of void members.
         loss: whether the loss of records that only they hold is accepted.
 
@@ -81,7 +81,7 @@ def cancel(ring: RingSpec) -> RingSpec:
 def reinstate(ring: RingSpec, node: NodeId, wall_ms: int) -> RingSpec:
     """Let a void member return: the ring in which it has the place of its placeholder.
 
-    The table keeps its number, so the other owners keep their copies and their votes. The member
+    The table keeps its number, so the other owners keep their replicas and their votes. The member
     has none of that table, and recovers them.
 
     Raises:

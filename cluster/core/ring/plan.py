@@ -4,9 +4,9 @@ A change that cannot finish, or that would lose acknowledged writes, is refused 
 one line that says what to do, and nothing has changed. Two of these refusals only say that the
 change has a price, and can be overruled.
 
-Numbers of copies are exact, since they follow from the two tables. Numbers of bytes are estimates,
-since bytes are not counted by partition. But partitions are random samples of the keys, so all have
-about the same size.
+Numbers of replicas are exact, since they follow from the two tables. Numbers of bytes are
+estimates, since bytes are not counted by partition. But partitions are random samples of the keys,
+so all have about the same size.
 """
 
 from collections import Counter
@@ -38,12 +38,12 @@ class NodeLoad:
     """The load of one node before and after the change."""
 
     node: NodeId
-    copies: int
-    copies_after: int
+    replicas: int
+    replicas_after: int
     primaries: int
     primaries_after: int
     receives: int
-    """Copies that it has to pull."""
+    """Replicas that it has to pull."""
     held_bytes: int
     """Bytes of the keys and records that it holds now."""
     held_bytes_after: int
@@ -63,11 +63,11 @@ class RingPlan:
     lost_partitions: int
     """Number of partitions with too few remaining owners to know all acknowledged writes."""
     moves: int
-    """Number of copies that have to be pulled by another node."""
+    """Number of replicas that have to be pulled by another node."""
     moves_least: int
-    """Fewest copies that would have to move for these loads, with any placement."""
+    """Fewest replicas that would have to move for these loads, with any placement."""
     moved_bytes: int
-    """About how many bytes these copies have."""
+    """About how many bytes these replicas have."""
     loads: tuple[NodeLoad, ...]
     """The load of each current or target member, sorted by id."""
     costs: tuple[str, ...]
@@ -114,7 +114,9 @@ def change_text(ring: RingSpec) -> str:
         for each in gone
     ]
     told += [
-        f"the copies of {each} become void" if after[each].is_void else f"{each} gets copies again"
+        f"the replicas of {each} become void"
+        if after[each].is_void
+        else f"{each} gets replicas again"
         for each in staying
         if after[each].is_void != before[each].is_void
     ]
@@ -158,11 +160,11 @@ def planning(
         target: the target that `ring_spec_of` returned.
         reports: reports about the nodes.
         accept_data_loss: whether acknowledged writes may be lost.
-        force: whether fewer copies, and evictions for lack of memory, are acceptable.
+        force: whether fewer replicas, and evictions for lack of memory, are acceptable.
 
     Raises:
         ChangeRefusedError: the change has a price that was not accepted.
-        NotNowError: it needs copies for which a member has no room.
+        NotNowError: it needs replicas for which a member has no room.
     """
     _check_room(changing, target, reports)
     lost = _lost_partitions(changing)
@@ -186,8 +188,8 @@ def planning(
         loss=bool(lost),
         lost_partitions=lost,
         moves=moved,
-        moves_least=sum(max(0, each.copies_after - each.copies) for each in loads),
-        moved_bytes=round(moved * _per_copy(changing, reports, _held_bytes)),
+        moves_least=sum(max(0, each.replicas_after - each.replicas) for each in loads),
+        moved_bytes=round(moved * _per_replica(changing, reports, _held_bytes)),
         loads=loads,
         costs=costs,
     )
@@ -228,7 +230,7 @@ def _check_target(
 
 
 def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> None:
-    """Refuse a change for which a full undersized member would have to complete copies."""
+    """Refuse a change for which a full undersized member would have to complete replicas."""
     for each in changing.members:
         report = reports.get(each.id)
         if report is None or not report.is_too_small or each.is_void:
@@ -279,14 +281,14 @@ def _lost_partitions(changing: RingView) -> int:
     )
 
 
-def _per_copy(
+def _per_replica(
     changing: RingView, reports: Reports, amount_of: Callable[[NodeReport], int]
 ) -> float:
-    """The amount for one copy, on average over the copies of all reachable nodes."""
-    copies = changing.table.copies()
-    known = [each for each in copies if each in reports and not reports[each].silent]
+    """The amount for one replica, on average over the replicas of all reachable nodes."""
+    replicas = changing.table.replicas()
+    known = [each for each in replicas if each in reports and not reports[each].silent]
     amount = sum(amount_of(reports[each]) for each in known)
-    return amount / max(1, sum(copies[each] for each in known))
+    return amount / max(1, sum(replicas[each] for each in known))
 
 
 def _held_bytes(report: NodeReport) -> int:
@@ -300,23 +302,23 @@ def _memory_bytes(report: NodeReport) -> int:
 def _loads(changing: RingView, reports: Reports) -> Steps[tuple[NodeLoad, ...]]:
     before, after = changing.table, changing.target_table
     assert after is not None, "a change has a target"
-    copies, copies_after = before.copies(), after.copies()
+    replicas, replicas_after = before.replicas(), after.replicas()
     yield
     primaries, primaries_after = before.primaries(), after.primaries()
     yield
     received = Counter(move.to for move in moves(before, after))
     yield
-    each_bytes = _per_copy(changing, reports, _held_bytes)
+    each_bytes = _per_replica(changing, reports, _held_bytes)
     return tuple(
         NodeLoad(
             node=each.id,
-            copies=copies.get(each.id, 0),
-            copies_after=copies_after.get(each.id, 0),
+            replicas=replicas.get(each.id, 0),
+            replicas_after=replicas_after.get(each.id, 0),
             primaries=primaries.get(each.id, 0),
             primaries_after=primaries_after.get(each.id, 0),
             receives=received[each.id],
             held_bytes=reports[each.id].held_bytes if each.id in reports else 0,
-            held_bytes_after=round(copies_after.get(each.id, 0) * each_bytes),
+            held_bytes_after=round(replicas_after.get(each.id, 0) * each_bytes),
         )
         for each in changing.everyone()
     )
@@ -325,18 +327,18 @@ def _loads(changing: RingView, reports: Reports) -> Steps[tuple[NodeLoad, ...]]:
 def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) -> tuple[str, ...]:
     """The disadvantages of a change that is possible."""
     told = []
-    copies, copies_after = (
+    replicas, replicas_after = (
         min(changing.replication_factor, len(each)) for each in (changing.members, changing.target)
     )
-    if copies_after < copies:
+    if replicas_after < replicas:
         told.append(
-            f"every key would have {copies_after} instead of {copies} copies, as only "
-            f"{copies_after} members stay: let another node join first"
+            f"every key would have {replicas_after} instead of {replicas} replicas, as only "
+            f"{replicas_after} members stay: let another node join first"
         )
-    copy_bytes = _per_copy(changing, reports, _memory_bytes)
+    replica_bytes = _per_replica(changing, reports, _memory_bytes)
     for each in loads:
         limit = reports[each.node].memory_max_bytes if each.node in reports else 0
-        needed = round(each.copies_after * copy_bytes)
+        needed = round(each.replicas_after * replica_bytes)
         if 0 < limit < needed and each.receives:
             told.append(
                 f"{each.node} would need about {needed} bytes of memory, above its --memory-max of "

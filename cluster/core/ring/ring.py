@@ -5,8 +5,8 @@ same owners, so a view is sent as a short list of members and never as a table. 
 bytes, two nodes see whether they agree.
 
 While the ring is changing there are two tables: `table` has the current owners, `target_table` the
-target owners. A copy may be held for either of them, so `rows` lists the owners of both. Partitions
-with the same owners in both tables form a group.
+target owners. A replica may be held for either of them, so `rows` lists the owners of both.
+Partitions with the same owners in both tables form a group.
 
 A view does not tell which nodes are alive: liveness never changes ownership. How a node gets its
 view is decided by `ring_tracker`.
@@ -58,7 +58,7 @@ class RingView(RingSpec):
 
     holders: Sequence[tuple[NodeId, ...]] = attrs.field(init=False, eq=False, repr=False)
     """Per partition, its current owners without placeholders. Recovery and purging need no other
-    copies: a placeholder has no records, and has acknowledged none."""
+    replicas: a placeholder has no records, and has acknowledged none."""
 
     groups: tuple[int, ...] = attrs.field(init=False, eq=False, repr=False)
     """Per partition, its group."""

@@ -4,10 +4,10 @@ Only this is sent to other nodes, and it suffices to judge a ring from another n
 follow from it, see `ring`.
 
 A ring is *stable*, or it is *changing*: then it has a target, the members that take over once every
-copy is where it belongs. Four decisions lead from one epoch to the next, see `decisions`.
+replica is where it belongs. Four decisions lead from one epoch to the next, see `decisions`.
 
-A member is *void* while the others go on without its copies, see `absence`. The tables then name a
-placeholder where they named the member. On the wire the placeholder is a member that has replaced
+A member is *void* while the others go on without its replicas, see `absence`. The tables then name
+a placeholder where they named the member. On the wire the placeholder is a member that has replaced
 it, so that earlier releases compute the same owners and the same digest.
 """
 
@@ -96,14 +96,14 @@ class RingMember:
     """Its share of the load relative to others."""
 
     zone: str = ""
-    """Its location; the copies of a partition are spread over zones."""
+    """Its location; the replicas of a partition are spread over zones."""
 
     placement_id: NodeId = ""
     """The name that placement uses for it: its id, unless it has replaced another member, whose
     placement id it keeps, or another member has that placement id."""
 
     is_void: bool = attrs.field(default=False, kw_only=True)
-    """Whether it holds no copies for now. It still votes on the ring, and nodes dial it."""
+    """Whether it holds no replicas for now. It still votes on the ring, and nodes dial it."""
 
     pause_from_ms: int = attrs.field(default=0, kw_only=True, eq=False)
     """The wall clock when it last returned from being void, or became void again soon after that;
@@ -204,14 +204,15 @@ class RingSpec:
     ring."""
 
     table_number: int = attrs.field(default=FIRST_EPOCH, kw_only=True)
-    """The epoch that began the table of these members: a copy belongs to a table, not to a node."""
+    """The epoch that began the table of these members: a replica belongs to a table, not to a
+    node."""
 
     target: tuple[RingMember, ...] = attrs.field(default=(), converter=_by_id, kw_only=True)
     """The members after the change under way, sorted by id; none if the ring is stable. The number
     of their table is `epoch`."""
 
     removed: tuple[NodeId, ...] = attrs.field(default=(), converter=_sorted, kw_only=True)
-    """Owners whose copies the change does not wait for: dead members, and placeholders."""
+    """Owners whose replicas the change does not wait for: dead members, and placeholders."""
 
     loss: bool = attrs.field(default=False, kw_only=True)
     """Whether the loss of records that only `removed` members hold was accepted."""

@@ -7,7 +7,7 @@ that they propose has to be decided, see `ring_consensus`. That member also step
 does not act, since a restarted node has forgotten that it was the driver.
 
 The driver finishes the change when every target member has reported, in its current boot, that it
-has all its copies, also on its disk if it has one. It cancels the change when a joining node has
+has all its replicas, also on its disk if it has one. It cancels the change when a joining node has
 been unreachable for `AWAY_S`. If the change makes a member void, that holds for every other member,
 too, and for its disk: writes need all remaining owners of their key, though the one to be void may
 be back.
@@ -26,7 +26,7 @@ AWAY_S: Final = 10.0
 """Seconds that a node is unreachable before the others do without it: a restart is shorter."""
 
 SAVING_S: Final = 2.0
-"""Seconds that a target member may take to save its copies before people are told of its disk."""
+"""Seconds that a target member may take to save its replicas before people are told of its disk."""
 
 STUCK_DISK_S: Final = 30.0
 """Seconds after which such a disk ends a change that makes a member void."""
@@ -82,7 +82,7 @@ class ChangeDriver:
             self._told[node] = (boot, unsynced)
 
     def note_saving(self, node: NodeId, now: float, *, is_saving: bool) -> None:
-        """Note whether a target member has all its copies, but not on its disk."""
+        """Note whether a target member has all its replicas, but not on its disk."""
         if is_saving:
             self._saving_since.setdefault(node, now)
         else:
@@ -109,9 +109,9 @@ class ChangeDriver:
     def waits_for(self) -> tuple[NodeId, ...]:
         """The unreachable nodes that have to come back before the change can finish.
 
-        As long as any target member lacks copies, all current members are needed, except removed
-        ones: copies are pulled from each of their owners. A joining node is needed only while it
-        lacks copies itself.
+        As long as any target member lacks replicas, all current members are needed, except removed
+        ones: replicas are pulled from each of their owners. A joining node is needed only while it
+        lacks replicas itself.
         """
         ring, unsynced = self._ring, self.unsynced()
         if ring is None or not any(unsynced.values()):

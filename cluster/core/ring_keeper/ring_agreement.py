@@ -69,7 +69,7 @@ class RingPeer:
     Attributes:
         boot: its boot.
         changes_ring: whether its release supports rings that change.
-        knows_void: whether it purges and recovers without the copies of void members.
+        knows_void: whether it purges and recovers without the replicas of void members.
     """
 
     boot: BootId
@@ -437,7 +437,7 @@ class RingAgreement:
         too_old = ", ".join(node for node in nodes if not self._peers[node].changes_ring)
         if too_old:
             raise ChangeRefusedError(f"{too_old}: of a release in which rings do not change")
-        # A void member has been away for so long that the others go on without its copies.
+        # A void member has been away for so long that the others go on without its replicas.
         too_old = ", ".join(node for node in nodes if not self._peers[node].knows_void)
         if too_old and any(each.is_void for each in target):
             raise ChangeRefusedError(

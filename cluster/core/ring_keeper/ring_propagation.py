@@ -1,7 +1,7 @@
 """Tracks which nodes have the current ring after a change.
 
 The node that has a ring decided sends it to all reachable nodes. Each of them then reports on its
-copies to all others (`replicator.recovery.announcements`), in frames that name the ring. A node
+replicas to all others (`replicator.recovery.announcements`), in frames that name the ring. A node
 asks those that have not named it for their ring until they have answered: a message may have been
 lost, and in an idle cluster no other message names the ring.
 """

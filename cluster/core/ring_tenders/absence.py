@@ -1,11 +1,11 @@
-"""Decides when the ring goes on without the copies of a member, and when that member returns.
+"""Decides when the ring goes on without the replicas of a member, and when that member returns.
 
 Nothing is purged unless it was compared with every owner. So when markers take too much memory
 while one member is not compared, for whatever reason, the others make it **void**: they replace it
 by a placeholder, which no process runs, in an ordinary ring change away from a dead member.
 
 A void member asks for its own **return** once it could be compared again. That is one decision,
-which only puts its name back. It then recovers its copies.
+which only puts its name back. It then recovers its replicas.
 
 Times and sizes decide only when a request is made; the consensus on the ring lets one request win.
 docs/protocol/absence.md has the rules, and says why they are safe at any moment.
@@ -42,7 +42,7 @@ LOOP_RESTARTS: Final = 3
 """So many restarts without a steady boot are a crash loop. An operator may well need two."""
 
 STEADY_S: Final = 120.0
-"""How long a boot has to run with all its copies until retired registers can have been purged."""
+"""How long a boot has to run with all its replicas until retired registers can have been purged."""
 
 RETURN_PAUSE_S: Final = 600.0
 """A member that becomes void again within this time of its return stays void for as long. Each ring
@@ -51,7 +51,7 @@ makes purging begin again, which takes minutes."""
 
 @attrs.frozen
 class BeginChange:
-    """A request to begin a change to these members, without the copies of the `removed` ones."""
+    """A request to begin a change to these members, without the replicas of the `removed` ones."""
 
     target: tuple[RingMember, ...]
     removed: tuple[NodeId, ...]
@@ -82,8 +82,8 @@ class Observation:
         boots: the latest known boot of each node.
         reachable: the nodes that it reaches, and itself.
         lost: the nodes that no other member reaches either, as far as it knows.
-        lacking: by node, how many copies it has yet to pull; none if it is not named.
-        is_recovering: whether some of its own copies have no vote.
+        lacking: by node, how many replicas it has yet to pull; none if it is not named.
+        is_recovering: whether some of its own replicas have no vote.
         compared: by node that shares partitions with it, the sum of their comparisons so far. Each
             counts with the share of the leaves that it has found equal.
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
@@ -109,7 +109,7 @@ class Observation:
     is_hasty: bool = False
 
     def is_whole(self, node: NodeId) -> bool:
-        """Whether a node is reachable, and has all its copies."""
+        """Whether a node is reachable, and has all its replicas."""
         return node in self.reachable and not self.lacking.get(node)
 
 
@@ -123,8 +123,8 @@ class _Peer:
         pressed: the observation since which the markers press; None if they do not.
         boot: its last known boot; 0: none.
         restarts: how often it has restarted since a boot was steady.
-        whole_since_s: since when that boot is reachable with all its copies.
-        lacking: how many copies it had yet to pull at the last observation.
+        whole_since_s: since when that boot is reachable with all its replicas.
+        lacking: how many replicas it had yet to pull at the last observation.
     """
 
     usual_bytes: int
@@ -214,7 +214,7 @@ class AbsenceWatch:
 
     def _follow(self, view: RingView, seen: Observation) -> None:
         """Note for each other owner whether the markers press, and since when."""
-        # Each ring gets its time, and so do copies that are being pulled.
+        # Each ring gets its time, and so do replicas that are being pulled.
         starts_over = view.epoch != self._epoch or any(
             seen.lacking.get(node, 0) < peer.lacking and not peer.is_looping
             for node, peer in self._peers.items()

@@ -11,7 +11,7 @@ With both parts in one integer the paper's case distinction becomes `max(wall <<
 full counter carries into the milliseconds by itself.
 
 Stamps of level LINEARIZABLE have their top bit set, and are otherwise the same (`ballot`). So each
-of them is above every other stamp, and a record written at that level wins wherever copies are
+of them is above every other stamp, and a record written at that level wins wherever replicas are
 merged.
 
 The clock does not read the wall clock; callers pass it in. It does not know boots either, except

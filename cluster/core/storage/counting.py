@@ -89,6 +89,6 @@ def _count_of(records: Mapping[bytes, bytes], selection: KeySelection, wall_ms: 
 
 
 def agreed_count(counts: Iterable[KeyCount], majority: int) -> int | None:
-    """Return the number of keys of a partition if a majority of its copies has the same keys."""
-    agreed = (count.keys for count, copies in Counter(counts).items() if copies >= majority)
+    """Return the number of keys of a partition if a majority of its replicas has the same keys."""
+    agreed = (count.keys for count, replicas in Counter(counts).items() if replicas >= majority)
     return next(agreed, None)

@@ -8,7 +8,7 @@ Records are remembered as 64-bit marks, a hash of key and stamp. The last byte o
 apart, since `expire` raises it. Registers are left out: they know their ancestors.
 
 Invariant: above the **horizon** of its partition, a replaced record has a mark if and only if this
-copy held it while it voted among the present owners. Up to the horizon the owner answers that it
+replica held it while it voted among the present owners. Up to the horizon the owner answers that it
 may have forgotten. A higher horizon is always safe, so time only decides how much memory is used.
 """
 
@@ -82,10 +82,10 @@ class Overwritten:
             self._before, self.marks = self.marks, {}
 
     def begin_again(self, partitions: Iterable[int], reading: int) -> None:
-        """Forget the past of copies that get their vote, or vote among other owners from now on.
+        """Forget the past of replicas that get their vote, or vote among other owners from now on.
 
         Args:
-            partitions: of the copies.
+            partitions: of the replicas.
             reading: the last clock reading. It is at least that of every pulled record, and so of
                 every guess that a client has read at an earlier boot or at earlier owners.
         """

@@ -68,7 +68,7 @@ class Promises:
         self.open.pop(key, None)
 
     def drop_all(self, partitions: Container[int]) -> None:
-        """Drop the promises for all keys of these partitions, whose copies are dropped as well."""
+        """Drop the promises for all keys of these partitions, whose replicas are dropped, too."""
         shift = partition_shift(self._table.partitions)
         for key in [each for each in self.open if hash_of(each) >> shift in partitions]:
             del self.open[key]
@@ -82,7 +82,7 @@ class Promises:
     def open_promise(self, key: bytes) -> Stamp:
         """The ballot promised for a key above the held record; empty if there is none.
 
-        While there is one, the held copy has no vote. A retired register does not take the vote
+        While there is one, the held replica has no vote. A retired register does not take the vote
         away.
         """
         promised = self.open.get(key, NOTHING)

@@ -50,7 +50,7 @@ class PurgeCutoffs:
         self.latest_reading = 0
 
     def drop(self, partition: int) -> None:
-        """Forget the purges of a partition whose local copy is dropped."""
+        """Forget the purges of a partition whose local replica is dropped."""
         self.expiries[partition] = self._readings[partition] = b""
         self._but.pop(partition, None)
 

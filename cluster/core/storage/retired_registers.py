@@ -2,7 +2,7 @@
 
 A record of level LINEARIZABLE outranks every ordinary one. Suppose its owners purged it one after
 the other: an ordinary write could be acknowledged by those that have, and then lose against the
-copy of one that has not. So all owners first drop the record, and keep its ballot until no owner
+replica of one that has not. So all owners first drop the record, and keep its ballot until no owner
 holds the record any more. Until then the ballot blocks ordinary writes of clients (`promises`) and
 lower ballots (`replicator.paxos.acceptor`) as if the record were held. Records that other owners
 send are accepted all the same: they were written after one of the owners had purged the register.

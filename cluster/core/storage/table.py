@@ -509,7 +509,7 @@ class RecordTable:
             self.unsaved.note((key,))
 
     def drop(self, partition: int) -> None:
-        """Drops the local copy of a partition, with all that is known about it.
+        """Drops the local replica of a partition, with all that is known about it.
 
         Its memory is free once `free_dropped` was called often enough.
         """

@@ -77,13 +77,13 @@ class Sample:
     waits: Buckets = ()
     syncs: Buckets = ()
 
-    def asked(self, copies: int) -> float:
-        """The number of requests of clients, given the number of copies of each key.
+    def asked(self, replicas: int) -> float:
+        """The number of requests of clients, given the number of replicas of each key.
 
         Of a request on the direct path, each owner counts its share. So the sum over all nodes is
         right.
         """
-        owners = max(1, copies)
+        owners = max(1, replicas)
         return self.requests + self.direct_reads / quorum(owners) + self.direct_writes / owners
 
 

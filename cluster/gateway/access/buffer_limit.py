@@ -48,7 +48,7 @@ SPARED_SHARE: Final = 8
 """Reservations may take this part of the budget even while pinned ones take all of it."""
 ORDERED_EIGHTHS: Final = 3
 """They may take up to so many eighths more while ordered databases use that. These always work on
-one large command, and its answer must not be lost for its own copies."""
+one large command, and its answer must not be lost for its own replicas."""
 
 BUGGIFIED_RATE: Final = 0.01
 """How often a reservation that grows finds the budget used up, if buggify chooses that."""

@@ -165,7 +165,7 @@ class FrontDoorOptions:
         access_control: authenticates connections and checks permissions.
         answer: answers control requests.
         on_bound: called with the bound address.
-        known_boots: its own copy, which outlives a crash; to refuse nodes with an old journal.
+        known_boots: its own replica, which outlives a crash; to refuse nodes with an old journal.
         tickets: those of the clients' sessions; they outlive a crash, as the reply cache does.
         has_saved_ring: whether the node has started with a ring from its disk.
         clients_max: most clients that may be connected. Further ones are refused in the handshake,

@@ -46,7 +46,7 @@ class RequestSamples:
             view: the ring of this node.
         """
         self.wait = self.keys.next_wait()
-        now, copies = self._now(), 1 if view is None else view.replication_factor
+        now, replicas = self._now(), 1 if view is None else view.replication_factor
         is_direct = False
         for request in batch.requests:
             if isinstance(request, (*UNANSWERED, Inquiry)):
@@ -55,9 +55,9 @@ class RequestSamples:
             owners = 1
             if kind in _DIRECT:
                 is_direct = True
-                owners = copies
+                owners = replicas
             if isinstance(request, DirectRead):
-                owners = 1 if request.is_at_one else quorum(copies)
+                owners = 1 if request.is_at_one else quorum(replicas)
             self.keys.note(request.keys, now, owners, is_write=kind not in _READS)
         if not is_direct:
             return

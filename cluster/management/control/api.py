@@ -237,7 +237,7 @@ class ControlAccess:
             advice = "start this node again with --seed of the other one"
             return f"the ring is in conflict: {ring.conflict}; {advice}"
         if self._node.node_id in ring.view.void:
-            return "its copies are void after a long absence: it pulls them again from the others"
+            return "its replicas are void after a long absence: it pulls them again from the others"
         if voting.recovering:
             found = [f"recovering {voting.recovering} of {voting.owned} partitions"]
             if not ring.confirmed:  # most members have restarted, so that each of them is needed
@@ -476,7 +476,7 @@ class ControlApi(ControlAccess):
         return {"options": rows}
 
     async def _sync(self, _: Arguments, timeout_s: float) -> Any:
-        """Compare copies with all peers now. Comparisons that take longer continue afterwards."""
+        """Compare replicas with all peers now. Comparisons that take longer continue afterwards."""
         if self._node.refs.anti_entropy is None:
             raise InvalidValue("sync: this node was started with --no-anti-entropy")
         request = SyncNow(timeout_s * SYNC_WAIT_SHARE)
@@ -541,7 +541,7 @@ class ControlApi(ControlAccess):
         """Why stopping this node now would make data unavailable or lose it; empty if it would not.
 
         `voting` has to be newer than `members`. Otherwise a peer that has just restarted would look
-        as if it had complete copies.
+        as if it had complete replicas.
         """
         hints = await self._held_hints(timeout_s)
         disk = await self._disk(timeout_s)

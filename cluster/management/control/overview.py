@@ -14,7 +14,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from cluster.client.control.answers import copies_per_key
+from cluster.client.control.answers import replicas_per_key
 from cluster.core.telemetry.history import (
     SAMPLES_MAX,
     STEP_S,
@@ -93,7 +93,7 @@ class Overview:
         """By number: the samples of all nodes together, as they are shown."""
         self._events: Final[deque[dict[str, Any]]] = deque(maxlen=EVENTS_MAX)
         self._body: dict[str, Any] | None = None
-        self._copies = 1
+        self._replicas = 1
         """How many nodes own each key."""
         self._fresh_until = 0.0
         self._gathering: Final = trio.Lock()
@@ -115,7 +115,7 @@ class Overview:
             if wanted not in self._watched:
                 raise InvalidValue(f"overview: there is no member {wanted!r:.80}")
             samples = sorted(self._watched[wanted].samples.items())
-            return self._body | {"history": [shown(each, self._copies) for _, each in samples]}
+            return self._body | {"history": [shown(each, self._replicas) for _, each in samples]}
 
     async def _gather(self, timeout_s: float) -> dict[str, Any]:
         members = (await self._answer("members", {}, timeout_s))["members"]
@@ -135,7 +135,7 @@ class Overview:
         partitions = None
         if ring["digest"] and may_share_hosts(reports):
             partitions = await self._answer("partitions", {}, timeout_s)
-        self._copies = copies_per_key(ring)
+        self._replicas = replicas_per_key(ring)
         self._combine(changed)
         last = self._events[-1]["number"] if self._events else 0
         events = await self._answer("events", {"after": last}, timeout_s)
@@ -233,22 +233,22 @@ class Overview:
         for number in changed:
             parts = [samples[number] for samples in nodes if number in samples]
             for total in added_up(parts):
-                self._history[number] = shown(total, self._copies) | {"nodes": len(parts)}
+                self._history[number] = shown(total, self._replicas) | {"nodes": len(parts)}
         newest = sorted(self._history)[-SAMPLES_MAX:]
         self._history = {number: self._history[number] for number in newest}
 
 
-def shown(sample: Sample, copies: int) -> dict[str, Any]:
+def shown(sample: Sample, replicas: int) -> dict[str, Any]:
     """A sample of all nodes for people: rates and percentiles; None where there is no data.
 
     Args:
         sample: the sum of their samples.
-        copies: how many nodes own each key.
+        replicas: how many nodes own each key.
     """
     seconds, reads = max(1e-3, sample.seconds), sample.hits + sample.misses
     return {
         "at_ms": sample.number * STEP_S * 1000,
-        "requests_per_s": round(sample.asked(copies) / seconds, 2),
+        "requests_per_s": round(sample.asked(replicas) / seconds, 2),
         "failures_per_s": round(sample.failures / seconds, 2),
         "evicted_per_s": round(sample.evicted / seconds, 1),
         "hit_ratio": round(sample.hits / reads, 4) if reads else None,
@@ -299,8 +299,8 @@ def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[
     """The cluster in a few figures, from the rows of its members.
 
     A silent node that owns nothing is not missed, so it is not counted. `keys` counts each key
-    once; None: no node with complete copies has told its number. It is an estimate while some
-    owners are left out, hints wait, or copies move.
+    once; None: no node with complete replicas has told its number. It is an estimate while some
+    owners are left out, hints wait, or replicas move.
 
     Args:
         rows: see `row_of`.
@@ -313,8 +313,8 @@ def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[
     whole = [each["keys"] for each in counted if each["copies"] == partitions]
     keys = max(whole, default=None)
     if counted and not whole:
-        held, copies = (sum(each[name] for each in counted) for name in ("keys", "copies"))
-        keys = round(held * partitions / copies)
+        held, replicas = (sum(each[name] for each in counted) for name in ("keys", "copies"))
+        keys = round(held * partitions / replicas)
     is_partial = len(counted) < len(owners) or any(each["hints"] for each in up)
     return {
         "nodes": len(up) + sum(bool(each["error"]) for each in owners),
@@ -351,7 +351,7 @@ def row_of(
     status, recent = answer.body["status"], list(samples)[-RECENT:]
     latency: Buckets = tuple(each for sample in recent for each in sample.latency)
     seconds = sum(each.seconds for each in recent)
-    requests = sum(each.asked(copies_per_key(ring)) for each in recent)
+    requests = sum(each.asked(replicas_per_key(ring)) for each in recent)
     metrics = NodeAnswers(row["id"], status, {}, {}, answer.body["stats"])
     return body | {
         **{name: status.get(name) for name in STATUS_FIELDS},

@@ -60,8 +60,8 @@ FIRST_CURSOR: Final = "0."
 
 
 @attrs.frozen
-class OwnCopy:
-    """The copy of a key at this node, if readers can see it."""
+class OwnReplica:
+    """The replica of a key at this node, if readers can see it."""
 
     value: bytes
     encoding: int
@@ -86,12 +86,12 @@ class RecordTopics:
             "merkle": self._merkle,
         }
 
-    async def own_copy(self, key: bytes, timeout_s: float) -> OwnCopy | None:
-        """This node's own copy of a key; None if it is absent, deleted or expired."""
+    async def own_replica(self, key: bytes, timeout_s: float) -> OwnReplica | None:
+        """This node's own replica of a key; None if it is absent, deleted or expired."""
         held = await self._ask(GetRecord(key), timeout_s)
         if held is None or not records.is_visible(held, self._node.environment.wall_ms()):
             return None
-        return OwnCopy(
+        return OwnReplica(
             value=records.value_of(held),
             encoding=records.flags_of(held) & records.ENCODING_MASK,
             stamp=records.stamp_of(held),
@@ -99,15 +99,15 @@ class RecordTopics:
         )
 
     async def _record(self, given: Arguments, timeout_s: float) -> Any:
-        """This node's own copy of `key`; None if it has none that readers can see."""
-        copy = await self.own_copy(given.key(), timeout_s)
-        if copy is None:
+        """This node's own replica of `key`; None if it has none that readers can see."""
+        replica = await self.own_replica(given.key(), timeout_s)
+        if replica is None:
             return None
         return {
-            "value": {"b64": base64.b64encode(copy.value).decode()},
-            "encoding": ENCODING_NAMES[copy.encoding],
-            "stamp": stamp_text(copy.stamp),
-            "expires_at_ms": copy.expires_at_ms or None,
+            "value": {"b64": base64.b64encode(replica.value).decode()},
+            "encoding": ENCODING_NAMES[replica.encoding],
+            "stamp": stamp_text(replica.stamp),
+            "expires_at_ms": replica.expires_at_ms or None,
         }
 
     async def _evictions(self, given: Arguments, timeout_s: float) -> Any:
@@ -183,7 +183,7 @@ class RecordTopics:
         return f"{partition_of(key, self._shift):x}.{key.hex()}"
 
     async def _merkle(self, given: Arguments, timeout_s: float) -> Any:
-        """Digests of this node's copies: of every partition, or of the leaves of `partition`."""
+        """Digests of this node's replicas: of every partition, or of the leaves of `partition`."""
         if not given.has("partition"):
             roots = await self._ask(GetDigests(), timeout_s)
             return {"roots": [digest_text(each) for each in roots]}

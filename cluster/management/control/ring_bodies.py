@@ -15,6 +15,8 @@ _load: Final = make_dict_unstructure_fn(
     NodeLoad,
     Converter(),
     node=override(rename="id"),
+    replicas=override(rename="copies"),
+    replicas_after=override(rename="copies_after"),
     held_bytes=override(rename="bytes"),
     held_bytes_after=override(rename="bytes_after"),
 )
@@ -127,16 +129,16 @@ def plan_body(plan: RingPlan, *, committed: bool) -> dict[str, Any]:
 def _shares(view: RingView | None) -> list[dict[str, Any]]:
     if view is None:
         return []
-    copies = {member.owner_id: 0 for member in view.members}
-    primaries = dict(copies)
+    replicas = {member.owner_id: 0 for member in view.members}
+    primaries = dict(replicas)
     for owners, partitions in Counter(view.table.rows).items():  # many partitions share owners
         primaries[owners[0]] += partitions
         for owner in owners:
-            copies[owner] += partitions
+            replicas[owner] += partitions
     return [
         {
             "id": each.id,
-            "copies": copies[each.owner_id],
+            "copies": replicas[each.owner_id],
             "primaries": primaries[each.owner_id],
             "weight": each.weight,
             "void": each.is_void,

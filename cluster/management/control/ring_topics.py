@@ -58,7 +58,7 @@ class RingTopics:
         return partitions_body(await ask(self._node.refs.ring_keeper, GetRing(), timeout_s))
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
-        """The effects of a change: copies that move, and the load of each node."""
+        """The effects of a change: replicas that move, and the load of each node."""
         view, waits_for = await self._known(timeout_s)
         made = await self._planned(view, waits_for, given, timeout_s)
         return plan_body(made, committed=False)

@@ -59,9 +59,9 @@ def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -
     """Make an advice safe for which nodes have to be restarted; `only` names them, if not all."""
     node = only[0] if len(only) == 1 else "NODE"
     advice = when_settled(situation, advice)
-    if situation.copies == 1 and not all(x.has_disk for x in situation.nodes if x.is_owner):
-        return f"{advice}; a restart loses the only copy of keys: first hypercache export FILE"
-    if situation.copies in (1, 2):  # a quorum needs all of them
+    if situation.replicas == 1 and not all(x.has_disk for x in situation.nodes if x.is_owner):
+        return f"{advice}; a restart loses the only replica of keys: first hypercache export FILE"
+    if situation.replicas in (1, 2):  # a quorum needs all of them
         return (
             f"{advice}; keys are unavailable while one of their owners restarts: stop one at a "
             f"time, by hypercache drain {node} --force"
@@ -71,7 +71,7 @@ def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -
 
 
 def for_too_small(situation: Situation) -> str:
-    """Return the advice about owners without room for their copies. Waiting would not help."""
+    """Return the advice about owners without room for their replicas. Waiting would not help."""
     small = named(situation.too_small, ", ")
     return (
         f"give {small} the --memory-max of the other nodes; to lower it on all nodes, at most "
@@ -80,11 +80,11 @@ def for_too_small(situation: Situation) -> str:
 
 
 def keep_running(situation: Situation) -> str:
-    """Warn against stopping the nodes that may hold the last copies; empty if there are none."""
-    last = situation.last_copies
+    """Warn against stopping the nodes that may hold the last replicas; empty if there are none."""
+    last = situation.last_replicas
     if not last:
         return ""
-    return f"do not stop {named(last, ', ')}, which may hold the last copies of writes"
+    return f"do not stop {named(last, ', ')}, which may hold the last replicas of writes"
 
 
 def for_load(situation: Situation, busy: Iterable[str]) -> str:

@@ -9,7 +9,7 @@ from collections.abc import Iterator, Sequence
 from statistics import median_high
 from typing import Final
 
-from cluster.client.control.answers import copies_per_key
+from cluster.client.control.answers import replicas_per_key
 from cluster.core.reserved_keys import database_label
 from cluster.core.ring.waiting import void_text
 from cluster.core.telemetry.history import percentile
@@ -190,7 +190,7 @@ def _for_low_limits(situation: Situation, small: Sequence[str]) -> str:
     raising = f"give {named(small, ', ')} the --memory-max of the other nodes"
     advice = with_restarts(situation, raising, small)
     shares = {each["id"]: each for each in situation.ring.get("nodes", ())}
-    if len(shares) <= situation.copies or not shares.keys() >= set(small):
+    if len(shares) <= situation.replicas or not shares.keys() >= set(small):
         return advice  # every owner holds all keys, whatever its weight
     weights = [f"{each}={shares[each]['weight'] / 2:g}" for each in small]
     command = shlex.join(["hypercache", "plan", "weight", *weights, "--commit"])
@@ -210,10 +210,10 @@ def _void(situation: Situation) -> Iterator[Finding]:
     if not void:
         return
     advice = (
-        "a void member gets its copies back by itself once it keeps running, reaches all others "
+        "a void member gets its replicas back by itself once it keeps running, reaches all others "
         "and can save, which may take ten minutes; until then, stop no other node"
     )
-    headline = nodes_that(void, "has no copies that count", "have no copies that count")
+    headline = nodes_that(void, "has no replicas that count", "have no replicas that count")
     wrong = named(map(void_text, void))
     yield judged("all members hold copies", wrong, advice, headline=headline, is_warning=True)
 
@@ -228,8 +228,8 @@ def _evicted_share(nodes: Sequence[NodeAnswers]) -> float:
     """Return the share of all keys evicted per hour; each eviction is counted at one node only."""
     evicted = sum(each.in_an_hour("evicted_total") for each in nodes)
     held = sum(each.status.get("keys", each.status["records"]) for each in nodes)
-    copies = max(copies_per_key(each.ring) if each.ring else 1 for each in nodes)
-    return float(evicted / max(1.0, held / max(1, copies) + evicted))
+    replicas = max(replicas_per_key(each.ring) if each.ring else 1 for each in nodes)
+    return float(evicted / max(1.0, held / max(1, replicas) + evicted))
 
 
 def _disks(situation: Situation) -> Finding:
@@ -290,7 +290,7 @@ def _sync_s(node: NodeAnswers) -> float:
 
 
 def _set_aside(situation: Situation) -> Finding:
-    """Check for journals that nodes have set aside: they may have the only copies of keys."""
+    """Check for journals that nodes have set aside: they may have the only replicas of keys."""
     nodes = situation.nodes
     sizes = {each.id: (each.status.get("disk") or {}).get("set_aside_bytes") for each in nodes}
     names = named((f"{node} ({size_text(size)})" for node, size in sizes.items() if size), ", ")
@@ -336,21 +336,21 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
 
 
 def check_ownership(situation: Situation) -> Finding:
-    """Check for nodes that own no keys. That is wrong while keys lack copies for it."""
+    """Check for nodes that own no keys. That is wrong while keys lack replicas for it."""
     idle = situation.idle
     wanted = max(each.status.get("replication_factor", 0) for each in situation.nodes)
-    lacks_copies = 0 < situation.copies < wanted
+    lacks_replicas = 0 < situation.replicas < wanted
     headline = nodes_that(idle, "owns no keys", "own no keys")
     seen = f"requests are only passed on by {named(idle, ', ')}"
-    if lacks_copies:
-        copies = "1 copy" if situation.copies == 1 else f"{situation.copies} copies"
-        headline = f"Keys have only {copies} of {wanted}"
-        seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {copies}"
+    if lacks_replicas:
+        replicas = "1 replica" if situation.replicas == 1 else f"{situation.replicas} replicas"
+        headline = f"Keys have only {replicas} of {wanted}"
+        seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {replicas}"
     joining = when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit")
     return judged(
         "every node owns keys",
         seen if idle else "",
         joined(joining, for_replacing(situation)),
         headline=headline,
-        is_warning=not lacks_copies,
+        is_warning=not lacks_replicas,
     )

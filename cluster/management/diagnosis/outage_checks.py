@@ -7,7 +7,7 @@ from what they do report.
 from collections.abc import Iterator
 from typing import Final
 
-from cluster.client.control.answers import copies_per_key
+from cluster.client.control.answers import replicas_per_key
 from cluster.core.ring.waiting import waiting_advice, waiting_text
 from cluster.core.values import quorum
 from cluster.management.diagnosis import advice
@@ -254,7 +254,7 @@ def _for_waiting(situation: Situation) -> str:
     if situation.too_small:
         return advice.joined(advice.for_too_small(situation), advice.keep_running(situation))
     if recovering := situation.recovering:
-        waiting = f"wait until the copies of {named(recovering, ', ')} are complete again"
+        waiting = f"wait until the replicas of {named(recovering, ', ')} are complete again"
         return advice.joined(waiting, advice.keep_running(situation))
     return "wait a minute: it passes, or the node's reason says what to do"
 
@@ -283,11 +283,11 @@ def _part_text(part: float) -> str:
 
 
 def _part_without_quorum(node: NodeAnswers) -> float:
-    """Return the share of all keys for which a node finds no majority of complete copies."""
+    """Return the share of all keys for which a node finds no majority of complete replicas."""
     if "partitions_without_quorum" in node.status:
         return float(node.status["partitions_without_quorum"] / max(1, node.status["partitions"]))
-    copies = copies_per_key(node.ring) if node.ring else 0
-    if not copies or copies - len(node.away) >= quorum(copies):
+    replicas = replicas_per_key(node.ring) if node.ring else 0
+    if not replicas or replicas - len(node.away) >= quorum(replicas):
         return 0.0
     there = sum(each["copies"] > 0 for each in node.ring["nodes"]) - len(node.away)
-    return 1.0 if there < quorum(copies) else UNKNOWN_PART
+    return 1.0 if there < quorum(replicas) else UNKNOWN_PART

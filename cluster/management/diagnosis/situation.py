@@ -2,8 +2,8 @@
 
 To a single node, a peer that has exited looks like one behind a broken link. But restarting a peer
 that still runs can lose writes. So this module combines all answers once, and finds the nodes that
-are down, the links that are cut, and the nodes that may hold the last copies of writes. The checks
-advise from that alone.
+are down, the links that are cut, and the nodes that may hold the last replicas of writes. The
+checks advise from that alone.
 """
 
 import enum
@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import attrs
 
-from cluster.client.control.answers import copies_per_key
+from cluster.client.control.answers import replicas_per_key
 from cluster.core.owners.memory_sizes import LARGER_FACTOR
 from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
@@ -115,13 +115,13 @@ class Situation:
 
     @property
     def recovering(self) -> list[str]:
-        """The ids of the owners that run, and have not got all their copies back yet."""
+        """The ids of the owners that run, and have not got all their replicas back yet."""
         void = self.void
         return [x.id for x in self.with_ring if x.status.get("warming") or x.id in void]
 
     @property
     def void(self) -> list[str]:
-        """The ids of the members whose copies no longer count, after a long absence."""
+        """The ids of the members whose replicas no longer count, after a long absence."""
         return [each["id"] for each in self.ring.get("nodes", ()) if each.get("void")]
 
     @property
@@ -144,7 +144,7 @@ class Situation:
         has_other_faults = self.strays or self.cuts or self.failing_disks
         if len(self.missed) != 1 or is_busy or has_other_faults:
             return ""
-        return self.missed[0] if is_agreed and self.copies > 1 else ""
+        return self.missed[0] if is_agreed and self.replicas > 1 else ""
 
     @property
     def leaders(self) -> set[str]:
@@ -204,9 +204,9 @@ class Situation:
         ]
 
     @property
-    def copies(self) -> int:
+    def replicas(self) -> int:
         """How many nodes own each key; 0 if no node has a ring."""
-        return copies_per_key(self.ring) if self.ring else 0
+        return replicas_per_key(self.ring) if self.ring else 0
 
     @property
     def has_disks(self) -> bool:
@@ -225,7 +225,7 @@ class Situation:
 
     @property
     def too_small(self) -> list[str]:
-        """The ids of the undersized owners that lack copies, since they have no room for them."""
+        """The ids of the undersized owners that lack replicas, since they have no room for them."""
         recovering = self.recovering
         return [
             each.id
@@ -265,15 +265,15 @@ class Situation:
         return is_ready and not self.is_broken and not self.ring.get("change")
 
     @property
-    def last_copies(self) -> list[str]:
+    def last_replicas(self) -> list[str]:
         """The ids of the owners whose restart may lose acknowledged writes.
 
-        A write is on a majority of its owners. So an owner may have its last copy if the rest of
+        A write is on a majority of its owners. So an owner may have its last replica if the rest of
         such a majority may have lost theirs. Any members are taken to share some keys.
         """
         owners = {each["id"] for each in self.ring.get("nodes", ()) if each["copies"]}
         unproven = owners - self._with_all_writes()
-        rest_of_majority = quorum(max(1, self.copies)) - 1
+        rest_of_majority = quorum(max(1, self.replicas)) - 1
         candidates = owners - self._without_writes()
         last = {each for each in candidates if len(unproven - {each}) >= rest_of_majority}
         return sorted(last | self._sole_owners())
@@ -295,7 +295,7 @@ class Situation:
         A first node does so, too, if it has restarted behind a cut: it has its first ring again.
         """
         owners = [each for each in self.nodes if each.is_owner and each.ring]
-        return {each.id for each in owners if copies_per_key(each.ring) == 1}
+        return {each.id for each in owners if replicas_per_key(each.ring) == 1}
 
 
 def _strays(nodes: Sequence[NodeAnswers]) -> list[NodeAnswers]:

@@ -28,7 +28,7 @@ LAG_S_MAX: Final = 0.05
 HINT_AGE_S_MAX: Final = 900.0
 """How long hints may wait for a node that can be reached."""
 GAP_S_MAX: Final = 600.0
-"""Time within which each pair of nodes has to compare its copies."""
+"""Time within which each pair of nodes has to compare its replicas."""
 CONNECTIONS_SHARE_MAX: Final = 0.9
 """Share of the connections that a node accepts which may be open."""
 
@@ -116,7 +116,7 @@ def _hints(situation: Situation) -> Finding:
 
 
 def _comparisons(situation: Situation) -> Finding:
-    """Check whether owners compare their copies."""
+    """Check whether owners compare their replicas."""
     seen = [
         f"{each.id} has not compared them with another node for {age_text(gap_s)}"
         for each in situation.nodes

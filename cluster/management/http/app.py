@@ -300,20 +300,20 @@ class _ControlEndpoints:
         return Response(text, headers={"content-type": CONTENT_TYPE})
 
     async def internal_get(self, request: Request) -> Response:
-        """Answer with this node's own copy of a key."""
+        """Answer with this node's own replica of a key."""
         given = Arguments("get", query_of(request))
         given.allow("key", "key_b64")
-        copy = await self._control.records.own_copy(given.key(), self._timeout_s)
-        if copy is None:
-            raise HTTPException(404, "this node holds no visible copy of the key")
+        replica = await self._control.records.own_replica(given.key(), self._timeout_s)
+        if replica is None:
+            raise HTTPException(404, "this node holds no visible replica of the key")
         headers = {
-            "content-type": CONTENT_TYPE_BY_ENCODING[copy.encoding],
-            "x-hypercache-stamp": stamp_text(copy.stamp),
+            "content-type": CONTENT_TYPE_BY_ENCODING[replica.encoding],
+            "x-hypercache-stamp": stamp_text(replica.stamp),
         }
-        if copy.expires_at_ms:
+        if replica.expires_at_ms:
             # In seconds since the epoch, like in the client.
-            headers["x-hypercache-expires"] = f"{copy.expires_at_ms / 1000:.3f}"
-        return Response(copy.value, headers=headers)
+            headers["x-hypercache-expires"] = f"{replica.expires_at_ms / 1000:.3f}"
+        return Response(replica.value, headers=headers)
 
     async def events(self, request: Request) -> Response:
         """Stream events as they happen. An open stream does not take up a place for requests."""

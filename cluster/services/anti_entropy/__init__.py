@@ -1,1 +1,1 @@
-"""Anti-entropy: the actor that compares copies. Its rules are in `core.anti_entropy`."""
+"""Anti-entropy: the actor that compares replicas. Its rules are in `core.anti_entropy`."""

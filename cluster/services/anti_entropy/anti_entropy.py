@@ -1,4 +1,4 @@
-"""Anti-entropy: compares this node's copies with those of other owners, and repairs differences.
+"""Anti-entropy: compares this node's replicas with those of other owners, and repairs differences.
 
 A shell around `core.anti_entropy.schedule` (when, and with which peer) and
 `core.anti_entropy.repair_session` (how). It asks the local replicator and the replicators of peers
@@ -67,7 +67,7 @@ BUGGIFIED_LIMITS: Final = Limits(partitions=16, leaves=16, keys=8, bytes=1024)
 
 @attrs.frozen
 class AntiEntropyOptions:
-    """How copies are compared; the interval is in seconds."""
+    """How replicas are compared; the interval is in seconds."""
 
     interval_s: float
     ages: PurgeAges
@@ -96,7 +96,7 @@ _Context: TypeAlias = Context[AntiEntropyMessage]
 
 
 class AntiEntropy(Behaviour[AntiEntropyMessage]):
-    """The actor that compares copies with other owners, and repairs them; see the module."""
+    """The actor that compares replicas with other owners, and repairs them; see the module."""
 
     def __init__(self, node: NodeContext, options: AntiEntropyOptions) -> None:
         self._node: Final = node
@@ -122,7 +122,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
-        """Members that were lost, or whose copies differed, since they were last found equal."""
+        """Members that were lost, or whose replicas differed, since they were last found equal."""
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
             self._limits = BUGGIFIED_LIMITS
@@ -335,7 +335,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._node.spans.work("MerkleSync", now - result.took_s, now, attributes)
 
     def _record(self, ctx: _Context, node: str, under_way: _UnderWay) -> None:
-        """Trace the result of a session, unless it is routine: equal copies, as expected."""
+        """Trace the result of a session, unless it is routine: equal replicas, as expected."""
         result = under_way.session.result
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
@@ -373,7 +373,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     def _tell_equal(
         self, node: str, boot: int, report: Compared, *, at_ms: int, their_ms: int
     ) -> None:
-        """Tell the replicator which copies were equal to those of a peer, so that it may purge.
+        """Tell the replicator which replicas were equal to those of a peer, so that it may purge.
 
         `at_ms` is a time before the comparison began, and `their_ms` the latest known reading of
         the peer's clock.

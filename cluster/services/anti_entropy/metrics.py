@@ -1,4 +1,4 @@
-"""Metrics of comparing copies: outcomes of repair sessions, repaired records, marked partitions.
+"""Metrics of comparing replicas: outcomes of repair sessions, repaired records, marked partitions.
 
 A comparison that finds no difference changes only the counter of clean comparisons. So any other
 counter that changes in an idle cluster is worth a look.

@@ -195,7 +195,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
     def _send_hints(self, ctx: _Context, output: HintOutput) -> None:
         """Have the replicator deliver the hints that are due, and pass others on to keepers.
 
-        Hints are replayed from the local copy. For keys of which this node has none, their other
+        Hints are replayed from the local replica. For keys of which this node has none, their other
         owners are asked to keep the hints.
         """
         for each in output.deliveries:
@@ -230,7 +230,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         """Write what has happened into log, metrics and trace."""
         for reason in output.counts.dropped:
             text = f"hints are dropped ({reason}): see `hints_dropped`"
-            self._node.log("warning", f"{text}; comparisons of copies will repair the difference")
+            self._node.log("warning", f"{text}; comparisons of replicas will repair the difference")
         self._metrics.count(output.counts)
         add = self._decisions.add
         for node, count in output.counts.queued.items():

@@ -13,7 +13,7 @@ import attrs
 import msgpack
 
 from cluster.core.journal.replay import InvalidEntryError, Moment, SegmentHead
-from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.journal.saved_state import SavedReplicas
 from cluster.core.storage.unsaved import Portion
 
 T = TypeVar("T")
@@ -92,9 +92,9 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
         raise InvalidEntryError("segments that are set aside have a number and an ending")
     if "state" in told:
         try:
-            SavedCopies.from_row(told["state"][0])
+            SavedReplicas.from_row(told["state"][0])
         except (LookupError, TypeError, ValueError):
-            raise InvalidEntryError("the states of copies are rows of four fields") from None
+            raise InvalidEntryError("the states of replicas are rows of four fields") from None
     return Moment(**told), Portion(**lists)
 
 

@@ -30,7 +30,7 @@ LOCK: Final = "lock"
 OLD: Final = ".old"
 """The ending of files with records that were set aside."""
 VOID: Final = ".void"
-"""The ending of the journal of void copies, until the node has been refilled."""
+"""The ending of the journal of void replicas, until the node has been refilled."""
 _SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
 
 

@@ -349,7 +349,7 @@ class Journal(Behaviour[ToJournal]):
             for each in told.portions:
                 waiting.append(packed(_GOES_ON, each))
                 size += len(waiting[-1])
-        is_last = (is_last or self._is_strict) and not state.copies.doubt_ms
+        is_last = (is_last or self._is_strict) and not state.replicas.doubt_ms
         ceiling, now = self._upkeep.saved.ceiling, ctx.now()
         is_same = self._number and (state, is_last) == (self._in_segment, self._was_last)
         is_recent = now < self._written_at + SIGN_S and told.ceiling < ceiling + RAISED_BY

@@ -1,4 +1,4 @@
-"""Messages to anti-entropy: which copies may differ, and what peers have answered."""
+"""Messages to anti-entropy: which replicas may differ, and what peers have answered."""
 
 import attrs
 
@@ -8,7 +8,7 @@ from cluster.core.messages.digests import Compared, DigestReply, RecordsReply
 
 @attrs.frozen
 class DigestHeard:
-    """Tells `anti_entropy` what another owner has answered or reported about its copies."""
+    """Tells `anti_entropy` what another owner has answered or reported about its replicas."""
 
     sender: str
     boot: int

@@ -26,13 +26,13 @@ class PeerUp:
     changes_ring: bool = True
     """Whether the peer's release supports rings that change."""
     keeps_hints: bool = True
-    """Whether it keeps hints for coordinators that own no copy."""
+    """Whether it keeps hints for coordinators that own no replica."""
     has_ordered: bool = True
     """Whether it knows ordered databases."""
     tag_max: int = 0
     """See `Hello`."""
     knows_void: bool = True
-    """Whether it purges and recovers without the copies of void members."""
+    """Whether it purges and recovers without the replicas of void members."""
 
 
 @attrs.frozen

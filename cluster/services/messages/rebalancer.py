@@ -1,4 +1,4 @@
-"""Messages between the rebalancer and the replicator while copies are pulled."""
+"""Messages between the rebalancer and the replicator while replicas are pulled."""
 
 import attrs
 
@@ -17,14 +17,14 @@ class SubscribeToPulls:
 
 @attrs.frozen
 class PullPartitions:
-    """Lists the local copies that are recovering or not synced; all others are complete.
+    """Lists the local replicas that are recovering or not synced; all others are complete.
 
     Attributes:
         view: the current ring.
         partitions: partitions to recover.
         moves: partitions to pull for the target ring.
         held: those of `moves` whose records are mostly here already.
-        attempt: rises when copies were discarded, so that earlier pulls no longer count.
+        attempt: rises when replicas were discarded, so that earlier pulls no longer count.
         is_returning: whether this node was void, so that one voting owner may be enough.
     """
 
@@ -67,7 +67,7 @@ class MergePage:
 
 @attrs.frozen
 class LookUpRoots:
-    """Asks the replicator for digests of local copies; `RootsFound` answers, maybe not for all."""
+    """Asks for digests of local replicas; `RootsFound` answers, maybe not for all."""
 
     reply_to: "Ref[RootsFound]"
     partitions: tuple[int, ...]
@@ -75,7 +75,7 @@ class LookUpRoots:
 
 @attrs.frozen
 class RootsFound:
-    """Digests of the local copies of some partitions, at this epoch."""
+    """Digests of the local replicas of some partitions, at this epoch."""
 
     epoch: int
     roots: tuple[tuple[int, int], ...]
@@ -89,8 +89,8 @@ class PageMerged:
     Attributes:
         token: the token of `MergePage`.
         reason: why the page was not merged; empty: it was.
-        roots: partitions with the digests of their local copies.
-        sums: partitions with the digests of the sixteenths of their local copies.
+        roots: partitions with the digests of their local replicas.
+        sums: partitions with the digests of the sixteenths of their local replicas.
         is_idle: whether the replicator has not worked for clients lately.
     """
 

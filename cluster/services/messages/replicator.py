@@ -183,7 +183,7 @@ class UncertainWrites:
     partitions: tuple[int, ...]
 
 
-# --------------------------------------------------------------------------- comparing copies
+# --------------------------------------------------------------------------- comparing replicas
 
 
 @attrs.frozen
@@ -216,7 +216,7 @@ class GetRootSums(Request["dict[str, int]"]):
 
 @attrs.frozen
 class ComparedEqual:
-    """Tells `replicator` that copies of another owner were found equal to the local ones.
+    """Tells `replicator` that replicas of another owner were found equal to the local ones.
 
     Attributes:
         node_id: the other owner.
@@ -277,9 +277,9 @@ class RecordPage:
     epoch: int = 0
     """Of the ring by which this node holds them; 0: none."""
     is_recovering: bool = False
-    """Whether some of its copies may still lack keys."""
+    """Whether some of its replicas may still lack keys."""
     voting: int = 0
-    """The partitions whose copies vote, as a bitmap."""
+    """The partitions whose replicas vote, as a bitmap."""
 
 
 @attrs.frozen
@@ -380,7 +380,7 @@ class RecoveryStatus:
     """How many partitions of this node are recovering, and how many those of its peers.
 
     Attributes:
-        recovering: partitions whose local copy is recovering and does not vote.
+        recovering: partitions whose local replica is recovering and does not vote.
         owned: partitions that this node owns.
         peers: number of recovering partitions by node, as last reported.
         without_quorum: partitions whose keys cannot be used at `QUORUM` now.

@@ -78,8 +78,8 @@ class RingChanged:
     """The boots of its members at bootstrap, as far as they are known."""
     confirmed: bool = True
     """Whether it is certain that this node did not work by a later ring in an earlier boot. Until
-    it is, the node coordinates and takes writes, but pulls nothing, and its copies do not vote. The
-    message is sent again when this changes."""
+    it is, the node coordinates and takes writes, but pulls nothing, and its replicas do not vote.
+    The message is sent again when this changes."""
     has_bootstrapped_again: bool = False
     """Whether it is proven that this node has bootstrapped a cluster that already existed, so that
     the records of that time are stray writes. The replicator is told again when this changes."""
@@ -130,7 +130,7 @@ class RingStatus:
     """Why there will be no ring without an operator's help, and what to do. Empty if there is a
     ring, or if this node knows no such reason."""
     waits_for_disks: tuple[str, ...] = ()
-    """Ids of target members whose disks have to take their copies before the change can end."""
+    """Ids of target members whose disks have to take their replicas before the change can end."""
 
 
 @attrs.frozen
@@ -158,7 +158,7 @@ class ChangeRing(Request[ChangeAnswer]):
     target: tuple[RingMember, ...]
     """All ring members after the change."""
     removed: tuple[str, ...] = ()
-    """Members that count as dead; the change does not wait for their copies."""
+    """Members that count as dead; the change does not wait for their replicas."""
     loss: bool = False
     """Whether to accept the loss of records that only the removed members hold."""
 

@@ -1,13 +1,13 @@
-"""The rebalancer: pulls the copies that this node should have and lacks.
+"""The rebalancer: pulls the replicas that this node should have and lacks.
 
-These are copies that it lost in a restart, and copies for the target of a ring change. A shell
+These are replicas that it lost in a restart, and replicas for the target of a ring change. A shell
 around `core.rebalancer`: it requests pages from other owners and passes each page to the
 replicator. It continues when the page is merged, so that client requests are processed between two
 pages. It reports completely pulled partitions to the replicator, which decides whether they vote.
 All its state is known to the replicator: after a crash it asks again which partitions to pull.
 
 *Moves* are the partitions that are pulled for a ring change. The *roots* are the digests of the
-local copies: with them, a source can leave out what is equal here already.
+local replicas: with them, a source can leave out what is equal here already.
 """
 
 from collections.abc import Sequence
@@ -51,7 +51,8 @@ NAMED_MAX: Final = 5
 """Most partitions that a log line lists."""
 
 TELL_LOSS: Final = ExponentialBackoff(5.0, 300.0)
-"""How long possible losses are collected for one log line, while copies are still being pulled."""
+"""How long possible losses are collected for one log line, while replicas are still being
+pulled."""
 
 
 @attrs.frozen
@@ -87,7 +88,7 @@ _Context: TypeAlias = Context[RebalancerMessage]
 
 
 class Rebalancer(Behaviour[RebalancerMessage]):
-    """The actor that pulls the copies that this node lacks; see the module."""
+    """The actor that pulls the replicas that this node lacks; see the module."""
 
     def __init__(self, node: NodeContext, options: RebalancerOptions) -> None:
         """Start without partitions to pull."""
@@ -103,7 +104,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             has_journal=node.refs.journal is not None,
         )
         self._attempt = 0
-        """Rises when the replicator has discarded copies, so that earlier pulls no longer count."""
+        """Rises when the replicator has discarded replicas, so that earlier pulls no longer
+        count."""
         self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
         """It comes from the replicator, together with the partitions to pull."""
@@ -114,7 +116,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._lost: list[int] = []
         """Partitions with a possible loss of records that is not logged yet."""
         self._losses_told = 0
-        """How many log lines there were about losses since copies were last complete."""
+        """How many log lines there were about losses since replicas were last complete."""
         self._unmerged_lines: Final = LogThrottle()
         self._decisions: Final = DecisionSums(node.trace)
         self._total = 0
@@ -237,7 +239,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._report_complete(ctx)
 
     def _report_complete(self, ctx: _Context) -> None:
-        """Write into metrics, log, trace and spans that this node has all its copies."""
+        """Write into metrics, log, trace and spans that this node has all its replicas."""
         took_s = ctx.now() - self._began_at
         self._metrics.seconds.observe(took_s)
         keys = self._pulls.counters.keys

@@ -4,14 +4,12 @@ import attrs
 
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.telemetry.metrics import Counter
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_reader import CopyReader
-from cluster.services.replicator.copy_recovery import CopyRecovery
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
@@ -30,6 +28,8 @@ from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.options import ReplicatorOptions, buggified
 from cluster.services.replicator.pushes import Pushes
 from cluster.services.replicator.record_queries import RecordQueries
+from cluster.services.replicator.replica_reader import ReplicaReader
+from cluster.services.replicator.replica_recovery import ReplicaRecovery
 from cluster.services.replicator.replicator import Replicator, ReplicatorParts
 from cluster.services.replicator.request_spans import RequestSpans
 
@@ -40,12 +40,12 @@ class BuiltReplicator:
 
     Attributes:
         actor: the behaviour. It is never restarted.
-        copy_reader: for the Redis port.
+        replica_reader: for the Redis port.
         flush_answers: for the journal, once the replicator has ended; None without a disk.
     """
 
     actor: Replicator
-    copy_reader: CopyReader
+    replica_reader: ReplicaReader
     flush_answers: FlushAnswers | None
 
 
@@ -55,20 +55,20 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     refusals = refusal_counter(node.registry)
     coordinator = _build_coordinator(node, options, refusals)
     time = coordinator.time
-    copies = coordinator.copies
+    replicas = coordinator.replicas
     dispatcher = Dispatcher(coordinator, ledger, tombstone_ttl_ms=options.tombstone_ttl_ms)
     voting = dispatcher.voting
     mail = PeerMail(coordinator, node.trace)
 
-    # These parts look after the local copies.
+    # These parts look after the local replicas.
     readiness = Readiness(coordinator, voting, options.on_serving)
-    recovering = CopyRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
+    recovering = ReplicaRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
     decisions = recovering.decisions  # an actor has one timer for its sums
     memory = MemoryManager(
-        node, coordinator, copies.table, copies.memory_limit, decisions, refusals
+        node, coordinator, replicas.table, replicas.memory_limit, decisions, refusals
     )
     digests = DigestAnswers(node, coordinator, mail, voting, options)
-    popular = PopularityReports(node, copies.table, coordinator.routes, mail)
+    popular = PopularityReports(node, replicas.table, coordinator.routes, mail)
     timers = ReplicatorTimers(node, coordinator, memory, popular, dispatcher.recovery.clock_trust)
 
     # These parts send the output, and measure it.
@@ -82,7 +82,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     metrics = ReplicatorMetrics(node, coordinator.counters, coordinator.output.early_sessions)
     spans = None if node.spans is None else RequestSpans(node.spans)
     reply_routes = ReplyRoutes()
-    held, reserved = _build_held_replies(time, copies, ledger)
+    held, reserved = _build_held_replies(time, replicas, ledger)
     outbox = ReplicatorOutbox(
         node,
         time,
@@ -125,7 +125,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         spans=spans,
     )
     ring = RingFollower(coordinator, mail, digests, recovering, readiness, journal)
-    followers = Followers(copies.table, node.registry)
+    followers = Followers(replicas.table, node.registry)
     queries = RecordQueries(
         coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting
     )
@@ -142,7 +142,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         recovering=recovering,
         memory=memory,
         memory_watch=MemoryWatch(
-            node, time, copies, options.machine, dispatcher.recovery.follow_size, refusals
+            node, time, replicas, options.machine, dispatcher.recovery.follow_size, refusals
         ),
         popular=popular,
         followers=followers,
@@ -151,7 +151,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         journal=journal,
     )
     actor = Replicator(node, coordinator, parts)
-    return BuiltReplicator(actor, CopyReader(coordinator, metrics, ledger), flush_answers)
+    return BuiltReplicator(actor, ReplicaReader(coordinator, metrics, ledger), flush_answers)
 
 
 def _build_coordinator(
@@ -179,7 +179,7 @@ def _build_coordinator(
 
 
 def _build_held_replies(
-    time: BatchTime, copies: OwnCopies, ledger: JournalLedger | None
+    time: BatchTime, replicas: OwnReplicas, ledger: JournalLedger | None
 ) -> tuple[HeldReplies | None, ReservedReplies | None]:
     """Return the place where replies wait for a disk, and the part that picks which of them do.
 
@@ -190,4 +190,4 @@ def _build_held_replies(
     held = HeldReplies(ledger)
     if ledger.is_strict:
         return held, None
-    return held, ReservedReplies(ledger, held, time, copies)
+    return held, ReservedReplies(ledger, held, time, replicas)

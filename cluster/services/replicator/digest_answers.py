@@ -19,7 +19,7 @@ import attrs
 from actors import Context
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import NOT_REFUSED, FailureCode
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -115,7 +115,7 @@ class DigestAnswers:
         node: NodeContext,
         coordinator: Coordinator,
         mail: PeerMail,
-        voting: VotingCopies,
+        voting: VotingReplicas,
         options: ReplicatorOptions,
     ) -> None:
         """Start without a ring.
@@ -124,16 +124,16 @@ class DigestAnswers:
             node: the node of these digests.
             coordinator: has the settings, the table and the time.
             mail: takes answers for peers.
-            voting: the partitions whose local copy is not complete yet.
+            voting: the partitions whose local replica is not complete yet.
             options: options of the replicator.
         """
-        table = coordinator.copies.table
+        table = coordinator.replicas.table
         settings = coordinator.settings
         self._node: Final = node
         self._time: Final = coordinator.time
         self._routes: Final = coordinator.routes
         self._table: Final = table
-        self._copies: Final = coordinator.copies
+        self._replicas: Final = coordinator.replicas
         self._answer: Final = mail.answer
         self._journal: Final = options.journal
         self._compared: dict[str, float] = {}
@@ -151,7 +151,7 @@ class DigestAnswers:
         self.purge: Final = TombstoneGc(
             settings.node_id,
             table,
-            coordinator.copies.promises,
+            coordinator.replicas.promises,
             tombstone_ttl_ms=options.tombstone_ttl_ms,
             offset_ms=coordinator.clock.offset_max_ms,
             purges_early=bool(settings.memory_max),
@@ -276,7 +276,7 @@ class DigestAnswers:
         return self._journal is not None and self._journal.is_behind(self._node.environment.now())
 
     def _is_memory_behind(self) -> bool:
-        limit = self._copies.memory_limit
+        limit = self._replicas.memory_limit
         return limit is not None and limit.stays_behind(self._time.now)
 
     def purging_status(self) -> PurgingStatus:
@@ -291,7 +291,7 @@ class DigestAnswers:
         return BUGGIFIED_PURGE_S if often else PURGE_INTERVAL_S
 
     def note_equal(self, told: ComparedEqual) -> None:
-        """Note that a comparison has found copies equal, which allows purging in them."""
+        """Note that a comparison has found replicas equal, which allows purging in them."""
         self._note_new_markers()
         if told.partitions:
             # Remember by the peer's own clock when its present boot was last compared.

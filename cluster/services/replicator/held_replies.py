@@ -32,7 +32,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.hops import flush_id
@@ -147,19 +147,19 @@ class ReservedReplies:
     """Picks the replies about reserved keys, on a node whose other replies do not wait.
 
     The keys of a round are all reserved or all ordinary, so its first key tells which. While the
-    disk is stuck, this node coordinates without its own copies, and has nothing to wait for.
+    disk is stuck, this node coordinates without its own replicas, and has nothing to wait for.
 
     Attributes:
         sessions: of the node's own actor for ordered databases.
     """
 
     def __init__(
-        self, ledger: JournalLedger, held: HeldReplies, time: BatchTime, copies: OwnCopies
+        self, ledger: JournalLedger, held: HeldReplies, time: BatchTime, replicas: OwnReplicas
     ) -> None:
         self._ledger: Final = ledger
         self._held: Final = held
         self._time: Final = time
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._abstained: Final[set[tuple[int, int]]] = set()
         """Session and id of the open requests during all of which the disk has been stuck."""
         self.sessions: Final[set[int]] = set()
@@ -169,13 +169,13 @@ class ReservedReplies:
     def asked(self, session_id: int, requests: Iterable[ClientRequest | AboutRequests]) -> None:
         """Note the requests of a session for ordered databases, before they begin.
 
-        This also tells the coordinator whether the disk is stuck. If it is, the own copies abstain
-        from these requests, so their replies need not wait for the disk.
+        This also tells the coordinator whether the disk is stuck. If it is, the own replicas
+        abstain from these requests, so their replies need not wait for the disk.
         """
         self.sessions.add(session_id)
-        self._copies.note_disk(is_stuck=self._held.is_stuck(self._time.now))
-        if not self._copies.is_disk_stuck:
-            self._abstained.clear()  # from now on the own copies may count in open requests, too
+        self._replicas.note_disk(is_stuck=self._held.is_stuck(self._time.now))
+        if not self._replicas.is_disk_stuck:
+            self._abstained.clear()  # from now on the own replicas may count in open requests, too
             return
         ids = (each.request_id for each in requests if not isinstance(each, AboutRequests))
         self._abstained.update((session_id, each) for each in ids)
@@ -188,7 +188,7 @@ class ReservedReplies:
         return self._held.hold(flush, answers={node: [answer]}, replies={}, now=now)
 
     def hold_own(self, output: Effects | None, replies: RepliesBySession, now: float) -> None:
-        """Take out of `replies` those that have to wait, since the own copy may count in them."""
+        """Take out of `replies` those that must wait, since the own replica may count in them."""
         if output is not None:
             self._note_output(output)
         for session_id in [each for each in replies if each in self.sessions]:

@@ -12,7 +12,7 @@ from math import inf
 from typing import Final
 
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.storage.memory.container import ContainerLimit, is_filling_up, is_near
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.memory.sizing import MIB, MachineMemory, Spare
@@ -58,7 +58,7 @@ class MemoryWatch:
         self,
         node: NodeContext,
         time: BatchTime,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         machine: MachineMemory | None,
         on_size: Callable[[int], None],
         refusals: Counter,
@@ -71,9 +71,9 @@ class MemoryWatch:
         self._on_size: Final = on_size
         self._node: Final = node
         self._time: Final = time
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._machine: Final = machine
-        is_simulated = node.environment.is_buggified and self._copies.memory_limit is None
+        is_simulated = node.environment.is_buggified and self._replicas.memory_limit is None
         has_work = machine is not None or is_simulated
         self.look_at = -inf if has_work else inf  # at once, or never
         self._has_warned = False
@@ -81,7 +81,7 @@ class MemoryWatch:
     def look(self) -> None:
         """Measure, adapt the limit, and plan the next look."""
         machine = self._machine
-        limit = self._copies.memory_limit
+        limit = self._replicas.memory_limit
         if machine is None:
             self._simulate_container()
             return
@@ -94,13 +94,13 @@ class MemoryWatch:
     def _simulate_container(self) -> None:
         """In a simulation, let buggify choose whether the container is full."""
         is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
-        self._copies.limit_by_spare(_FULL if is_full else _EMPTY, self._refusals)
+        self._replicas.limit_by_spare(_FULL if is_full else _EMPTY, self._refusals)
         self.look_at = self._time.now + BUGGIFIED_LOOK_S
 
     def _watch_container(self, machine: MachineMemory) -> None:
         """Without `--memory-max`, limit the records by the memory that the system has left."""
         spare = machine.spare()
-        self._copies.limit_by_spare(spare, self._refusals)
+        self._replicas.limit_by_spare(spare, self._refusals)
         self._warn_early(spare)
         self.look_at = self._time.now + pause_s(spare)
 
@@ -112,7 +112,7 @@ class MemoryWatch:
 
     def _warn_early(self, spare: Spare) -> None:
         """Warn once before writes are refused, and again only after memory has recovered."""
-        held = self._copies.table.held_bytes
+        held = self._replicas.table.held_bytes
         if self._has_warned:
             self._has_warned = is_filling_up(spare, RECOVERED_FACTOR * held)
         elif is_filling_up(spare, held):

@@ -33,7 +33,7 @@ class ReplicatorOptions:
         on_fenced: called with a peer that has fenced this boot, and the fence; the node has to
             start again in a later boot.
         journal: what was on this node's disk, and what has to be saved there; None: there is none.
-        sync_interval_ms: the interval of this node's comparisons of copies; 0: it begins none.
+        sync_interval_ms: the interval of this node's comparisons of replicas; 0: it begins none.
         machine: the memory of the process; None: the node shares one, or is simulated.
     """
 

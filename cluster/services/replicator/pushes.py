@@ -1,7 +1,7 @@
-"""Deliveries of the replicator for other actors, and its reports to those that repair copies.
+"""Deliveries of the replicator for other actors, and its reports to those that repair replicas.
 
 A part of the replicator's shell. `Deliver` requests a delivery, and `Delivered` reports its end.
-The actors that repair copies are told which owners missed writes, and which writes ended without
+The actors that repair replicas are told which owners missed writes, and which writes ended without
 completing.
 """
 
@@ -31,7 +31,7 @@ def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> No
 
 
 class Pushes:
-    """The deliveries under way, and the reports for actors that repair copies."""
+    """The deliveries under way, and the reports for actors that repair replicas."""
 
     def __init__(
         self,
@@ -58,7 +58,7 @@ class Pushes:
         self._anti_entropy: Final = anti_entropy
         self._under_way: dict[int, Deliver] = {}
         self.untold: dict[str, dict[NodeId, dict[int, None]]] = {}
-        """By actor that repairs copies, then by node: partitions of which the node missed a write
+        """By actor that repairs replicas, then by node: partitions of which the node missed a write
         that the actor's full mailbox did not take."""
 
     def deliver(self, ctx: Context[Never], delivery: Deliver) -> None:

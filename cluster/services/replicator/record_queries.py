@@ -6,7 +6,7 @@ import attrs
 
 from actors import Context
 from cluster.core.anti_entropy.digest_queries import OtherRingError
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.replica import Replica
@@ -36,28 +36,28 @@ class RecordQueries:
         replica: Replica,
         digests: DigestAnswers,
         recovery_counters: RecoveryCounters,
-        voting: VotingCopies,
+        voting: VotingReplicas,
     ) -> None:
         self._coordinator: Final = coordinator
         self._time: Final = coordinator.time
         self._clock: Final = coordinator.clock
         self._routes: Final = coordinator.routes
-        self._copies: Final = coordinator.copies
+        self._replicas: Final = coordinator.replicas
         self._replica: Final = replica
         self._digests: Final = digests
         self._recovery_counters: Final = recovery_counters
         self._voting: Final = voting
-        self._counter: Final = KeyCounter(self._copies.table)
+        self._counter: Final = KeyCounter(self._replicas.table)
 
     def get_record(self, ctx: Context[Never], message: GetRecord) -> None:
         """Answer with the record of a key, if the table has one."""
-        ctx.answer(message, self._copies.table.get(message.key))
+        ctx.answer(message, self._replicas.table.get(message.key))
 
     def scan_keys(self, ctx: Context[Never], message: ScanKeys) -> None:
         """Answer with a page of keys."""
         try:
             page = scan(
-                self._copies.table,
+                self._replicas.table,
                 message.cursor,
                 message.limit,
                 message.prefix,
@@ -68,25 +68,25 @@ class RecordQueries:
         except CoreError as error:
             ctx.fail(error)  # a mistake of the sender, not of this actor
             return
-        ctx.answer(message, RecordPage(page.keys, page.cursor, *self._state_of_copies()))
+        ctx.answer(message, RecordPage(page.keys, page.cursor, *self._state_of_replicas()))
 
     def count_keys(self, ctx: Context[Never], message: CountKeys) -> None:
         """Answer with the number of keys in some partitions."""
         counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
-        ctx.answer(message, CountedKeys(counts, *self._state_of_copies()))
+        ctx.answer(message, CountedKeys(counts, *self._state_of_replicas()))
 
-    def _state_of_copies(self) -> tuple[int, bool, int]:
-        """The epoch of the ring, whether any copy is recovering, and the copies that vote."""
+    def _state_of_replicas(self) -> tuple[int, bool, int]:
+        """The epoch of the ring, whether any replica is recovering, and the replicas that vote."""
         view = self._routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
-        voting = self._voting.copies.current & ~recovering
+        voting = self._voting.replicas.current & ~recovering
         return epoch, bool(recovering), voting
 
     def find_large_keys(self, ctx: Context[Never], message: FindLargeKeys) -> None:
         """Answer with the largest records of some partitions."""
         keys, next_partition = largest(
-            self._copies.table,
+            self._replicas.table,
             partition=message.partition,
             limit=message.limit,
             wall_ms=self._time.wall_ms,
@@ -114,7 +114,7 @@ class RecordQueries:
                 `records_bytes`, describe its contents.
             clock_refused: clock readings in frames and writes that were too far ahead.
         """
-        of_table = attrs.asdict(self._copies.table.statistics())
+        of_table = attrs.asdict(self._replicas.table.statistics())
         record_count = of_table.pop("records")
         ctx.answer(
             message,

@@ -55,14 +55,6 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_recovery import (
-    CopyRecovery,
-    RecoveryTimer,
-    _FreeDropped,
-    _News,
-    _PassOnStrays,
-    _WaitOver,
-)
 from cluster.services.replicator.digest_answers import (
     DigestAnswers,
     DigestTimer,
@@ -85,6 +77,14 @@ from cluster.services.replicator.messaging.timers import ReplicatorTimers, _Expi
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes
 from cluster.services.replicator.record_queries import RecordQueries
+from cluster.services.replicator.replica_recovery import (
+    RecoveryTimer,
+    ReplicaRecovery,
+    _FreeDropped,
+    _News,
+    _PassOnStrays,
+    _WaitOver,
+)
 
 
 class _Phase(Enum):
@@ -118,7 +118,7 @@ class ReplicatorParts:
     timers: ReplicatorTimers
     pushes: Pushes
     digests: DigestAnswers
-    recovering: CopyRecovery
+    recovering: ReplicaRecovery
     memory: MemoryManager
     memory_watch: MemoryWatch
     popular: PopularityReports
@@ -157,7 +157,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._coordinator: Final = coordinator
         self._time: Final = coordinator.time
         self._routes: Final = coordinator.routes
-        self._table: Final = coordinator.copies.table
+        self._table: Final = coordinator.replicas.table
         self._parts: Final = parts
         self._announcer: Final = parts.recovering.recovery.announcer
         self._memory: Final = parts.memory
@@ -242,7 +242,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case _Build():
                 parts.digests.rebuild_some(ctx)
 
-            # The rebalancer, and the recovery of copies.
+            # The rebalancer, and the recovery of replicas.
             case SubscribeToPulls():
                 parts.recovering.subscribe(message)
             case LookUpRoots():
@@ -336,7 +336,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
         """Begin with the ring that this node used last, as if the ring keeper had sent it.
 
-        By comparing that with the next ring that it gets, the node finds out which of the copies
+        By comparing that with the next ring that it gets, the node finds out which of the replicas
         from its disk belong there. The journal may save only after this.
         """
         last_ring = journal.last_ring()

@@ -1,6 +1,6 @@
 """Warns when this node is no member of the ring, and gives the command that lets it join.
 
-Such a node is ready and serves requests, so a user may believe that it keeps copies, too.
+Such a node is ready and serves requests, so a user may believe that it keeps replicas, too.
 """
 
 import shlex
@@ -60,7 +60,7 @@ class IdleWarning:
         parts = ["this node holds no keys, and only passes requests on"]
         if len(view.members) < view.replication_factor:
             parts.append(
-                f"the cluster keeps only {len(view.members)} of {view.replication_factor} copies "
+                f"the cluster keeps only {len(view.members)} of {view.replication_factor} replicas "
                 "of each key"
             )
         run = f"run this{self._credentials()}: {self._command(address)}"

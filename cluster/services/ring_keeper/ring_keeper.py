@@ -221,7 +221,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             silent = ", ".join(node for node, _ in consensus.questions())
             text = (
                 f"the ring of epoch {tracker.epoch} may not be the latest: this node recovers "
-                f"its copies once it reaches {silent}"
+                f"its replicas once it reaches {silent}"
             )
             self._node.log("warning", text)
         elif self._expected:
@@ -447,7 +447,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             decision = Decision("no longer counts on the memory or disk of", [member])
             self._node.announce(ctx, "warning", text, decision, kind="ring", peer=member)
         for member in sorted(filter(view.member, self._void - view.void)):
-            text = f"{member} is no longer void, and recovers its copies"
+            text = f"{member} is no longer void, and recovers its replicas"
             decision = Decision("counts again on", [member])
             self._node.announce(ctx, "info", text, decision, kind="ring", peer=member)
         self._void = view.void

@@ -37,7 +37,7 @@ ABSENCE_TENDER: Final = "absence_tender"
 """Name of the actor."""
 
 CALM_LOOK_S: Final = 5.0
-"""Pause between two looks while all members are reachable and hold their copies."""
+"""Pause between two looks while all members are reachable and hold their replicas."""
 
 
 class AbsenceTender(Tender):

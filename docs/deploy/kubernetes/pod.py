@@ -3,7 +3,7 @@
 `start` replaces this process with the node. As many nodes as there are replicas bootstrap a new
 cluster together. The node advertises the address of the pod, unless it is given another.
 `stop` is the `preStop` hook. If the number of replicas has been reduced, a pod that is no longer
-needed first leaves the ring, which moves its copies to other nodes. Any other pod comes back, and
+needed first leaves the ring, which moves its replicas to other nodes. Any other pod comes back, and
 stops once the other nodes can do without it. If all pods go, none waits for the others.
 """
 

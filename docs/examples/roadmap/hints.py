@@ -8,7 +8,7 @@ KEYS = [f"cart:{number}" for number in range(20)]
 
 
 async def scenario(world: World) -> None:
-    """Write at QUORUM without n3, and count its copies before and after its return."""
+    """Write at QUORUM without n3, and count its replicas before and after its return."""
     world.partition("n3", ["n1", "n2"])
     await world.sleep(10)
     async with world.cache(direct=False) as cache:
@@ -22,7 +22,7 @@ async def scenario(world: World) -> None:
 
 async def share_at_n3(world: World) -> str:
     """Say how many of the keys n3 has."""
-    copies = [await world.copy_of("n3", key) for key in KEYS]
-    if all(copies):
+    replicas = [await world.copy_of("n3", key) for key in KEYS]
+    if all(replicas):
         return "all keys"
-    return "some keys" if any(copies) else "no key"
+    return "some keys" if any(replicas) else "no key"

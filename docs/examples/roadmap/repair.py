@@ -8,7 +8,7 @@ OPTIONS = {"no_hints": True, "no_read_repair": True, "sync_interval_s": INTERVAL
 
 
 async def scenario(world: World) -> None:
-    """Keep a write from n3, and look at its copy one interval after the fault."""
+    """Keep a write from n3, and look at its replica one interval after the fault."""
     world.partition("n3", ["n1", "n2"])
     await world.sleep(3)
     async with world.cache(direct=False) as cache:

@@ -107,7 +107,7 @@ def wait_until(holds, what):
 
 
 def start_hypercache(processes, _programs):
-    """Start three nodes with three copies of each record; return their addresses and pids."""
+    """Start three nodes with three replicas of each record; return their addresses and pids."""
     ports = free_ports(MEMBERS)
     return start_nodes(processes, "h", ports, ports)
 

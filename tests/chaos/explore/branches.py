@@ -27,7 +27,7 @@ GROUPS = {
         core/replicator/requests/coordinator core/replicator/requests/replica
         core/replicator/requests/expiries core/replicator/replication/stragglers
         core/owners/quickest core/replicator/upkeep/registers
-        core/replicator/requests/direct core/owners/voting_copies core/storage/promises
+        core/replicator/requests/direct core/owners/voting_replicas core/storage/promises
         core/replicator/paxos/acceptor core/replicator/paxos/ancestry core/replicator/paxos/rounds
         core/replicator/paxos/proposer core/replicator/paxos/intake core/replicator/paxos/key_queues
         core/replicator/paxos/sealing_places core/replicator/paxos/open_steps

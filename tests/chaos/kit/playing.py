@@ -26,7 +26,7 @@ async def scenario(world):
         world.heal()
         await world.settle(timeout=2, idle_s=0)
 """
-"""Two scenarios as users write them: one passes, in the other an owner's copy stays behind."""
+"""Two scenarios as users write them: one passes, in the other an owner's replica stays behind."""
 NO_IDLING = {"timeout": 20, "idle_s": 0}
 
 

@@ -53,7 +53,7 @@ def first_answers_ahead_count():
     return patch.multiple(HeldAnswers, hold=hold, _true_outcome=true_outcome)
 
 
-def one_copy_tells_that_a_page_is_lost():
+def one_replica_tells_that_a_page_is_lost():
     return patch.object(DatabaseStore, "_has_all_values", lambda *_: True)
 
 
@@ -86,7 +86,7 @@ def nobody_sweeps():
 
 @contextmanager
 def answers_wait_for_no_disk():
-    with disk_bugs.owners_answer_unsaved(), disk_bugs.own_copies_count_unsaved():
+    with disk_bugs.owners_answer_unsaved(), disk_bugs.own_replicas_count_unsaved():
         yield
 
 

@@ -16,7 +16,7 @@ from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Origin
 from cluster.core.owners import routes
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.request import TOUCH
 from cluster.core.replicator.paxos import acceptor, intake
 from cluster.core.replicator.paxos.acceptor import Acceptor
@@ -41,21 +41,21 @@ UNSTORED_SHARE = 0.03
 
 @contextmanager
 def a_restarted_node_votes() -> Iterator[None]:
-    """A restarted node treats its empty copies as complete as soon as it knows the ring.
+    """A restarted node treats its empty replicas as complete as soon as it knows the ring.
 
     It has forgotten which records of registers it accepted and which ballots it promised, and votes
     all the same. (To forget just the promises: `tests/core/replicator/paxos/test_recovery.py`.)
     """
-    original = VotingCopies.enter_ring
+    original = VotingReplicas.enter_ring
 
     def own(
-        self: VotingCopies, view: Any, boot: Any, founding: Any, *, confirmed: bool
+        self: VotingReplicas, view: Any, boot: Any, founding: Any, *, confirmed: bool
     ) -> list[int]:
         dropped = original(self, view, boot, founding, confirmed=confirmed)
-        self._set(attrs.evolve(self._copies, recovering=0, unpulled=0))
+        self._set(attrs.evolve(self._replicas, recovering=0, unpulled=0))
         return dropped
 
-    with patch.object(VotingCopies, "enter_ring", own):
+    with patch.object(VotingReplicas, "enter_ring", own):
         yield
 
 
@@ -84,10 +84,10 @@ def record_partition(table: RecordTable, key: bytes) -> int:
 
 @contextmanager
 def stamps_the_wrong_way_in_reads() -> Iterator[None]:
-    """If copies differ, a read returns the older one."""
+    """If replicas differ, a read returns the older one."""
 
-    def older(copies: Any) -> bytes:
-        return min(filter(None, copies), default=b"")
+    def older(replicas: Any) -> bytes:
+        return min(filter(None, replicas), default=b"")
 
     with patch.object(quorum, "max", older, create=True):
         yield

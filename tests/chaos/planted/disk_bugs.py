@@ -6,7 +6,7 @@ from unittest.mock import PropertyMock, patch
 
 from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
-from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
+from cluster.core.replicator.recovery.loaded_replicas import LoadedReplicas
 from cluster.core.ring.cluster_ids import NodePlace
 from cluster.core.ring_keeper.ring_agreement import RingAgreement
 from cluster.core.ring_keeper.ring_consensus import RingConsensus
@@ -22,7 +22,7 @@ def _always(value):
 
 @contextmanager
 def changes_wait_for_no_disk() -> Iterator[None]:
-    """Votes on the ring, and reports of complete copies, count while they are in memory only."""
+    """Votes on the ring, and reports of complete replicas, count while they are in memory only."""
     with (
         patch.object(RingAgreement, "_check_disk", lambda _: None),
         patch.object(RingConsensus, "_reported", property(lambda register: register.vote)),
@@ -58,7 +58,7 @@ def one_clock_expires_values() -> Iterator[None]:
 
     def expiring(recovery):
         load(recovery)
-        recovery._copies.table.expire(recovery._settings.boot >> COUNTER_BITS, 1 << 30)
+        recovery._replicas.table.expire(recovery._settings.boot >> COUNTER_BITS, 1 << 30)
 
     with patch.object(DiskRecovery, "load", expiring):
         yield
@@ -67,16 +67,16 @@ def one_clock_expires_values() -> Iterator[None]:
 @contextmanager
 def late_disks_keep_their_writes() -> Iterator[None]:
     """A node that returns keeps the writes that the others have gone on without."""
-    with patch.object(LoadedCopies, "superseded_at", lambda *_: 0):
+    with patch.object(LoadedReplicas, "superseded_at", lambda *_: 0):
         yield
 
 
 @contextmanager
-def loaded_copies_are_given_at_once() -> Iterator[None]:
+def loaded_replicas_are_given_at_once() -> Iterator[None]:
     """A node gives pages from its disk before it has heard whether that is out of date."""
     with (
         patch.object(DiskRecovery, "may_give", lambda *_: True),
-        patch.object(LoadedCopies, "is_held_back", lambda *_: False),
+        patch.object(LoadedReplicas, "is_held_back", lambda *_: False),
     ):
         yield
 
@@ -124,8 +124,8 @@ def owners_answer_unsaved() -> Iterator[None]:
 
 
 @contextmanager
-def own_copies_count_unsaved() -> Iterator[None]:
-    """A coordinator counts its copy of such a key before that is on its disk."""
+def own_replicas_count_unsaved() -> Iterator[None]:
+    """A coordinator counts its replica of such a key before that is on its disk."""
     with patch.object(ReservedReplies, "hold_own", lambda *_: None):
         yield
 

@@ -9,7 +9,7 @@ from cluster.redis.core.commands import calls
 from cluster.redis.core.commands.bits import bitmaps, fields
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.port import batches
-from cluster.redis.port.records.own_copy import LocalReads
+from cluster.redis.port.records.own_replica import LocalReads
 from cluster.redis.port.records.repeats import RepeatGuard
 from cluster.redis.port.transactions import commands, execution, watches
 from cluster.redis.port.transactions.commands import TransactionCommands
@@ -79,8 +79,8 @@ def scripts_write_on_any_value():
     return patch.object(execution, "version_of", lambda *_: b"")
 
 
-def own_copy_forgets_writes():
-    """The own copy answers READONLY clients though it lacks what they have written."""
+def own_replica_forgets_writes():
+    """The own replica answers READONLY clients though it lacks what they have written."""
     return patch.object(LocalReads, "wrote", lambda *_: None)
 
 

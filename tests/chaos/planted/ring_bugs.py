@@ -10,9 +10,9 @@ from unittest.mock import patch
 
 import attrs
 
-from cluster.core.owners import voting_copies
+from cluster.core.owners import voting_replicas
 from cluster.core.owners.joint_quorum import JointQuorum
-from cluster.core.owners.local_copies import Copies, carry_over
+from cluster.core.owners.local_replicas import Replicas, carry_over
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.wanted import Pulled, WantedPartitions
 from cluster.core.replicator.requests.replica import Replica
@@ -22,18 +22,18 @@ from cluster.core.values import Level
 @contextmanager
 def no_owner_pulls() -> Iterator[None]:
     """A target owner reports at once that it has all records."""
-    original = voting_copies.begin
+    original = voting_replicas.begin
 
-    def begin(node: Any, view: Any) -> Copies:
+    def begin(node: Any, view: Any) -> Replicas:
         return attrs.evolve(original(node, view), unpulled=0)
 
-    def patched(*arguments: Any) -> tuple[Copies, int]:
-        copies, dropped = carry_over(*arguments)
-        return attrs.evolve(copies, unpulled=0), dropped
+    def patched(*arguments: Any) -> tuple[Replicas, int]:
+        replicas, dropped = carry_over(*arguments)
+        return attrs.evolve(replicas, unpulled=0), dropped
 
     with (
-        patch.object(voting_copies, "begin", begin),
-        patch.object(voting_copies, "carry_over", patched),
+        patch.object(voting_replicas, "begin", begin),
+        patch.object(voting_replicas, "carry_over", patched),
     ):
         yield
 
@@ -42,22 +42,22 @@ def no_owner_pulls() -> Iterator[None]:
 def remaining_owners_pull_nothing() -> Iterator[None]:
     """An owner that had the partition before counts as complete for the target, too."""
 
-    def patched(*arguments: Any) -> tuple[Copies, int]:
-        copies, dropped = carry_over(*arguments)
-        return attrs.evolve(copies, unpulled=copies.unpulled & ~copies.current), dropped
+    def patched(*arguments: Any) -> tuple[Replicas, int]:
+        replicas, dropped = carry_over(*arguments)
+        return attrs.evolve(replicas, unpulled=replicas.unpulled & ~replicas.current), dropped
 
-    with patch.object(voting_copies, "carry_over", patched):
+    with patch.object(voting_replicas, "carry_over", patched):
         yield
 
 
 @contextmanager
-def former_owners_keep_their_copies() -> Iterator[None]:
-    """Nodes keep copies of partitions that they lose, and use them when they own these again."""
+def former_owners_keep_their_replicas() -> Iterator[None]:
+    """Nodes keep replicas of partitions that they lose, and use them when they own these again."""
 
-    def patched(node: Any, view: Any, old_view: Any, old: Copies) -> tuple[Copies, int]:
+    def patched(node: Any, view: Any, old_view: Any, old: Replicas) -> tuple[Replicas, int]:
         return carry_over(node, view, old_view, old)[0], 0
 
-    with patch.object(voting_copies, "carry_over", patched):
+    with patch.object(voting_replicas, "carry_over", patched):
         yield
 
 
@@ -75,7 +75,7 @@ def one_table_is_asked() -> Iterator[None]:
 
 @contextmanager
 def pulls_count_for_ever() -> Iterator[None]:
-    """Copies pulled for an earlier ring count for this one, too."""
+    """Replicas pulled for an earlier ring count for this one, too."""
     want = Pulls.set_wanted
     note_answer = WantedPartitions.note_answer
 

@@ -24,7 +24,7 @@ pytestmark = pytest.mark.nightly
         (bugs.no_owner_pulls, "grow_and_shrink", {DURABILITY}),
         (bugs.remaining_owners_pull_nothing, "one_to_three_and_back", {DURABILITY, REGULAR_READS}),
         (
-            bugs.former_owners_keep_their_copies,
+            bugs.former_owners_keep_their_replicas,
             "grow_and_shrink",
             {OWNERS_ONLY, PLANNED_MOVES},
         ),

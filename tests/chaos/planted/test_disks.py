@@ -43,7 +43,7 @@ def words_of(plan):
         (disk_bugs.one_clock_expires_values, {"ahead"}, DURABILITY),
         (disk_bugs.late_disks_keep_their_writes, {"late"}, DURABILITY),
         (disk_bugs.nothing_is_synced, {"outage"}, DURABILITY),
-        (disk_bugs.loaded_copies_are_given_at_once, {"emptied"}, NO_INVENTED_VALUE),
+        (disk_bugs.loaded_replicas_are_given_at_once, {"emptied"}, NO_INVENTED_VALUE),
         (disk_bugs.failed_writes_keep_their_room, {"full_disk"}, BOUNDED_QUEUES),
         (disk_bugs.copies_trust_their_disks, {"clone"}, REGULAR_READS),
     ],

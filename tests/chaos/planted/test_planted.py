@@ -1,6 +1,6 @@
 """The checkers work: a swarm of bounded size finds each bug that is planted into the product.
 
-A bug counts as found if a promise is broken that a client can see, or if copies differ although
+A bug counts as found if a promise is broken that a client can see, or if replicas differ although
 nothing kept them from being equal. The number of seeds that it took is printed (`pytest -rP`).
 Other runs show that the promises hold without a bug: `swarm/test_command` and `.ci/run` play the
 first seeds.
@@ -69,7 +69,7 @@ def seeds_until_found(bug, kinds, wanted, first):
             if bug in WITHOUT and judge(play_plan(plan)).signature & wanted:
                 continue
             found = next(each for each in result.failures if each.property in wanted)
-            assert found.operations or found.nodes, "the operations or copies that show it"
+            assert found.operations or found.nodes, "the operations or replicas that show it"
             return seed + 1 - first, found
     return RUNS_MAX + 1, None
 

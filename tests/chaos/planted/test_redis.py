@@ -36,7 +36,7 @@ COMMON = {redis_bugs.messages_go_first, redis_bugs.subscribers_stay}
             FAILED_NEVER_HAPPENS,
         ),
         (redis_bugs.scripts_write_on_any_value, ("delay", "redis"), LINEARIZABLE),
-        (redis_bugs.own_copy_forgets_writes, ("delay", "redis"), SESSION_GUARANTEES),
+        (redis_bugs.own_replica_forgets_writes, ("delay", "redis"), SESSION_GUARANTEES),
     ],
     ids=lambda each: getattr(each, "__name__", ""),
 )

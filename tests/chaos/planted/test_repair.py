@@ -23,7 +23,7 @@ async def scenario(world):
                 await client.set(key, client.new_value())
         await world.sleep(10)  # it is not sent again
         away.stop()
-        await world.sleep(120)  # copies are compared
+        await world.sleep(120)  # replicas are compared
         world.isolate("n3")
         for key in KEYS:
             with suppress(ClusterError):

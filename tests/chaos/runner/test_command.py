@@ -57,7 +57,7 @@ def test_the_command_shows_violations_and_where_to_look(written, capsys, tmp_pat
     told = capsys.readouterr().out
     assert "VIOLATED convergence of key" in told
     assert "The newest version is of the set by c1 at " in told
-    assert told.count("    look: python -m actors ") == 2, "both writes of which copies are held"
+    assert told.count("    look: python -m actors ") == 2, "both writes of which replicas are held"
     assert f"traces, log and history: {tmp_path / 'kept'}" in told
 
 

@@ -84,7 +84,7 @@ async def test_the_only_disk_with_a_write_returns_late(world):
     await world.settle(timeout=20, idle_s=0)
 
 
-@shows_on_disks({bugs.loaded_copies_are_given_at_once: NO_INVENTED_VALUE})
+@shows_on_disks({bugs.loaded_replicas_are_given_at_once: NO_INVENTED_VALUE})
 async def test_the_late_disk_meets_an_empty_node_first(world):
     await only_n3_saves(world)
     await outage(world, victim="n3", fate=LATE, emptied="n2")

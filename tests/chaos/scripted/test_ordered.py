@@ -77,7 +77,7 @@ async def test_a_new_leader_misses_pages_in_the_middle_of_a_transaction(world):
         await other.send(Sending([first, *other.keys.read_all()]))
 
 
-@shows_in_order({bugs.one_copy_tells_that_a_page_is_lost: DURABILITY}, **NO_REPAIR)
+@shows_in_order({bugs.one_replica_tells_that_a_page_is_lost: DURABILITY}, **NO_REPAIR)
 async def test_a_new_leader_has_missed_the_writes_of_pages(world):
     async with clients(world) as (one, other):
         lose(world, "ReplicaWrite", "n1", "n2")

@@ -104,7 +104,7 @@ async def test_a_read_finds_a_record_that_only_one_owner_has(world):
 
 
 @shows({bugs.repair_removes_what_the_peer_lacks: REGULAR_READS}, no_hints=True, sync_interval_s=1.0)
-async def test_owners_compare_copies_that_one_of_them_lacks(world):
+async def test_owners_compare_replicas_that_one_of_them_lacks(world):
     keys = [f"k{number}" for number in range(20)]
     async with client_at(world, "n1") as client:
         lose(world, "ReplicaWrite", "n*", "n3")

@@ -132,7 +132,7 @@ async def test_the_node_of_a_subscriber_is_cut_off(world):
 
 
 @shows(
-    {bugs.own_copy_forgets_writes: violation.SESSION_GUARANTEES},
+    {bugs.own_replica_forgets_writes: violation.SESSION_GUARANTEES},
     read_consistency="ONE",
     **REDIS,
     **NO_REPAIR,

@@ -14,7 +14,7 @@ from tests.core.ring_keeper import left_out
 pytestmark = pytest.mark.swarm
 
 KEYS = [f"k{number}" for number in range(8)]
-ONE_COPY = {"nodes": 1, "replication_factor": 1, **NO_REPAIR}
+ONE_REPLICA = {"nodes": 1, "replication_factor": 1, **NO_REPAIR}
 
 
 async def write(world, node):
@@ -29,8 +29,8 @@ async def read_after_the_change(world):
 
 
 @shows(
-    {bugs.no_owner_pulls: REGULAR_READS, bugs.former_owners_keep_their_copies: OWNERS_ONLY},
-    **ONE_COPY,
+    {bugs.no_owner_pulls: REGULAR_READS, bugs.former_owners_keep_their_replicas: OWNERS_ONLY},
+    **ONE_REPLICA,
 )
 async def test_the_only_owner_is_replaced(world):
     await world.add_node("n2")
@@ -57,7 +57,7 @@ async def begin_to_replace(world):
     return stuck
 
 
-@shows({bugs.one_table_is_asked: REGULAR_READS}, **ONE_COPY)
+@shows({bugs.one_table_is_asked: REGULAR_READS}, **ONE_REPLICA)
 async def test_writes_miss_a_new_owner_that_has_pulled_already(world):
     with during(await begin_to_replace(world)):
         lose(world, "ReplicaWrite")
@@ -65,7 +65,7 @@ async def test_writes_miss_a_new_owner_that_has_pulled_already(world):
     await read_after_the_change(world)
 
 
-@shows({bugs.pulls_count_for_ever: REGULAR_READS}, **ONE_COPY)
+@shows({bugs.pulls_count_for_ever: REGULAR_READS}, **ONE_REPLICA)
 async def test_writes_come_between_a_cancelled_change_and_its_repetition(world):
     with during(await begin_to_replace(world)):
         await world.cancel_change()
@@ -75,7 +75,7 @@ async def test_writes_come_between_a_cancelled_change_and_its_repetition(world):
     await read_after_the_change(world)
 
 
-@shows({bugs.any_epoch_is_answered: REGULAR_READS}, **ONE_COPY)
+@shows({bugs.any_epoch_is_answered: REGULAR_READS}, **ONE_REPLICA)
 async def test_a_coordinator_writes_by_the_ring_before(world):
     new, deaf = await world.add_node(), await world.add_node()
     await world.sleep(2)

@@ -84,7 +84,7 @@ def any_nodes_are_a_quorum():
 
 
 def the_first_answer_counts():
-    """If the owners of a key differ, a read returns the copy that came first."""
+    """If the owners of a key differ, a read returns the replica that came first."""
     return patch.object(MixedRead, "unsettled", MixedRead.unanswered)
 
 

@@ -88,7 +88,7 @@ def test_a_new_kind_leaves_the_draws_of_the_others_as_they_were():
 
 
 @pytest.mark.slow
-def test_where_the_ring_changes_copies_move_at_every_pace():
+def test_where_the_ring_changes_replicas_move_at_every_pace():
     plans = [plan for seed in SEEDS if "ring" in (plan := draw(seed, ORDINARY)).kinds]
     paces = [plan.options["rebalance_rate"] for plan in plans]
     assert set(paces) == {0, 300, 2_000, 1_200, 8_000, None}, "four times as fast with disks"

@@ -20,7 +20,7 @@ def test_a_refused_ring_change_raises_and_leaves_the_ring_unchanged():
     refused = {
         ("join", "n1"): (InvalidValue, "n1 is a member already"),
         ("leave", "n5"): (InvalidValue, "n5 is no member"),
-        ("leave", "n1"): (InvalidValue, "would have 2 instead of 3 copies"),
+        ("leave", "n1"): (InvalidValue, "would have 2 instead of 3 replicas"),
         ("remove", "n1"): (InvalidValue, "n1 can be reached, and would lose what it alone has"),
         ("weight", "n2"): (InvalidValue, "nothing would change"),
         ("join", "n4"): (Unavailable, "n4 cannot be reached"),
@@ -75,7 +75,7 @@ def test_one_change_at_a_time_and_a_cancel_leaves_the_members_as_they_were():
     assert refused.startswith("join n5: another change is under way (n4 joins)")
 
 
-def test_a_change_that_does_not_end_and_a_copy_that_stays_are_violations():
+def test_a_change_that_does_not_end_and_a_replica_that_stays_are_violations():
     async def scenario(world):
         async with world.client() as client:
             await client.set("k1", client.new_value())

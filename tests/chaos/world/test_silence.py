@@ -53,7 +53,7 @@ def broken_silence(run):
 
 
 @pytest.mark.slow
-def test_comparisons_of_equal_copies_are_silence_however_often_nodes_compare():
+def test_comparisons_of_equal_replicas_are_silence_however_often_nodes_compare():
     assert not play(write_and_settle, options=OFTEN).violations
 
 
@@ -82,7 +82,7 @@ def test_a_world_that_shows_no_digests_says_that_it_has_not_judged_long_comparis
 
 
 @pytest.mark.slow
-def test_comparisons_that_go_down_to_keys_of_equal_copies_are_found(monkeypatch):
+def test_comparisons_that_go_down_to_keys_of_equal_replicas_are_found(monkeypatch):
     monkeypatch.setattr(comparison, "root_sum", lambda _roots: 0)
     monkeypatch.setattr(comparison, "differing", lambda _own, _theirs: [0])
     assert FRAMES in broken_silence(play(write_and_settle, options=OFTEN))

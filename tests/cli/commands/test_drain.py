@@ -5,7 +5,7 @@ import json
 import pytest
 import trio
 
-from cluster.core.membership.restart import LASTING, TWO_COPIES
+from cluster.core.membership.restart import LASTING, TWO_REPLICAS
 from cluster.core.messages.operations import FailureCode
 from cluster.errors import ConnectionLost, Unavailable, error_for
 from tests.cli.kit.fake_shell import World
@@ -82,7 +82,7 @@ async def test_it_does_not_wait_in_vain(autojump_clock, reason):
 
 
 async def test_it_waits_for_reasons_that_pass(autojump_clock):
-    node = Node(refusals=20, reason=f"{TWO_COPIES}; copies are being recovered at n2")
+    node = Node(refusals=20, reason=f"{TWO_REPLICAS}; replicas are being recovered at n2")
     assert (await world(node).run("drain", "n1", "--timeout", "1m")).code == 0
 
 

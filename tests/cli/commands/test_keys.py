@@ -1,4 +1,4 @@
-"""`keys` leaves out what was deleted, although some copies have missed that."""
+"""`keys` leaves out what was deleted, although some replicas have missed that."""
 
 import pytest
 
@@ -55,7 +55,7 @@ async def test_deleted_keys_do_not_count_for_the_limit():
 @pytest.mark.parametrize(
     ("page", "ring"), [({"recovering": 1}, {}), ({"epoch": 2}, {}), ({}, {"change": {"to_go": 1}})]
 )
-async def test_a_copy_of_an_old_copy_is_no_second_witness(page, ring):
+async def test_a_replica_of_an_old_copy_is_no_second_witness(page, ring):
     world = three_nodes(n1=["gone"])
     world.cache.data.clear()
     world.nodes["n1:1"]["ring"] = RING | ring

@@ -10,15 +10,15 @@ from tests.cli.kit.fake_shell import World
 BUSY = "another change is under way"
 
 
-def load(name, copies, after):
+def load(name, replicas, after):
     return {
         "id": name,
-        "copies": copies,
+        "copies": replicas,
         "copies_after": after,
-        "primaries": copies // 3,
+        "primaries": replicas // 3,
         "primaries_after": after // 3,
-        "receives": max(0, after - copies),
-        "bytes": copies << 12,
+        "receives": max(0, after - replicas),
+        "bytes": replicas << 12,
         "bytes_after": after << 12,
     }
 
@@ -95,7 +95,7 @@ async def test_a_plan_is_shown_and_nothing_is_done(line, wish):
         b"n2\t0\t256\t256\t0\t1048576",
     ]
     assert ran.err == (
-        "hypercache: n2 joins: 256 copies move, about 1.0 MiB\n"
+        "hypercache: n2 joins: 256 replicas move, about 1.0 MiB\n"
         "hypercache: nothing has changed yet; begin the change with --commit\n"
     )
 

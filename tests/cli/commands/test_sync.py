@@ -1,4 +1,4 @@
-"""sync: the members' reports about comparisons of copies, combined."""
+"""sync: the members' reports about comparisons of replicas, combined."""
 
 import json
 

@@ -93,7 +93,7 @@ def test_a_curve_shows_the_greatest_rate_of_each_part_of_the_last_ten_minutes():
 def test_a_ring_change_is_shown_as_it_moves():
     change = {"text": "n4 joins", "partitions": 1024, "to_go": 1000, "waits_for": ["n4"]}
     text = page(view(node("n1"), change=change), "node", 200)
-    assert "ring change: n4 joins, 24 of 1,024 copies are complete\n" in text
+    assert "ring change: n4 joins, 24 of 1,024 replicas are complete\n" in text
     assert "n4, which cannot" in text
 
 

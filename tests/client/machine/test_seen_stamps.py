@@ -31,7 +31,7 @@ def is_stale(session, key, record):
 
 
 def own_tables():
-    """Return three nodes with a common ring and clock, each with copies of its own."""
+    """Return three nodes with a common ring and clock, each with replicas of its own."""
     nodes = [attrs.evolve(node, table={}) for node in cluster(*NAMES)]
     return World(nodes, [address_of("n1")])
 
@@ -50,25 +50,25 @@ def test_an_older_answer_at_one_makes_it_ask_the_next_owner():
     assert sum(counts.values()) == 2
 
 
-def with_copies(*copies, seen=NEW):
-    """Return a session that has read a record of a key, whose owners now hold these copies.
+def with_replicas(*replicas, seen=NEW):
+    """Return a session that has read a record of a key, whose owners now hold these replicas.
 
-    The owners come in the order in which they are asked. A read at QUORUM finds the last copy.
+    The owners come in the order in which they are asked. A read at QUORUM finds the last replica.
     """
     world = own_tables()
     world.core.session.read([KEY], [seen])
-    hold(world, *copies)
+    hold(world, *replicas)
     return world
 
 
-def hold(world, *copies):
+def hold(world, *replicas):
     def at_quorum(message):
         if type(message) is not Read or message.level is not Level.QUORUM:
             return NotImplemented
-        return ReadReply(message.request_id, [copies[-1]] * len(message.keys), [], 3, 2)
+        return ReadReply(message.request_id, [replicas[-1]] * len(message.keys), [], 3, 2)
 
-    for node, copy in zip(owners(world), copies, strict=True):
-        node.table = {KEY: copy} if copy else {}
+    for node, replica in zip(owners(world), replicas, strict=True):
+        node.table = {KEY: replica} if replica else {}
         node.script = at_quorum
 
 
@@ -87,14 +87,14 @@ def at_one(world):
 @pytest.mark.parametrize("left", [None, OLD], ids=["absent", "older"])
 @pytest.mark.parametrize("away", [0, 1, 2])
 def test_if_no_owner_in_reach_has_what_was_seen_the_read_is_a_miss(left, away):
-    world = with_copies(left, left, left)
+    world = with_replicas(left, left, left)
     world.cut(address_of(owners(world)[away].node_id))
     assert at_one(world) == (None, [Level.ONE, Level.ONE, Level.QUORUM])
     assert world.get(KEY).outcomes == [left], "other levels need no memory"
 
 
 def test_after_a_miss_one_owner_may_say_absent_but_show_no_older_value():
-    world = with_copies(None, None, None)
+    world = with_replicas(None, None, None)
     assert at_one(world) == (None, SEARCH)
     assert at_one(world) == (None, [Level.ONE])
     hold(world, OLD, OLD, OLD)
@@ -103,7 +103,7 @@ def test_after_a_miss_one_owner_may_say_absent_but_show_no_older_value():
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
 def test_an_evicted_value_does_not_come_back_from_an_owner_that_was_cut_off(level):
-    world = with_copies(None, None, None)
+    world = with_replicas(None, None, None)
     assert world.get(KEY, level=level).outcomes == [None]
     hold(world, NEW, None, None)
     assert at_one(world)[0] is None
@@ -111,7 +111,7 @@ def test_an_evicted_value_does_not_come_back_from_an_owner_that_was_cut_off(leve
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM])
 def test_a_missed_value_is_back_for_good_once_a_majority_has_it(level):
-    world = with_copies(None, None, None)
+    world = with_replicas(None, None, None)
     assert at_one(world)[0] is None
     hold(world, NEW, NEW, NEW)
     assert world.get(KEY, level=level).outcomes == [NEW]
@@ -123,7 +123,7 @@ def test_a_missed_value_is_back_for_good_once_a_majority_has_it(level):
 
 @pytest.mark.parametrize("frozen", [0, 1, 2])
 def test_a_frozen_owner_delays_many_reads_no_longer_than_a_hedge(frozen):
-    world = with_copies(None, None, None)
+    world = with_replicas(None, None, None)
     world.hold_replies.add(address_of(owners(world)[frozen].node_id))
     keys = [KEY] if frozen == 0 else [KEY] * 3 * int(RETRIES_AT_START)
     reads = [world.get(key, level=Level.ONE) for key in keys]
@@ -136,7 +136,7 @@ def test_a_frozen_owner_delays_many_reads_no_longer_than_a_hedge(frozen):
 @pytest.mark.parametrize("code", ["UNAVAILABLE", "OVERLOADED", "DRAINING", "INTERNAL"])
 @pytest.mark.parametrize("refusing", [1, 2])
 def test_an_owner_that_refuses_leaves_the_read_to_a_majority(code, refusing):
-    world = with_copies(None, None, None)
+    world = with_replicas(None, None, None)
     owners(world)[refusing].script = lambda m: Refused(m.request_id, FailureCode[code], "no")
     assert at_one(world) == (None, SEARCH)
 
@@ -147,7 +147,7 @@ def test_without_a_majority_a_stale_answer_is_an_error_that_says_why():
             return Refused(message.request_id, FailureCode.UNAVAILABLE, "2 of 3 owners")
         return NotImplemented
 
-    world = with_copies(OLD, None, None)
+    world = with_replicas(OLD, None, None)
     for node in owners(world):
         node.script = script
     error, _ = at_one(world)
@@ -157,7 +157,7 @@ def test_without_a_majority_a_stale_answer_is_an_error_that_says_why():
 
 
 def test_a_write_that_overtakes_a_read_does_not_make_its_answer_stale():
-    world = with_copies(NEW, NEW, NEW)
+    world = with_replicas(NEW, NEW, NEW)
     world.hold_replies.update(world.nodes)
     read = world.get(KEY, level=Level.ONE)
     world.core.session.wrote([KEY], stamp_at(10), 0, deleted=False)
@@ -178,7 +178,7 @@ def test_a_register_that_one_owner_took_for_expired_lives_on_if_it_was_touched()
     """The value keeps the stamp of its write, and the marker has the ballot of an earlier touch."""
     value = rec.make(ballot(WALL_MS - 900 << 16, 1), BODY, WALL_MS + 5000)
     marker = rec.absent(ballot(WALL_MS - 800 << 16, 1), WALL_MS - 100)
-    world = with_copies(value, value, value, seen=marker)
+    world = with_replicas(value, value, value, seen=marker)
     assert at_one(world) == (value, SEARCH)
     assert at_one(world) == (value, [Level.ONE])
 
@@ -187,7 +187,9 @@ def test_a_register_that_one_owner_took_for_expired_lives_on_if_it_was_touched()
 def test_no_older_value_of_a_register_follows_its_seal_or_its_value(kind):
     older, stamp = rec.make(ballot(WALL_MS - 900 << 16, 1), BODY), ballot(WALL_MS - 800 << 16, 1)
     value = rec.make(stamp, BODY, WALL_MS - 100)
-    world = with_copies(older, older, older, seen=seal(stamp, WALL_MS) if kind == "seal" else value)
+    world = with_replicas(
+        older, older, older, seen=seal(stamp, WALL_MS) if kind == "seal" else value
+    )
     world.core.session.read([KEY], [rec.expiry_marker(value)])
     assert at_one(world)[0] is None
 

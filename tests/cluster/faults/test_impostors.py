@@ -118,7 +118,7 @@ async def test_a_peer_that_comes_back_is_noticed_behind_a_full_mailbox():
         await trio.sleep(3)
         system.resume("replicator")
         await cluster.serving("n2")
-        await trio.sleep(0.1)  # until n1 has heard that n2 has its copies again
+        await trio.sleep(0.1)  # until n1 has heard that n2 has its replicas again
         async with cluster.only("n1") as cache:
             await cache.set("key", "value", consistency=ALL, timeout=2)
 

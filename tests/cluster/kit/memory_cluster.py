@@ -18,7 +18,7 @@ from cluster.errors import ClusterError
 ONE, QUORUM, ALL = Consistency.ONE, Consistency.QUORUM, Consistency.ALL
 LEVELS = (ONE, QUORUM, ALL)
 QUIET = {"no_anti_entropy": True, "membership": "static"}
-"""Options of nodes that neither compare copies nor probe each other."""
+"""Options of nodes that neither compare replicas nor probe each other."""
 
 
 class MemoryCluster(SimulatedCluster):

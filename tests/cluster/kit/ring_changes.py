@@ -1,4 +1,4 @@
-"""Ring changes on demand, for tests of what nodes do with their copies and requests meanwhile.
+"""Ring changes on demand, for tests of what nodes do with their replicas and requests meanwhile.
 
 There is no vote. One node gets the next ring as if a peer had sent it, and passes it on to all
 nodes that it reaches, as it does with a decided ring.
@@ -53,7 +53,7 @@ async def begin(
 
 
 async def finish(cluster: MemoryCluster, *, at: str = "") -> RingView:
-    """Let the target owners take over, whether or not they have their copies."""
+    """Let the target owners take over, whether or not they have their replicas."""
     return await _tell(cluster, at, decisions.finish)
 
 

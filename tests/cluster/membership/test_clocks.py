@@ -136,7 +136,7 @@ async def test_nodes_whose_clocks_are_all_set_back_go_on_writing(count, membersh
 
 @virtual()
 @pytest.mark.parametrize("count", [2, 3])
-async def test_a_node_that_starts_after_all_clocks_were_set_back_recovers_its_copies(count):
+async def test_a_node_that_starts_after_all_clocks_were_set_back_recovers_its_replicas(count):
     async with empty_cluster() as cluster:
         await found(cluster, {f"n{at}": 0 for at in range(1, count + 1)})
         await write_by_all(cluster, turns=1)

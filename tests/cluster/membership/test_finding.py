@@ -78,7 +78,7 @@ async def test_a_restarted_node_at_another_address_takes_its_place_again():
         new = await cluster.start("n3", host="elsewhere", seeds=("n1",), bootstrap_expect=3)
         assert new.node.boot > old.node.boot
         await cluster.serving("n3")
-        await trio.sleep(0.1)  # until the others have heard that it has its copies again
+        await trio.sleep(0.1)  # until the others have heard that it has its replicas again
         for name in cluster.names:
             await cluster.wait_reachable(name, *cluster.names)
         members = (await cluster.ask("n1", "members"))["members"]

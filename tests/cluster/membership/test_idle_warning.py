@@ -24,7 +24,7 @@ async def obey(cluster, warning):
     assert ran.code == 0, ran.err
 
 
-async def copies(cluster):
+async def replicas(cluster):
     return {each["id"]: each["copies"] for each in (await cluster.ask("n1", "ring"))["nodes"]}
 
 
@@ -36,11 +36,11 @@ async def test_two_nodes_with_only_a_seed_warn_once_and_join_by_their_commands_a
         await cluster.serving("n2", "n3")
         warnings = warnings_of(cluster, "n2") + warnings_of(cluster, "n3")
         assert len(warnings) == 2
-        assert "keeps only 1 of 3 copies of each key" in warnings[0]
+        assert "keeps only 1 of 3 replicas of each key" in warnings[0]
         async with trio.open_nursery() as nursery:
             for warning in warnings:
                 nursery.start_soon(obey, cluster, warning)
-        assert await copies(cluster) == {"n1": 256, "n2": 256, "n3": 256}
+        assert await replicas(cluster) == {"n1": 256, "n2": 256, "n3": 256}
         assert warnings_of(cluster, "n2") + warnings_of(cluster, "n3") == warnings
 
 
@@ -49,9 +49,9 @@ async def test_founders_and_joining_nodes_do_not_warn_until_they_have_left():
     async with memory_cluster(3, **SMALL) as cluster:
         await cluster.start("n4", seeds=("n1",), join=True, **SMALL)
         await trio.sleep(8)
-        assert "n4" in await copies(cluster)
+        assert "n4" in await replicas(cluster)
         assert not cluster.logged("holds no keys")
         assert (await SimulatedShell(cluster).run("plan", "leave", "n4", "--commit")).code == 0
         await trio.sleep(1)
         [warning] = warnings_of(cluster, "n4")
-        assert "copies of each key" not in warning
+        assert "replicas of each key" not in warning

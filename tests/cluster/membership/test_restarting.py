@@ -33,7 +33,7 @@ async def until_unsafe_reason(cluster, name, part):
 
 @pytest.mark.slow
 @virtual()
-async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_copies():
+async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_replicas():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
         await cache.set_many({f"key-{number}": b"x" * 1000 for number in range(500)})
         for name in cluster.names:
@@ -45,7 +45,7 @@ async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_co
         while not cluster["n3"].node.serving.is_set():
             seen.add(await unsafe_reason(cluster, "n1"))
             await trio.sleep(0.005)
-        assert "copies are being recovered at n3" in seen
+        assert "replicas are being recovered at n3" in seen
         assert "" not in seen, "it is no help before it is ready"
         for name in cluster.names:
             await until_unsafe_reason(cluster, name, "")

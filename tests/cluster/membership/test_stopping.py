@@ -161,7 +161,7 @@ async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one(
 async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
     async with ports() as (cluster, connect):
         node, link = cluster["n1"].node, await connect("n1")
-        coordinator = node._replicator.copy_reader._coordinator
+        coordinator = node._replicator.replica_reader._coordinator
         replicator = node.system.ref("replicator")
         for _ in range(3):
             await say(link, "SET k v")

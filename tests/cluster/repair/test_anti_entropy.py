@@ -1,4 +1,4 @@
-"""Copies that differ become equal without any read, and an idle cluster stays silent."""
+"""Replicas that differ become equal without any read, and an idle cluster stays silent."""
 
 import pytest
 import trio
@@ -24,8 +24,8 @@ async def held(cluster, keys):
     return [await cluster.held(key) for key in keys]
 
 
-def are_equal(copies):
-    return all(len(set(each.values())) == 1 for each in copies)
+def are_equal(replicas):
+    return all(len(set(each.values())) == 1 for each in replicas)
 
 
 @pytest.mark.slow
@@ -160,16 +160,16 @@ async def test_one_node_without_it_is_compared_by_the_other():
         assert are_equal(await held(cluster, ["key"]))
 
 
-async def lose_each_copy_in_turn(cluster, keys, within_s):
+async def lose_each_replica_in_turn(cluster, keys, within_s):
     """Let each node lose a record unnoticed after a rest, and expect it back in time."""
     for name in cluster.names:
         await trio.sleep(3 * INTERVAL_S + 1.3)
         table = cluster[name].node.system.cell("replicator").current._behaviour._table
-        copies = dict(zip(keys, await held(cluster, keys), strict=True))
-        key = next(key for key in keys if copies[key][name])
+        replicas = dict(zip(keys, await held(cluster, keys), strict=True))
+        key = next(key for key in keys if replicas[key][name])
         table.remove(key.encode())
         await trio.sleep(within_s)
-        assert await cluster.held(key) == copies[key], name
+        assert await cluster.held(key) == replicas[key], name
 
 
 @pytest.mark.slow
@@ -189,7 +189,7 @@ async def test_a_change_after_a_rest_is_repaired_within_the_interval_at_any_node
         await cluster.wait_reachable("n1", *cluster.names)
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(keys, 1), consistency=ALL)
-        await lose_each_copy_in_turn(cluster, keys, INTERVAL_S)
+        await lose_each_replica_in_turn(cluster, keys, INTERVAL_S)
 
 
 @pytest.mark.slow
@@ -226,6 +226,6 @@ async def test_a_node_that_came_back_empty_is_filled_and_empties_nobody():
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=3)
         await cluster.wait_reachable("n1", *NAMES)
         await trio.sleep(INTERVAL_S)
-        copies = await held(cluster, keys)
-        assert are_equal(copies)
-        assert None not in copies[0].values()
+        replicas = await held(cluster, keys)
+        assert are_equal(replicas)
+        assert None not in replicas[0].values()

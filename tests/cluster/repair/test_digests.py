@@ -1,4 +1,4 @@
-"""Digests of real nodes: equal if the copies are, queried over links, and the purge that
+"""Digests of real nodes: equal if the replicas are, queried over links, and the purge that
 follows.
 """
 
@@ -44,7 +44,7 @@ def replicator(cluster, name):
 
 
 async def settled(cluster):
-    """Report to each node, twice, that its copies equal those of all others, and then wait."""
+    """Report to each node, twice, that its replicas equal those of all others, and then wait."""
     for wait_s in (70, 50):
         for name in cluster.names:
             wall_ms = cluster[name].node.environment.wall_ms()
@@ -56,7 +56,7 @@ async def settled(cluster):
 
 
 @virtual()
-async def test_equal_copies_have_equal_digests_and_others_do_not():
+async def test_equal_replicas_have_equal_digests_and_others_do_not():
     async with memory_cluster(3, no_anti_entropy=True) as cluster, cluster.client() as cache:
         await cache.set_many({f"key-{n}": n for n in range(200)}, consistency=ALL, ttl=3600)
         await cache.delete_many([f"key-{n}" for n in range(50)], consistency=ALL)

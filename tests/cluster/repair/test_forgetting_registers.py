@@ -1,4 +1,4 @@
-"""Expired registers are purged at all nodes, which compare their copies by themselves."""
+"""Expired registers are purged at all nodes, which compare their replicas by themselves."""
 
 from contextlib import AsyncExitStack
 from itertools import count

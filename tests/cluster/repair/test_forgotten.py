@@ -7,7 +7,7 @@ from actors.testing import virtual
 from tests.cluster.kit.memory_cluster import ONE, memory_cluster
 
 FORGOTTEN_S = 100
-"""Seconds until expired records are purged, once copies were compared."""
+"""Seconds until expired records are purged, once replicas were compared."""
 
 
 async def left(cluster):

@@ -41,7 +41,7 @@ async def drained(cluster, timeout_s=DRAINED_S):
     return trio.current_time() - began
 
 
-async def copies(cluster, key):
+async def replicas(cluster, key):
     return {each: await cluster.ask(each, "record", key=key) for each in cluster.names}
 
 
@@ -65,9 +65,9 @@ async def test_a_node_that_was_cut_off_gets_what_it_missed():
         await cluster.wait_reachable("n3", "n1", "n2")
         assert await drained(cluster) < DRAINED_S
         for number in range(50):
-            found = await copies(cluster, f"key-{number}")
+            found = await replicas(cluster, f"key-{number}")
             assert len({str(each) for each in found.values()}) == 1
-        assert (await copies(cluster, "key-7"))["n3"] is None
+        assert (await replicas(cluster, "key-7"))["n3"] is None
 
 
 async def missed_by(cluster, cache, node, keys, value):
@@ -94,7 +94,7 @@ def counted(cluster, name, **labels):
 
 @pytest.mark.slow
 @virtual()
-async def test_owners_keep_the_hints_of_a_coordinator_that_owns_no_copy():
+async def test_owners_keep_the_hints_of_a_coordinator_that_owns_no_replica():
     """It cannot reach one owner, but the others can: they replay the hints."""
     async with memory_cluster(5, no_anti_entropy=True) as cluster, cluster.only("n1") as far:
         keys = []

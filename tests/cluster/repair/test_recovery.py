@@ -1,4 +1,4 @@
-"""Nodes that restart empty: when their copies vote, and what nodes report about them."""
+"""Nodes that restart empty: when their replicas vote, and what nodes report about them."""
 
 import pytest
 import trio
@@ -17,7 +17,7 @@ async def back(cluster, name, **options):
     return await cluster.start(name, seeds=("n1", "n2", "n3"), bootstrap_expect=3, **options)
 
 
-async def has_all_copies(cluster, name):
+async def has_all_replicas(cluster, name):
     body = await cluster.ask(name, "keys", limit=1000)
     return sorted(body["keys"]) == sorted(KEYS)
 
@@ -42,14 +42,14 @@ async def test_a_cluster_of_one_is_ready_at_once_and_has_lost_nothing():
 
 @pytest.mark.slow
 @virtual()
-async def test_a_node_that_is_ready_again_holds_every_copy_and_counts():
+async def test_a_node_that_is_ready_again_holds_every_replica_and_counts():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n2")
         await back(cluster, "n3")
         await cluster.serving("n3")
-        assert await has_all_copies(cluster, "n3")
+        assert await has_all_replicas(cluster, "n3")
         cluster.kill("n2")
         await cluster.wait_reachable("n1", "n3")
         assert await cache.get_many(KEYS, consistency=QUORUM) == dict.fromkeys(KEYS, "value")
@@ -99,7 +99,7 @@ async def test_an_owner_that_missed_a_write_and_one_that_forgot_it_are_no_quorum
             await back(cluster, "n3")
             await cluster.wait_reachable("n3", "n2", "n3")
             async with cluster.only("n3") as other:
-                with pytest.raises(Unavailable, match="copies are being recovered at n3"):
+                with pytest.raises(Unavailable, match="replicas are being recovered at n3"):
                     await other.get("key", consistency=QUORUM, timeout=2)
                 body = await cluster.ask("n3", "status")
                 assert body["reason"] == "recovering 256 of 256 partitions"
@@ -162,7 +162,7 @@ async def test_a_rebalancer_that_crashes_starts_over_and_finishes():
         await trio.sleep(0.01)
         life.crash("rebalancer")
         await cluster.serving("n3")
-        assert await has_all_copies(cluster, "n3")
+        assert await has_all_replicas(cluster, "n3")
 
 
 @virtual()

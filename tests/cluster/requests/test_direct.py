@@ -15,7 +15,7 @@ async def figures(cluster, name):
     return sum([(await cluster.ask(each, "stats"))["replicator"][name] for each in NAMES])
 
 
-async def copies(cluster, key):
+async def replicas(cluster, key):
     return [await cluster.ask(each, "record", key=key) for each in NAMES]
 
 
@@ -79,7 +79,7 @@ async def test_an_owner_that_a_client_does_not_reach_gets_what_it_has_missed():
         await cache.set("k", 1)
         assert trio.current_time() - began < 0.04, "two owners are enough"
         await trio.sleep(1.0)
-        held = await copies(cluster, "k")
+        held = await replicas(cluster, "k")
         assert len({str(each["stamp"]) for each in held}) == 1, "without a comparison, nor a read"
         for number in range(50):
             await cache.set("k", number)

@@ -25,7 +25,7 @@ def wake_ups(cluster):
 
 @pytest.mark.slow
 @virtual()
-async def test_every_copy_lets_go_of_its_value_soon_after_the_end():
+async def test_every_replica_lets_go_of_its_value_soon_after_the_end():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("long", 1, ttl=3600, consistency=ALL)
         await trio.sleep(60)

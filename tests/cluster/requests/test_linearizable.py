@@ -46,7 +46,7 @@ async def test_a_key_with_ordinary_writes_can_be_read_and_written_linearizably()
 @virtual()
 async def test_other_levels_write_such_a_key_too():
     async with memory_cluster(4) as cluster:
-        for node in ("n1", "n2", "n3", "n4"):  # one of them owns no copy
+        for node in ("n1", "n2", "n3", "n4"):  # one of them owns no replica
             async with cluster.only(node) as cache:
                 for level in (ONE, QUORUM, Consistency.ALL):
                     await cache.set("key", "atomic", ttl=600, consistency=LINEARIZABLE)

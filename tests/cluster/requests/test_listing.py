@@ -13,7 +13,7 @@ from tests.cluster.kit.memory_cluster import ALL, generator, memory_cluster
 from tests.cluster.kit.ring_changes import add_guest
 
 NO_REPAIR = {"no_hints": True, "no_anti_entropy": True}
-"""So that copies that have missed a write stay as they are."""
+"""So that replicas that have missed a write stay as they are."""
 
 
 @pytest.fixture
@@ -75,7 +75,7 @@ async def test_keys_are_chosen_by_prefix_and_pattern():
 @pytest.mark.usefixtures("short_pages")
 @pytest.mark.parametrize("seed", range(3))
 @virtual()
-async def test_keys_and_clear_are_right_with_old_copies_a_ring_change_and_a_crash(seed):
+async def test_keys_and_clear_are_right_with_old_replicas_a_ring_change_and_a_crash(seed):
     rng = generator(seed)
     kept, late, gone, others = names("a:", 60), names("a:l", 30), names("a:g", 30), names("b", 9)
     async with memory_cluster(4, seed=seed, **NO_REPAIR) as cluster, cluster.client() as cache:

@@ -56,7 +56,7 @@ async def test_another_clients_writes_invalidate_the_near_cache_at_once():
 @pytest.mark.slow
 @virtual()
 async def test_keys_first_read_through_a_non_replica_still_get_invalidations():
-    """Two of five nodes own no copy of a key, and do not hear of its changes."""
+    """Two of five nodes own no replica of a key, and do not hear of its changes."""
     async with memory_cluster(5, **QUIET) as cluster, cluster.client() as writer:
         await writer.set_many(dict.fromkeys(KEYS, "old"))
         async with cluster.client("n1", near=LONG) as reader:

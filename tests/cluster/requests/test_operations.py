@@ -206,7 +206,7 @@ async def test_invalid_keys_and_values_raise_and_store_nothing():
 
 
 @virtual()
-async def test_equal_copies_are_read_without_a_single_write():
+async def test_equal_replicas_are_read_without_a_single_write():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set_many({f"key-{number}": number for number in range(20)}, consistency=ALL)
         before = [(await cluster.ask(n, "stats"))["replicator"] for n in cluster.names]

@@ -72,7 +72,7 @@ async def test_writing_back_many_large_values():
     async with memory_cluster(3, **SMALL, **alone) as cluster:
         items = {f"key-{number}": bytes([number]) * 30_000 for number in range(40)}
         hosts = cluster.names
-        await trio.sleep(1)  # until all nodes have heard that the copies of the others vote
+        await trio.sleep(1)  # until all nodes have heard that the replicas of the others vote
         cluster.network.faults.partition("n1", hosts[1:])
         async with cluster.only("n1", timeout=10) as cache:
             await cache.set_many(items, consistency=ONE)

@@ -89,7 +89,7 @@ async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how
             cluster.kill("n3")
         await delete_without(cluster, "n3")
         await ring_becomes(cluster, "n3")
-        assert cluster.logged("n2 warning the copies of n3 are void", "no longer help")
+        assert cluster.logged("n2 warning the replicas of n3 are void", "no longer help")
         assert "n3 cannot be reached" in (await cluster.ask("n1", "status"))["unsafe_reason"]
         await trio.sleep(PURGED_S)
         assert (await metric(cluster, "tombstone_bytes"))[:2] == [0, 0]
@@ -109,7 +109,7 @@ async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how
 
 
 @virtual()
-async def test_a_node_is_not_ready_until_it_has_its_copies_again():
+async def test_a_node_is_not_ready_until_it_has_its_replicas_again():
     async with filled() as cluster:
         cluster.kill("n3")
         await delete_without(cluster, "n3")
@@ -175,19 +175,19 @@ async def test_a_member_with_a_full_disk_is_void_and_returns_beside_another_full
 
 
 @virtual()
-async def test_a_member_keeps_its_copies_if_another_disk_fills_while_it_becomes_void():
+async def test_a_member_keeps_its_replicas_if_another_disk_fills_while_it_becomes_void():
     async with filled(**DISKS) as cluster:
         faults = cut_off(cluster, "n3")
         await delete_without(cluster, "n3")
         with trio.fail_after(60):
-            while not cluster.logged("the copies of n3 become void"):  # noqa: ASYNC110
+            while not cluster.logged("the replicas of n3 become void"):  # noqa: ASYNC110
                 await trio.sleep(0.005)
         cluster.disks["n2"].break_down(0, errno.ENOSPC)
         for fault in faults:
             fault.stop()
         await trio.sleep(STUCK_DISK_S + 3)
         assert cluster.logged("n1 info ring of epoch 3")
-        assert not cluster.logged("the copies of n3 are void")
+        assert not cluster.logged("the replicas of n3 are void")
 
 
 @pytest.mark.parametrize("is_lossy", [False, True])
@@ -379,7 +379,7 @@ async def test_errors_name_a_void_member_and_not_its_placeholder():
             cut_off(cluster, "n2")
             calls = (("get", "k"), ("set", "k", 1), ("incr", "n"), ("clear", "k"))
             errors += [await cluster.note("alone", cache, *call, timeout=0.5) for call in calls]
-    assert "(not n3; the copies of n3 no longer count after a long absence)" in str(errors[0])
+    assert "(not n3; the replicas of n3 no longer count after a long absence)" in str(errors[0])
     for error in errors:
         assert isinstance(error, ClusterError)
         assert "void:" not in str(error)

@@ -111,7 +111,7 @@ async def test_members_join_and_leave_and_nobody_has_to_say_when_it_is_done():
 async def test_a_join_is_cancelled_when_the_joining_node_stays_down():
     async with memory_cluster(3) as cluster:
         await ring_changes.add_guest(cluster, "n4")
-        cluster.network.faults.partition("n4", "n3")  # so that it cannot get all copies
+        cluster.network.faults.partition("n4", "n3")  # so that it cannot get all replicas
         assert (await change(cluster, "n1", "n1", "n2", "n3", "n4")).refused == ""
         cluster.kill("n4")
         began = trio.current_time()
@@ -175,7 +175,7 @@ async def test_a_node_that_starts_counts_only_once_it_knows_the_latest_ring():
         status = await status_of(cluster, "n2")
         assert (status.view.epoch, status.confirmed) == (1, False)
         assert cluster.logged(
-            "n2 warning the ring of epoch 1 may not be the latest: this node recovers its copies "
+            "n2 warning the ring of epoch 1 may not be the latest: this node recovers its replicas "
             "once it reaches n1"
         )
         faults.clear()

@@ -7,13 +7,13 @@ from actors.testing import virtual
 from tests.cluster.kit import ring_changes
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.repair.test_hints import let_back, missed_by
-from tests.cluster.ring.test_moving_copies import synced
+from tests.cluster.ring.test_moving_replicas import synced
 
 KEYS = [f"key-{number}" for number in range(40)]
 
 
 async def change(cluster, *members, **options):
-    """Change the ring to these members, who take over as soon as they have all copies."""
+    """Change the ring to these members, who take over as soon as they have all replicas."""
     await ring_changes.begin(cluster, *members, **options)
     await ring_changes.spread(cluster)
     await synced(cluster)

@@ -137,14 +137,14 @@ async def test_a_change_that_stands_still_says_for_whom_it_waits():
 
 
 async def transfer_left_s(cluster, name):
-    """Return a node's estimate of the seconds until its copies are complete."""
+    """Return a node's estimate of the seconds until its replicas are complete."""
     stats = await cluster.ask(name, "stats")
     (series,) = stats["metrics"]["hypercache_dist_transfer_left_seconds"]["series"]
     return series["value"]
 
 
 async def until_stable(cluster, name, epoch):
-    """Wait until the ring change is finished, and return the number of copies of each member."""
+    """Wait until the ring change is finished, and return the number of replicas of each member."""
     with trio.fail_after(60):
         while True:
             ring = await cluster.ask(name, "ring")

@@ -7,7 +7,7 @@ from actors.testing import virtual
 from cluster.client import Consistency
 from tests.cluster.kit import ring_changes
 from tests.cluster.kit.memory_cluster import memory_cluster
-from tests.cluster.ring.test_moving_copies import synced
+from tests.cluster.ring.test_moving_replicas import synced
 
 KEYS = [f"key-{number}" for number in range(40)]
 PAUSE_S = 0.002

@@ -17,7 +17,7 @@ from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
 from cluster.core.messages.paxos import RegisterAccept
 from cluster.core.owners.known_boots import KnownBoots
-from cluster.core.replicator.recovery.copy_judge import CopyJudge
+from cluster.core.replicator.recovery.replica_judge import ReplicaJudge
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import HybridClock, ballot
 from cluster.core.storage.record import make
@@ -277,7 +277,7 @@ async def test_acceptors_that_forgot_their_promises_refuse_earlier_ballots(holds
         await trio.sleep(SAVED_S)
         before = cluster["n1"].node.ledger.clock.last
         late = make(ballot(before + 1, cluster["n1"].node.boot), b"\x02late")
-        rule = patch.object(CopyJudge, "_refuse_earlier_ballots", lambda *_: None)
+        rule = patch.object(ReplicaJudge, "_refuse_earlier_ballots", lambda *_: None)
         with nullcontext() if holds else rule:
             await restart(cluster, *cluster.names)
             await cluster.serving()

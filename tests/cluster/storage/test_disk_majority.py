@@ -90,7 +90,7 @@ async def test_a_majority_serves_after_a_clean_stop_and_loses_nothing(nodes, awa
 
 @pytest.mark.slow
 @virtual(horizon_s=200)
-async def test_with_three_copies_on_five_nodes_all_keys_are_served_that_have_a_majority():
+async def test_with_three_replicas_on_five_nodes_all_keys_are_served_that_have_a_majority():
     async with with_disks(5) as cluster:
         await write(cluster, OLD)
         ring = await ring_of(cluster, "n1")
@@ -253,7 +253,7 @@ async def test_no_change_begins_while_most_disks_are_full():
 @WITH_THE_RULE
 @virtual(horizon_s=200)
 async def test_an_empty_node_takes_nothing_from_a_disk_that_another_node_refuses(holds):
-    with nullcontext() if holds else disk_bugs.loaded_copies_are_given_at_once():
+    with nullcontext() if holds else disk_bugs.loaded_replicas_are_given_at_once():
         async with with_disks() as cluster:
             await write(cluster, OLD)
             cut(cluster)

@@ -39,7 +39,7 @@ async def go_on_without_n3(cluster, **options):
 
 @pytest.mark.slow
 @virtual(horizon_s=200)
-async def test_a_copy_that_was_left_behind_votes_only_once_its_disk_says_so():
+async def test_a_replica_that_was_left_behind_votes_only_once_its_disk_says_so():
     """Otherwise it would count as one that has acknowledged nothing, after another crash."""
     async with with_disks() as cluster:
         await go_on_without_n3(cluster)
@@ -83,7 +83,7 @@ async def test_a_new_member_that_was_left_behind_gets_the_ring_after_the_announc
         await cluster.ask("n1", "change", join=["n4"])
         while (await ring_of(cluster, "n1")).epoch < 3:  # noqa: ASYNC110 - virtual
             await trio.sleep(0.01)
-        assert cluster["n4"].node.journal.upkeep.saved.state.copies.epoch == 2
+        assert cluster["n4"].node.journal.upkeep.saved.state.replicas.epoch == 2
         cut(cluster)
         await back(cluster, *NAMES)
         await trio.sleep(10)
@@ -112,7 +112,7 @@ async def test_a_discarded_journal_is_kept_though_the_node_crashes_before_it_is_
 
 @pytest.mark.slow
 @virtual(horizon_s=200)
-async def test_an_old_fence_does_not_destroy_the_last_copy_in_a_damaged_journal():
+async def test_an_old_fence_does_not_destroy_the_last_replica_in_a_damaged_journal():
     async with with_disks() as cluster:
         await go_on_without_n3(cluster)
         await back(cluster, "n3")

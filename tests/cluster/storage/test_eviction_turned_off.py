@@ -41,7 +41,7 @@ async def save_partitions_again(cache):
 
 
 async def turn_eviction_off(cluster, options):
-    """Restart n1 and n2 twice. They stop cleanly: after a crash of both, n3 discards its copies."""
+    """Restart n1 and n2 twice. They stop cleanly: after a crash of both, n3 drops its replicas."""
     for name in ("n1", "n2", "n1", "n2"):
         await cluster.stop(name)
         await cluster.start(name, seeds=NODES, **options)

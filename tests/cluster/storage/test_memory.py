@@ -170,7 +170,7 @@ async def test_popular_keys_survive_eviction_when_their_first_owner_restarts():
     """The restarted owner learns from the others what is popular, and takes no missing key for
     evicted.
 
-    Recovering its copies takes so long that much is evicted meanwhile.
+    Recovering its replicas takes so long that much is evicted meanwhile.
     """
     options = DROPPING | {"memory_max_bytes": LIMIT // 3, "value_max_bytes": LIMIT // 50}
     options |= {"frame_max_bytes": 1 << 16}
@@ -361,7 +361,7 @@ async def test_writers_that_are_too_fast_are_slowed_and_the_limit_holds():
 
 @pytest.mark.swarm
 @virtual(horizon_s=1000)
-async def test_comparing_copies_does_not_fill_a_node_beyond_its_limit():
+async def test_comparing_replicas_does_not_fill_a_node_beyond_its_limit():
     """The third node has half the memory of the others, and does not evict."""
     limit = LIMIT // 5
     async with empty_cluster() as cluster:

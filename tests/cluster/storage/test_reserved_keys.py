@@ -316,7 +316,7 @@ async def test_what_was_acknowledged_outlasts_power_cuts(seed):
 @pytest.mark.parametrize("holds", [True, False], ids=["rule", "planted bug"])
 @pytest.mark.parametrize(
     ("slow", "bug"),
-    [("n1", disk_bugs.own_copies_count_unsaved), ("n2", disk_bugs.owners_answer_unsaved)],
+    [("n1", disk_bugs.own_replicas_count_unsaved), ("n2", disk_bugs.owners_answer_unsaved)],
 )
 @virtual(horizon_s=100)
 async def test_each_of_the_two_owners_that_acknowledge_has_it_on_its_disk(slow, bug, holds):
@@ -336,7 +336,7 @@ async def test_each_of_the_two_owners_that_acknowledge_has_it_on_its_disk(slow, 
 
 @pytest.mark.slow
 @virtual(horizon_s=100)
-async def test_a_superseded_copy_keeps_them():
+async def test_a_superseded_replica_keeps_them():
     """Else a page would be on fewer disks than have acknowledged it, until it is pulled again."""
     async with memory_cluster(boots_max=3, **DISKS) as cluster:
         assert await ReservedSession(cluster, "n3").write(PAGES) is None

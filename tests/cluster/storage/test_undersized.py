@@ -152,7 +152,7 @@ async def test_it_evicts_and_serves_once_a_larger_owner_is_gone(monkeypatch, was
 
 
 async def members(cluster):
-    """Return the members that hold copies, in a ring that must be stable."""
+    """Return the members that hold replicas, in a ring that must be stable."""
     ring = await cluster.ask("n2", "ring")
     assert not ring["change"]
     return [each["id"] for each in ring["nodes"] if not each["void"]]
@@ -216,7 +216,7 @@ async def test_a_change_that_needs_it_is_refused_with_advice_that_works(votes, l
 
 
 @virtual()
-async def test_it_is_replaced_while_it_runs_if_its_copies_vote():
+async def test_it_is_replaced_while_it_runs_if_its_replicas_vote():
     async with memory_cluster(3, **OPTIONS) as cluster:
         await fill_small_node(cluster, votes=True)
         await cluster.ask("n2", "change", replace="n1=n4")

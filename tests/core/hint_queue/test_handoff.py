@@ -26,9 +26,9 @@ SHIFT = partition_shift(PARTITIONS)
 TTL_S = 100.0
 
 
-def view(*ids, copies=3, epoch=1):
+def view(*ids, replicas=3, epoch=1):
     members = tuple(RingMember(each, f"{each}:1") for each in ids)
-    return RingView(epoch, members, PARTITIONS, copies)
+    return RingView(epoch, members, PARTITIONS, replicas)
 
 
 def record(number, size=10):
@@ -138,7 +138,7 @@ def test_one_batch_at_a_time_and_clients_in_between():
 
 def test_only_so_many_peers_at_once():
     ids = [f"n{number}" for number in range(1, 9)]
-    ring = view(*ids, copies=8)
+    ring = view(*ids, replicas=8)
     world = World(ring)
     for node in ids[1:]:
         world.hints.peer_up(node, world.now)

@@ -1,4 +1,4 @@
-"""Hints while the ring changes: they are for owners of either table, and read from local copies."""
+"""Hints while the ring changes: for owners of either table, and read from local replicas."""
 
 import pytest
 from hypothesis import settings

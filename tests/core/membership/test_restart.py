@@ -19,9 +19,9 @@ ring = lru_cache(view_of)
 @st.composite
 def worlds(draw):
     """Draw a ring, the reachable nodes, and the recovering ones."""
-    nodes, copies = draw(st.integers(1, 7)), draw(st.integers(1, 5))
+    nodes, replicas = draw(st.integers(1, 7)), draw(st.integers(1, 5))
     ids = st.sets(st.sampled_from([f"n{each}" for each in range(1, nodes + 1)]))
-    return ring(nodes, copies), draw(ids) | {"n1"}, draw(ids)
+    return ring(nodes, replicas), draw(ids) | {"n1"}, draw(ids)
 
 
 def left_of(row, reachable, recovering):
@@ -57,31 +57,31 @@ def test_obstacles_name_only_nodes_that_a_quorum_needs(world):
 
 
 @pytest.mark.parametrize(
-    ("nodes", "copies", "away", "recovering", "told"),
+    ("nodes", "replicas", "away", "recovering", "told"),
     [
         (3, 3, "", "", ""),
         (3, 3, "n2", "", "n2 cannot be reached"),
-        (3, 3, "", "n2", "copies are being recovered at n2"),
-        (3, 3, "n2", "n2 n3", "n2 cannot be reached; copies are being recovered at n3"),
+        (3, 3, "", "n2", "replicas are being recovered at n2"),
+        (3, 3, "n2", "n2 n3", "n2 cannot be reached; replicas are being recovered at n3"),
         (3, 3, "", "n1", ""),
         (4, 4, "", "", ""),
         (5, 5, "n2", "", ""),
-        (5, 5, "n2", "n3", "n2 cannot be reached; copies are being recovered at n3"),
+        (5, 5, "n2", "n3", "n2 cannot be reached; replicas are being recovered at n3"),
         (2, 3, "", "", "keys have two copies, and are unavailable at QUORUM until it is back"),
         (3, 2, "", "", "keys have two copies, and are unavailable at QUORUM until it is back"),
         (1, 3, "", "", "it holds the only copy of keys, which would be lost"),
         (3, 1, "", "", "it holds the only copy of keys, which would be lost"),
     ],
 )
-def test_obstacles_describe_why_a_node_may_not_stop(nodes, copies, away, recovering, told):
-    view = ring(nodes, copies)
+def test_obstacles_describe_why_a_node_may_not_stop(nodes, replicas, away, recovering, told):
+    view = ring(nodes, replicas)
     reachable = {each.id for each in view.members} - {*away.split()}
     assert "; ".join(obstacles("n1", view, reachable, {*recovering.split()}, {})) == told
 
 
-@pytest.mark.parametrize(("nodes", "copies"), [(1, 3), (3, 1)])
-def test_the_only_copy_is_not_lost_with_a_disk(nodes, copies):
-    [reason] = obstacles("n1", ring(nodes, copies), {"n1"}, set(), {}, has_disk=True)
+@pytest.mark.parametrize(("nodes", "replicas"), [(1, 3), (3, 1)])
+def test_the_only_replica_is_not_lost_with_a_disk(nodes, replicas):
+    [reason] = obstacles("n1", ring(nodes, replicas), {"n1"}, set(), {}, has_disk=True)
     assert reason == "it holds the only copy of keys, which are unavailable until it is back"
 
 
@@ -115,7 +115,7 @@ def test_a_void_member_is_no_replica_even_if_it_is_reachable():
     change = change_without(ring(3), {"n3"})
     view = RingView.of(finish(begin(ring(3).spec, change.target, removed=change.removed)))
     found = obstacles("n1", view, {"n1", "n2", "n3"}, set(), {})
-    assert found == ["copies are being recovered at n3"]
+    assert found == ["replicas are being recovered at n3"]
 
 
 def test_a_node_that_owns_nothing_may_stop():

@@ -1,7 +1,7 @@
-"""A model of one partition whose owners change, under random faults, around `VotingCopies`.
+"""A model of one partition whose owners change, under random faults, around `VotingReplicas`.
 
-The product's classes decide what a node keeps of its copy, when the copy has a vote, and when it
-takes writes. The rest is minimal: a list decides the rings, coordinators count by the rules of
+The product's classes decide what a node keeps of its replica, when the replica has a vote, and when
+it takes writes. The rest is minimal: a list decides the rings, coordinators count by the rules of
 `docs/protocol`, and a page holds the whole partition, which is one key. Time is the number of
 steps. A schedule is drawn from its seed. In each step a message arrives (late, twice or never), a
 node adopts a later ring, pulls, restarts or purges a delete, or the next ring is decided.
@@ -15,7 +15,7 @@ from typing import Any
 import attrs
 
 from cluster.core.messages.operations import NonVoting
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas
 from cluster.core.values import quorum
 
 NODES = "abcdef"
@@ -33,7 +33,7 @@ class Rows:
 
 @attrs.frozen
 class Ring:
-    """The parts of a ring that `VotingCopies` needs, with one partition."""
+    """The parts of a ring that `VotingReplicas` needs, with one partition."""
 
     epoch: int
     table_number: int
@@ -83,7 +83,7 @@ class Node:
     boot: int = 1
     ring: Ring | None = None
     confirmed: bool = True
-    voting: VotingCopies = attrs.field(init=False)
+    voting: VotingReplicas = attrs.field(init=False)
     held: int = 0
     """The stamp of the record that it holds: even ones are values, odd ones are deletes; 0:
     nothing.
@@ -91,12 +91,12 @@ class Node:
     boots: dict[str, int] = attrs.field(factory=dict)
     heard: dict[str, PulledFrom] = attrs.field(factory=dict)
     equal: dict[str, list[int]] = attrs.field(factory=dict)
-    """For each other owner, when both copies were found equal while there was a tombstone to
+    """For each other owner, when both replicas were found equal while there was a tombstone to
     purge.
     """
 
     def __attrs_post_init__(self) -> None:
-        self.voting = VotingCopies(self.name, 1)
+        self.voting = VotingReplicas(self.name, 1)
 
     def is_current(self, node: str, boot: int) -> bool:
         return boot >= self.boots.get(node, 0)
@@ -294,7 +294,7 @@ class World:
             if not node.confirmed:
                 self.adopt(node, self.last, confirmed=True)
 
-    # ------------------------------------------------------------------ copies
+    # ------------------------------------------------------------------ replicas
 
     def pull(self) -> None:
         node = self.rng.choice(list(self.nodes.values()))
@@ -352,7 +352,7 @@ class World:
             self.nodes[other].voting.accept_writes(one)
 
     def compare(self) -> None:
-        """Compare the copies of two owners, if they are connected and have the same ring."""
+        """Compare the replicas of two owners, if they are connected and have the same ring."""
         node = self.nodes[self.rng.choice(self.last.owners)]
         ring = node.ring
         if ring is None or node.name not in ring.owners or len(ring.owners) == 1:
@@ -362,7 +362,7 @@ class World:
             self.compare_with(node, other, ring)
 
     def compare_with(self, node: Node, other: Node, ring: Ring) -> None:
-        """Repair the older of two copies; purge a delete if that is proven to be safe."""
+        """Repair the older of two replicas; purge a delete if that is proven to be safe."""
         if node.voting.incomplete or other.voting.incomplete:
             return
         if self.without != "nothing forgotten" and ring.owner_sets[0][0] != ring.owner_sets[0][1]:
@@ -510,14 +510,14 @@ class World:
             self.settle()
         for node in self.nodes.values():
             if node.held and node.name not in self.last.current:
-                raise ViolationError(f"{node.name} holds a copy and is no owner")
+                raise ViolationError(f"{node.name} holds a replica and is no owner")
         newest = max(self.nodes[each].held for each in self.last.current)
         self.check(newest, self.done)
         if not self.restarts:
             self.check(newest, self.done_at_one)
 
     def settle(self) -> None:
-        """Let every node adopt the last ring and pull its copies."""
+        """Let every node adopt the last ring and pull its replicas."""
         for node in self.nodes.values():
             if node.ring is not self.last:
                 self.adopt(node, self.last, confirmed=True)
@@ -529,7 +529,7 @@ class World:
                             self.on_pull(node.name, node.boot, self.last, source)
             self.arrive()
         if any(each.voting.recovering_bits or each.voting.unsynced for each in self.nodes.values()):
-            raise ViolationError("a copy never comes to count")
+            raise ViolationError("a replica never comes to count")
 
     def arrive(self) -> None:
         """Deliver all messages that are on their way, the last one first."""

@@ -23,8 +23,8 @@ def lacks(row, reachable, recovering=()):
 
 
 @given(st.integers(1, 7), st.integers(1, 5), NODES, NODES)
-def test_each_partition_needs_a_majority_of_its_owners(nodes, copies, reachable, recovering):
-    view = ring(nodes, copies)
+def test_each_partition_needs_a_majority_of_its_owners(nodes, replicas, reachable, recovering):
+    view = ring(nodes, replicas)
     expected = sum(lacks(row, reachable, recovering) for row in view.table.rows)
     assert partitions_without_quorum(view, reachable, recovering) == expected
 

@@ -49,9 +49,9 @@ def test_a_read_meets_every_write_of_its_epoch_and_of_the_ones_beside_it(
         (holders, late), (asked, also_late) = done, complete
         both = holders & asked
         if "after" not in (written, reading):
-            assert (both & {*current}) - late - also_late, "a copy that counts in the old table"
+            assert (both & {*current}) - late - also_late, "a replica that counts in the old table"
         if "before" not in (written, reading):
-            assert both & {*target}, "a copy that is there when the target takes over"
+            assert both & {*target}, "a replica that is there when the target takes over"
 
 
 @pytest.mark.parametrize(

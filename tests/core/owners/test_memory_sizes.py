@@ -53,7 +53,7 @@ def test_a_high_weight_does_not_make_a_node_with_the_same_limit_undersized():
     assert not beside(*[100] * 11).is_undersized(ring(12, own_weight=4.0))
 
 
-def test_a_peer_with_a_raised_limit_is_larger_once_it_has_its_copies():
+def test_a_peer_with_a_raised_limit_is_larger_once_it_has_its_replicas():
     sizes = beside(900, 100)
     sizes.hear("n3", 900, is_recovering=True)
     assert not sizes.is_undersized(ring(3))
@@ -61,7 +61,7 @@ def test_a_peer_with_a_raised_limit_is_larger_once_it_has_its_copies():
     assert sizes.is_undersized(ring(3))
 
 
-def test_copies_are_left_only_to_peers_that_were_heard():
+def test_replicas_are_left_only_to_peers_that_were_heard():
     assert not beside(900, 900, 900, None).is_surely_undersized(ring(5))
     assert beside(900, 900).is_surely_undersized(ring(3))
 

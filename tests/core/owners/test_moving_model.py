@@ -7,8 +7,8 @@ Each rule has a written schedule that needs it. A search shows that random sched
 import attrs
 import pytest
 
-from cluster.core.owners import local_copies, voting_copies
-from cluster.core.owners.voting_copies import VotingCopies, VotingRule, sources_needed
+from cluster.core.owners import local_replicas, voting_replicas
+from cluster.core.owners.voting_replicas import VotingReplicas, VotingRule, sources_needed
 from tests.core.owners.moving_world import (
     LIFE,
     TTL,
@@ -34,36 +34,36 @@ def test_with_all_rules_no_promise_is_broken(seeds):
 
 
 def keep_everything(node, view, _, old):
-    """A node that held a copy of the partition keeps it, whatever happened in between."""
-    new = local_copies.begin(node, view)
+    """A node that held a replica of the partition keeps it, whatever happened in between."""
+    new = local_replicas.begin(node, view)
     kept = old.held & new.held
     return attrs.evolve(new, recovering=new.recovering & ~kept), old.held & ~new.held
 
 
 def trust_common_owners(node, view):
     """A node that owns the partition in both tables counts as complete."""
-    copies = begin(node, view)
-    return attrs.evolve(copies, unpulled=copies.unpulled & ~copies.current)
+    replicas = begin(node, view)
+    return attrs.evolve(replicas, unpulled=replicas.unpulled & ~replicas.current)
 
 
 def sync_from_some(self, partition, owners, valid):
     """Finish after pulling from as few voting owners as a restarted node needs."""
-    copies = self._copies
+    replicas = self._replicas
     votes = sum(not each.recovering for each in valid.values())
-    if votes + (copies.current & ~copies.recovering) < sources_needed(owners):
+    if votes + (replicas.current & ~replicas.recovering) < sources_needed(owners):
         return None
-    self._set(attrs.evolve(copies, unpulled=0))
+    self._set(attrs.evolve(replicas, unpulled=0))
     return VotingRule.QUORUM
 
 
-begin = local_copies.begin
+begin = local_replicas.begin
 PLANTED = {
-    "a copy belongs to a table": [(voting_copies, "carry_over", keep_everything)],
+    "a replica belongs to a table": [(voting_replicas, "carry_over", keep_everything)],
     "owners in both tables sync": [
-        (local_copies, "begin", trust_common_owners),
-        (voting_copies, "begin", trust_common_owners),
+        (local_replicas, "begin", trust_common_owners),
+        (voting_replicas, "begin", trust_common_owners),
     ],
-    "every owner is pulled from": [(VotingCopies, "_sync", sync_from_some)],
+    "every owner is pulled from": [(VotingReplicas, "_sync", sync_from_some)],
 }
 
 
@@ -116,7 +116,7 @@ class Written:
         world.adopt(world.nodes[name], world.last, confirmed=True)
 
     def pull(self, name, *sources):
-        """Let a node pull the copies of these owners."""
+        """Let a node pull the replicas of these owners."""
         world, node = self.world, self.world.nodes[name]
         for source in sources:
             world.on_pull(name, node.boot, node.ring, source)
@@ -165,7 +165,7 @@ def the_last_source_alone_has_a_write(without):
 
 
 def a_restarted_owner_hears_old_rings_first(without):
-    """It was the only owner once, so by the first ring it has no copy to pull."""
+    """It was the only owner once, so by the first ring it has no replica to pull."""
     written = Written(without, "a")
     world = written.world
     written.decide(Ring(2, 1, ("a",), FOUNDED.current), *"abc")
@@ -186,7 +186,7 @@ def a_restarted_owner_hears_old_rings_first(without):
 SCHEDULES = {
     "own epoch only": lambda without: a_write_misses_the_new_owner(without, None),
     "both tables": lambda without: a_write_misses_the_new_owner(without, TO_D),
-    "a copy belongs to a table": a_restarted_owner_hears_old_rings_first,
+    "a replica belongs to a table": a_restarted_owner_hears_old_rings_first,
     "owners in both tables sync": the_remaining_owner_has_missed_a_write,
     "every owner is pulled from": the_last_source_alone_has_a_write,
     "confirm": a_restarted_owner_hears_old_rings_first,
@@ -257,7 +257,7 @@ def test_a_recovering_owner_learns_of_earlier_restarts_from_its_sources(without,
     for name, sources in (("a", "bcd"), ("b", "cde")):
         written.restart(name)
         written.pull(name, *sources)
-        assert not world.nodes[name].voting.recovering_bits, "its copy counts"
+        assert not world.nodes[name].voting.recovering_bits, "its replica counts"
     world.apart = {writer, "b", "e"}
     written.ask_again(0)
     assert [name for name in "abcde" if world.nodes[name].held] == ["b", "e"]

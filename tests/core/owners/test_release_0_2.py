@@ -65,9 +65,9 @@ def test_the_refusals_of_old_owners_are_sure_only_while_they_remember(late_ms, r
 
 
 @pytest.mark.parametrize(("age_ms", "is_written_back"), [(10, True), (YOUNG_MS + 10, False)])
-def test_the_copy_of_such_an_owner_does_not_count_for_young_records(age_ms, is_written_back):
+def test_the_replica_of_such_an_owner_does_not_count_for_young_records(age_ms, is_written_back):
     record = rec.make(stamp((NOW_MS - age_ms) << COUNTER_BITS, 1), b"\x01v")
-    round_ = ReadRound(1, ("n1", "n2", "n3"), 2, 2, keys=[b"k"], copies=[record])
+    round_ = ReadRound(1, ("n1", "n2", "n3"), 2, 2, keys=[b"k"], replicas=[record])
     round_.answer_own("n1", 1, 0, ())
     round_.left_out.note([("n3", 390)], NOW_MS)
     round_.answer("n3", ReplicaReadReply(1, 1, 1, [], [], left_out=[("n3", 10)]), NOW_MS)

@@ -137,7 +137,7 @@ def test_both_tables_have_to_be_reached():
     assert route.current_only.serves[Level.ONE]
 
 
-def test_copies_of_a_node_that_has_not_made_sure_of_the_ring_do_not_count():
+def test_replicas_of_a_node_that_has_not_made_sure_of_the_ring_do_not_count():
     made = routes(3)
     assert made.route(0).reachable == 1
     made.confirmed = False
@@ -147,7 +147,7 @@ def test_copies_of_a_node_that_has_not_made_sure_of_the_ring_do_not_count():
     assert made.route(0).votes
 
 
-def test_a_target_owner_that_recovers_its_copy_counts_where_it_is_going_to_be():
+def test_a_target_owner_that_recovers_its_replica_counts_where_it_is_going_to_be():
     made = routes(3, own="n2")
     made.peer_up("n1", 1)
     made.set_recovering("n2", (1 << 256) - 1)

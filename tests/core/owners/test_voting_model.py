@@ -35,14 +35,14 @@ class Owner:
     knows: tuple[int, int, int] = (0, 0, 0)
     """The newest boot of each owner that this one knows."""
     pulled: tuple[int | None, int | None, int | None] = (None, None, None)
-    """For each other owner, the boot from which this one has pulled its copy; None: not yet."""
+    """For each other owner, the boot from which this one has pulled its replica; None: not yet."""
 
 
 @attrs.frozen(cache_hash=True)
 class State:
     owners: tuple[Owner, Owner, Owner] = (Owner(), Owner(), Owner())
     acks: frozenset[tuple[int, int, bool, tuple[int, int, int]]] = frozenset()
-    """Acks that may still arrive: the owner, its boot, whether its copy voted, and the boots it
+    """Acks that may still arrive: the owner, its boot, whether its replica voted, and the boots it
     knew.
     """
     counted: frozenset[tuple[int, int]] = frozenset()

@@ -1,11 +1,11 @@
-"""Copies that are being recovered take writes but do not vote, and a restart voids earlier
+"""Replicas that are being recovered take writes but do not vote, and a restart voids earlier
 votes.
 """
 
 import attrs
 
 from cluster.core.messages.operations import FailureCode, Refused, ReplicaWriteReply
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import Cluster
 
@@ -16,7 +16,7 @@ NOBODY = 0
 def recovering(cluster, *nodes):
     """Let these nodes recover everything, without the others knowing."""
     for node in nodes:
-        voting = VotingCopies(node, 256)
+        voting = VotingReplicas(node, 256)
         voting.enter_ring(cluster.view, 1, {})
         cluster.nodes[node].replica._voting = voting
 
@@ -27,7 +27,7 @@ def recovered(cluster, *nodes):
 
 
 def tell(cluster, node, about, bits):
-    """Set which copies of a node are recovering, as another node or that node itself sees it."""
+    """Set which replicas of a node are recovering, as another node or that node itself sees it."""
     told = cluster.nodes[node]
     told.coordinator.set_recovering(about, bits)
     cluster.pump(told)
@@ -84,7 +84,7 @@ def test_a_write_is_unavailable_at_once_if_a_majority_is_recovering():
     write = cluster.write("n1", {b"k": b"v"})
     failure = cluster.reply(write)
     assert failure.code is FailureCode.UNAVAILABLE
-    assert "1 can be reached, where copies are being recovered at n2, n3" in failure.message
+    assert "1 can be reached, where replicas are being recovered at n2, n3" in failure.message
     assert cluster.sent == []
 
 
@@ -103,7 +103,7 @@ def test_a_read_asks_another_owner_at_once_and_fails_at_once_if_there_is_none():
     assert failure_of(cluster.reply(read)) is FailureCode.UNAVAILABLE
 
 
-def test_the_own_copy_of_a_coordinator_that_recovers_is_no_answer_and_no_ack():
+def test_the_own_replica_of_a_coordinator_that_recovers_is_no_answer_and_no_ack():
     cluster = Cluster()
     cluster.write("n2", {b"k": b"v"}, Level.ALL)
     cluster.run(0.1)

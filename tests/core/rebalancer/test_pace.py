@@ -1,4 +1,4 @@
-"""How fast the target owners pull copies during a ring change."""
+"""How fast the target owners pull replicas during a ring change."""
 
 from itertools import pairwise
 
@@ -27,7 +27,7 @@ def play(pace, seconds, took_s, **how):
 
 
 @pytest.mark.parametrize("took_s", [0.0005, 0.002, 0.005])
-def test_while_clients_ask_copies_take_a_small_share_of_the_time_whatever_a_page_takes(took_s):
+def test_while_clients_ask_replicas_take_a_small_share_of_the_time_whatever_a_page_takes(took_s):
     played = play(MovePace(), 60.0, lambda _: took_s)
     busy_s = sum(merged - asked for asked, merged in played)
     assert busy_s / 60.0 == pytest.approx(1 / REST_FACTOR, rel=0.02)

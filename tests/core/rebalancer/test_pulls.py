@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.source_queue import ASK_AGAIN_S
 from cluster.core.replicator.paxos.acceptor import Acceptor
@@ -39,12 +39,12 @@ def record_of(text):
 
 
 class Source:
-    """A peer to pull from: its table, and whether its copies vote."""
+    """A peer to pull from: its table, and whether its replicas vote."""
 
     def __init__(self, node, view, boot=1, *, warm=True):
         self.node, self.boot, self.view = node, boot, view
         self.table = RecordTable(PARTITIONS)
-        self.voting = VotingCopies(node, PARTITIONS)
+        self.voting = VotingReplicas(node, PARTITIONS)
         self.voting.enter_ring(view, 1, {})
         if warm:
             self.warm()
@@ -67,13 +67,13 @@ class Source:
 class World:
     """A node that pulls, and its sources; the test does the replicator's part."""
 
-    def __init__(self, nodes=3, *, page_bytes=256 * 1024, copies=3, sources_max=SOURCES_MAX):
-        self.view = view_of(nodes, copies)
+    def __init__(self, nodes=3, *, page_bytes=256 * 1024, replicas=3, sources_max=SOURCES_MAX):
+        self.view = view_of(nodes, replicas)
         self.now = 10.0
         self.sources = {f"n{n}": Source(f"n{n}", self.view) for n in range(2, nodes + 1)}
         ids = itertools.count(1)
         self.pulls = Pulls(OWN, lambda: next(ids), page_bytes=page_bytes, sources_max=sources_max)
-        self.voting = VotingCopies(OWN, PARTITIONS)
+        self.voting = VotingReplicas(OWN, PARTITIONS)
         self.table = RecordTable(PARTITIONS)
         self.known = {}
         self.how = {}
@@ -164,7 +164,7 @@ def test_keys_that_both_sources_hold_are_pulled_about_once():
 @pytest.mark.slow
 @pytest.mark.parametrize("slow", ["n2", "n3", "n4"])
 def test_keys_that_all_sources_hold_are_pulled_about_once_despite_a_slow_one(slow):
-    world = World(4, copies=4)
+    world = World(4, replicas=4)
     for source in world.sources.values():
         source.put(*texts(20_000))
     world.begin()
@@ -204,7 +204,7 @@ def test_writes_acknowledged_by_two_owners_during_a_pull_all_arrive():
 
 
 @pytest.mark.parametrize(("nodes", "sources_max"), [(3, 4), (3, 1), (8, 4)])
-def test_copies_are_completed_at_the_pace_of_the_pull(nodes, sources_max):
+def test_replicas_are_completed_at_the_pace_of_the_pull(nodes, sources_max):
     world = World(nodes, page_bytes=1024, sources_max=sources_max)
     for source in world.sources.values():
         source.put(*texts(3000))
@@ -247,7 +247,7 @@ def test_pages_are_cut_and_go_on_where_they_ended():
 
 def one_partition_in_pages(nodes):
     """A world in which only one partition is wanted. n2 has sent the first of its many pages."""
-    world = World(nodes, page_bytes=64, copies=nodes)
+    world = World(nodes, page_bytes=64, replicas=nodes)
     keys = [key for key in texts(5000, "k" * 300) if world.view.partition_of(key) == 0]
     for source in world.sources.values():
         source.put(*keys)
@@ -342,7 +342,7 @@ def test_owners_that_are_recovering_too_give_what_they_have_once_all_are_there()
 
 
 def test_a_source_that_was_recovering_is_asked_again_later():
-    world = World(nodes=5, copies=5)
+    world = World(nodes=5, replicas=5)
     world.sources["n2"] = Source("n2", world.view, warm=False)
     world.begin("n2", "n3", "n4")
     for _ in range(10):

@@ -4,7 +4,7 @@ import attrs
 import pytest
 
 from cluster.core.messages.transfer import TransferRead, TransferReply
-from cluster.core.owners.voting_copies import PulledFrom
+from cluster.core.owners.voting_replicas import PulledFrom
 from cluster.core.rebalancer.remote_source import MergingPage, NoRequest, RemoteSource
 from cluster.core.rebalancer.source_queue import ASK_AGAIN_S, SourceQueue
 

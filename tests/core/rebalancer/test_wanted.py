@@ -1,6 +1,6 @@
 """The wanted partitions: which answers count, and when a partition is reported."""
 
-from cluster.core.owners.voting_copies import PulledFrom
+from cluster.core.owners.voting_replicas import PulledFrom
 from cluster.core.rebalancer.wanted import REPORT_AGAIN_S, Pulled, WantedPartitions
 from tests.core.replicator.replication.coordination import view_of
 

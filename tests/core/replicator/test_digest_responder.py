@@ -83,7 +83,7 @@ def test_an_equal_root_is_answered_by_nothing_and_any_other_by_all_roots():
     assert len(world.ask(0, [], world.root + 1).sums) == 8 * len(SHARED)
 
 
-def test_a_recovering_copy_is_never_equal_and_says_so():
+def test_a_recovering_replica_is_never_equal_and_says_so():
     world = World(recovering=lambda: 1 << SHARED[0] | 1 << SHARED[9])
     fold(world.table)
     answer = world.ask(0, [], world.root)

@@ -58,7 +58,7 @@ def test_every_ring_of_a_change_crosses_the_wire():
     assert len(digests) == 4
 
 
-def test_a_member_that_replaces_another_by_its_seat_takes_just_its_copies():
+def test_a_member_that_replaces_another_by_its_seat_takes_just_its_replicas():
     changing = begin(FOUNDED, [A, B, attrs.evolve(D, placement_id="c")], removed=["c"])
     before, after = RingView.of(FOUNDED).table.rows, RingView.of(finish(changing)).table.rows
     assert [tuple("d" if each == "c" else each for each in row) for row in before] == [*after]

@@ -28,8 +28,8 @@ def member(name, **details):
     return RingMember(name, f"{name}.example:7946", **details)
 
 
-def ring_of(names="abc", copies=3):
-    return RingSpec(1, tuple(map(member, names)), PARTITIONS, copies)
+def ring_of(names="abc", replicas=3):
+    return RingSpec(1, tuple(map(member, names)), PARTITIONS, replicas)
 
 
 def known(names="abcdefgh", silent="", **details):
@@ -60,12 +60,12 @@ def test_a_join_shows_what_the_new_one_gets():
     assert made.epoch == 1
     assert made.target.joining == ("d",)
     new = made.loads[-1]
-    assert (new.node, new.copies, new.held_bytes) == ("d", 0, 0)
-    assert new.copies_after == new.receives == made.moves == made.moves_least
-    assert new.copies_after == pytest.approx(256 * 3 / 4, rel=0.06)
-    assert new.held_bytes_after == made.moved_bytes == round(new.copies_after * 30 * MIB / 256)
+    assert (new.node, new.replicas, new.held_bytes) == ("d", 0, 0)
+    assert new.replicas_after == new.receives == made.moves == made.moves_least
+    assert new.replicas_after == pytest.approx(256 * 3 / 4, rel=0.06)
+    assert new.held_bytes_after == made.moved_bytes == round(new.replicas_after * 30 * MIB / 256)
     assert [each.receives for each in made.loads[:3]] == [0, 0, 0]
-    assert sum(each.copies_after for each in made.loads) == 256 * 3
+    assert sum(each.replicas_after for each in made.loads) == 256 * 3
     assert sum(each.primaries_after for each in made.loads) == 256
 
 
@@ -81,10 +81,10 @@ changes = st.builds(
 @pytest.mark.slow
 @settings(max_examples=40, deadline=None)
 @given(changes, st.integers(1, 4))
-def test_a_plan_matches_the_placement_tables_before_and_after(change, copies):
+def test_a_plan_matches_the_placement_tables_before_and_after(change, replicas):
     join, leave, remove, weights = change
     weights = {each: weight for each, weight in weights.items() if each not in leave | remove}
-    ring, reports = ring_of("abcde", copies), known(silent=remove)
+    ring, reports = ring_of("abcde", replicas), known(silent=remove)
     if not (join or leave or remove or weights):
         return
     wish = ChangeRequest(join=join, leave=leave, remove=remove, weights=weights)
@@ -92,8 +92,8 @@ def test_a_plan_matches_the_placement_tables_before_and_after(change, copies):
     target = made.target.members
     assert {each.id for each in target} == (set("abcde") | join) - leave - remove
     assert {each.id: each.weight for each in target if each.id in weights} == weights
-    before = place(map(_placed, ring.members), PARTITIONS, copies)
-    after = place(map(_placed, target), PARTITIONS, copies)
+    before = place(map(_placed, ring.members), PARTITIONS, replicas)
+    after = place(map(_placed, target), PARTITIONS, replicas)
     arriving = [
         (partition, owner)
         for partition in range(PARTITIONS)
@@ -103,8 +103,8 @@ def test_a_plan_matches_the_placement_tables_before_and_after(change, copies):
     assert made.moves == len(arriving) >= made.moves_least
     for load in made.loads:
         assert load.receives == sum(owner == load.node for _, owner in arriving)
-        assert load.copies == before.copies().get(load.node, 0)
-        assert load.copies_after == after.copies().get(load.node, 0)
+        assert load.replicas == before.replicas().get(load.node, 0)
+        assert load.replicas_after == after.replicas().get(load.node, 0)
         assert load.primaries_after == after.primaries().get(load.node, 0)
     lost = [row for row in before.rows if len(remove.intersection(row)) > len(row) // 2]
     assert made.lost_partitions == len(lost)
@@ -116,13 +116,13 @@ def _placed(each):
 
 
 @pytest.mark.parametrize("silent", ["", "c"])
-def test_a_machine_is_replaced_with_only_its_copies_moved(silent):
+def test_a_machine_is_replaced_with_only_its_replicas_moved(silent):
     ring = ring_of("abcde")
     made = planned(ring, ChangeRequest(replace={"c": "x"}), known("abcdex", silent=silent))
     assert made.target.joining == ("x",)
     assert (made.target.removed, made.target.leaving) == (("c",), ()) if silent else ((), ("c",))
     loads = {each.node: each for each in made.loads}
-    assert loads["x"].receives == loads["c"].copies == made.moves
+    assert loads["x"].receives == loads["c"].replicas == made.moves
     assert {each.placement_id for each in made.target.members} == set("abcde")
 
 
@@ -171,7 +171,7 @@ def test_a_node_is_weighed_as_it_runs_or_as_is_said():
         ),
         ({"join": "d"}, known(silent="ab"), NotNowError, "of 3 only 1 can be .*: start a, b again"),
         ({"leave": "x"}, known(), ChangeRefusedError, "x is no member; these are: a, b, c"),
-        ({"leave": "c"}, known(), ChangeRefusedError, "2 instead of 3 copies.*--force"),
+        ({"leave": "c"}, known(), ChangeRefusedError, "2 instead of 3 replicas.*--force"),
         ({"leave": "abc"}, known(), ChangeRefusedError, "nobody would be left"),
         ({"leave": "c"}, known(silent="c"), NotNowError, "hypercache plan remove c"),
         ({"remove": "c"}, known(), ChangeRefusedError, "hypercache plan leave c"),

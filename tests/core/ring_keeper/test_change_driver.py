@@ -60,7 +60,7 @@ def test_a_change_is_cancelled_when_a_joining_node_stays_away():
     assert made.next_ring(1.0 + AWAY_S) is None
 
 
-def test_it_waits_for_members_that_are_away_as_long_as_anybody_lacks_copies():
+def test_it_waits_for_members_that_are_away_as_long_as_anybody_lacks_replicas():
     made = driving()
     assert made.waits_for() == ()
     all_synced(made, *"abc")

@@ -37,11 +37,11 @@ LONG_S = 1000
 WALL_MS = 1_800_000_000_000
 
 
-def ring(count=3, copies=3, zones=""):
+def ring(count=3, replicas=3, zones=""):
     members = [
         RingMember(f"n{n + 1}", f"host{n + 1}:1", zone=zones[n : n + 1]) for n in range(count)
     ]
-    return RingView(1, members, 256, copies)
+    return RingView(1, members, 256, replicas)
 
 
 def begun(view, *away):
@@ -131,7 +131,7 @@ def test_a_running_member_becomes_void_if_it_is_not_compared(state):
         (ring(5), {"lost": ["n2", "n3"]}),
         (ring(5), {"lost": ["n3"], "unreachable": ["n2"]}),
         (ring(5), {"lost": ["n3"], "lacking": {"n2": 1}}),
-        (ring(3, copies=2), {"lost": ["n3"]}),
+        (ring(3, replicas=2), {"lost": ["n3"]}),
     ],
 )
 def test_no_member_becomes_void_unless_the_others_can_do_without_it(view, state):
@@ -196,7 +196,7 @@ def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up
     assert any(requests) == (5 * (up - 1) < STEADY_S)
 
 
-@pytest.mark.parametrize("view", [ring(5, copies=5), ring(6, zones="aabbcc")])
+@pytest.mark.parametrize("view", [ring(5, replicas=5), ring(6, zones="aabbcc")])
 def test_two_members_become_void_if_each_partition_keeps_a_majority(view):
     due = Watcher(view, "n3").due_within(LONG_S, ROOM, lost=["n1", "n2"])
     assert void_after(due) == ["n1", "n2"]
@@ -325,9 +325,9 @@ def test_the_driver_finishes_without_a_report_of_the_void_member():
 
 
 def test_people_are_told_what_such_a_change_does():
-    assert change_text(begun(ring(), "n3")) == "the copies of n3 become void"
+    assert change_text(begun(ring(), "n3")) == "the replicas of n3 become void"
     view = voided(ring(4), "n3")
-    assert change_text(begun(view)) == "n3 gets copies again"
+    assert change_text(begun(view)) == "n3 gets replicas again"
     others = [each for each in view.members if each.id != "n3"]
     assert change_text(begin(view.spec, others, removed=["n3"])) == "n3 is removed"
 
@@ -346,7 +346,7 @@ def as_earlier_releases_read(wire):
 
 
 @pytest.mark.parametrize("seed", range(6))
-def test_only_the_copies_of_a_void_member_move_and_earlier_releases_agree(seed):
+def test_only_the_replicas_of_a_void_member_move_and_earlier_releases_agree(seed):
     rng = random.Random(seed)
     members = [
         RingMember(name, f"{name}:1", rng.choice((1.0, 2.0))) for name in "amz"[: 3 - seed % 2]

@@ -1,4 +1,4 @@
-"""Copies that are dropped leave nothing behind, and their memory is freed in small steps."""
+"""Replicas that are dropped leave nothing behind, and their memory is freed in small steps."""
 
 import random
 
@@ -82,7 +82,7 @@ def test_dropping_a_partition_clears_its_eviction_watermarks():
     assert table.apply(b"key", make(stamp(10, 1), b"\x01v")) is None
 
 
-def test_promises_go_with_the_copy():
+def test_promises_go_with_the_replica():
     table = RecordTable(PARTITIONS)
     promises = Promises(table)
     acceptor = Acceptor(table, promises)

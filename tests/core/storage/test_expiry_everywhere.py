@@ -35,7 +35,7 @@ steps = st.lists(
 
 
 def change(held, kind, what):
-    """Return what a coordinator that reads this copy would write; None: nothing."""
+    """Return what a coordinator that reads this replica would write; None: nothing."""
     if kind == "write":
         return what
     if kind == "delete":
@@ -94,7 +94,7 @@ def test_sweeping_and_reading_leave_alone_what_has_not_expired(held, now_ms):
 @pytest.mark.slow
 @settings(max_examples=50, deadline=None)
 @given(st.integers(0, 2**32), st.integers(-400, 400), st.integers(-400, 400))
-def test_reads_of_expired_keys_change_no_copy_and_no_other_key(seed, skew_2, skew_3):
+def test_reads_of_expired_keys_change_no_replica_and_no_other_key(seed, skew_2, skew_3):
     rng = random.Random(seed)
     cluster = Cluster(3, seed)
     cluster.nodes["n2"].skew_ms, cluster.nodes["n3"].skew_ms = skew_2, skew_3
@@ -102,7 +102,7 @@ def test_reads_of_expired_keys_change_no_copy_and_no_other_key(seed, skew_2, ske
     cluster.write("n2", dict.fromkeys(KEYS[2:], b"ends"), ttl_ms=2_000)
     cluster.run(1)
     before = {key: cluster.held(key) for key in KEYS}
-    assert all(len(set(copies.values())) == 1 for copies in before.values())
+    assert all(len(set(replicas.values())) == 1 for replicas in before.values())
     cluster.run(5)
     for node in rng.sample(list(cluster.nodes.values()), rng.randint(0, 3)):
         node.table.expire(cluster.wall_ms(node), 10_000)
@@ -111,8 +111,8 @@ def test_reads_of_expired_keys_change_no_copy_and_no_other_key(seed, skew_2, ske
     for request in sent:
         records = cluster.reply(request).records
         assert [rec.value_of(record) for record in records] == [b"stays", b"stays", b"", b""]
-    for key, copies in before.items():
+    for key, replicas in before.items():
         for name, held in cluster.held(key).items():
-            assert version(held) == version(copies[name])
+            assert version(held) == version(replicas[name])
     counters = [node.coordinator.counters for node in cluster.nodes.values()]
     assert sum(each.write_backs + each.read_repairs for each in counters) == 0

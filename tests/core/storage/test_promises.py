@@ -74,7 +74,7 @@ def test_hints_repairs_and_transfers_are_merged_despite_a_promise(promises, tabl
     assert promises.open == {}, "that takes the place of the promise"
 
 
-def test_it_says_whose_copies_are_no_vote(promises, table):
+def test_it_says_whose_replicas_are_no_vote(promises, table):
     assert promises.with_open_promise([KEY, OTHER]) == []
     promises.open.update({KEY: ballot(5, 2), OTHER: ballot(5, 2)})
     table.apply(KEY, make(ballot(5, 2), b"\x01value"))

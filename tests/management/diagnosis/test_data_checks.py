@@ -116,9 +116,9 @@ def test_a_void_member_is_named_with_what_that_costs():
     ring = RING | {"nodes": [each | {"void": each["id"] == "n3"} for each in RING["nodes"]]}
     [(word, seen, advice)] = found(attrs.evolve(asked, rings=[Answer(x, ring) for x in NODES]))
     assert word == "LOOK"
-    assert seen.startswith("the copies of n3 are void")
+    assert seen.startswith("the replicas of n3 are void")
     assert "disk no longer help if another node is lost" in seen
-    assert "gets its copies back by itself" in advice
+    assert "gets its replicas back by itself" in advice
 
 
 @pytest.mark.parametrize(("tombstone_mib", "is_blamed"), [(40, False), (112, True)])
@@ -175,7 +175,7 @@ def test_disks():
     ],
 )
 def test_memory(used_mib, metrics, uptime_s, word, told):
-    """There are 64 keys with two owners each; the other two nodes hold three of the copies each."""
+    """There are 64 keys with two owners each; the other two nodes hold three replicas each."""
     fields = {"memory_bytes": used_mib * MIB, "memory_max": 100 * MIB, "keys": 122}
     asked = seen_by("n2", metrics=metrics.items(), uptime_s=uptime_s, **fields)
     [memory] = [each for each in findings_in(asked) if each.check.startswith("there is memory")]
@@ -201,9 +201,9 @@ def test_certificates(left_s, word, told):
 
 @pytest.mark.parametrize(
     ("wanted", "word", "headline"),
-    [(2, "LOOK", "Node n3 owns no keys"), (3, "WRONG", "Keys have only 2 copies of 3")],
+    [(2, "LOOK", "Node n3 owns no keys"), (3, "WRONG", "Keys have only 2 replicas of 3")],
 )
-def test_an_idle_node_is_wrong_while_keys_lack_copies(wanted, word, headline):
+def test_an_idle_node_is_wrong_while_keys_lack_replicas(wanted, word, headline):
     asked = seen_by("n3", role="coordinator", replication_factor=wanted)
     [finding] = [each for each in findings_in(asked) if each.word != "ok"]
     assert (finding.word, finding.headline) == (word, headline)

@@ -133,7 +133,7 @@ NIGHTS = {
 
 
 @pytest.mark.parametrize("faults", [*NIGHTS, a_wrong_option, a_first_node_without_its_disk])
-def test_the_last_copies_are_kept(faults, any_seed):
+def test_the_last_replicas_are_kept(faults, any_seed):
     assert run_virtual(play, any_seed, faults, seed=any_seed) == ([], [])
 
 
@@ -149,7 +149,7 @@ async def test_doctor_console_and_status_call_idle_nodes_wrong():
     async with empty_cluster() as cluster:
         night = BadNight(cluster, generator(1))
         await night.begin(3, has_disks=False, is_by_hand=True)
-        headline = "Keys have only 1 copy of 3"
+        headline = "Keys have only 1 replica of 3"
         advised = "run hypercache plan join n2 n3 --commit"
         doctor = await night.shell.run("doctor")
         assert doctor.code == 1

@@ -1,4 +1,4 @@
-"""One diagnosis of an outage: who is down, who is cut off, and which copies are the last ones."""
+"""One diagnosis of an outage: who is down, who is cut off, and which replicas are the last ones."""
 
 import itertools
 import random
@@ -23,13 +23,13 @@ TIMED_OUT = "no answer within 3 s"
 RECOVERING = {"ready": False, "reason": "recovering", "warming": 512}
 
 
-def outage(size=3, copies=3, *, down=(), silent=(), hidden=(), cuts=()):
+def outage(size=3, replicas=3, *, down=(), silent=(), hidden=(), cuts=()):
     """Return the survey of a cluster with these faults; a cut is a pair of ids.
 
     Its nodes report failed dials by texts alone, as those of release 0.5.0 do.
     """
     members = [SurveyedMember(f"n{at}", f"n{at}:1") for at in range(1, size + 1)]
-    shares = [{"id": x.id, "copies": 60 * copies, "primaries": 60} for x in members]
+    shares = [{"id": x.id, "copies": 60 * replicas, "primaries": 60} for x in members]
     ring = status("n1")["ring"] | {"nodes": shares, "change": None, "lineage": "aa"}
 
     def failure(source, target):
@@ -46,7 +46,7 @@ def outage(size=3, copies=3, *, down=(), silent=(), hidden=(), cuts=()):
         failures = {each: failure(member.id, each.id) for each in members}
         dials = [{"address": x.address, "reason": y, "seed": False} for x, y in failures.items()]
         body = status(member.id, silent=[each for each in dials if each["reason"]])
-        if size - sum(map(bool, failures.values())) < quorum(copies):
+        if size - sum(map(bool, failures.values())) < quorum(replicas):
             body["partitions_without_quorum"] = body["partitions"]
         statuses.append(Answer(member, body, sent_s=1000.0))
         rows = [
@@ -71,7 +71,7 @@ def test_the_cause_comes_before_its_consequences():
     link, node, keys = troubles(outage(down=["n3"], cuts=[("n1", "n2")]))
     assert link.headline == "Node n1 is cut off from n2"
     assert link.advice.startswith("mend the network between n1 and n2")
-    assert link.advice.endswith("do not stop n1, n2, which may hold the last copies of writes")
+    assert link.advice.endswith("do not stop n1, n2, which may hold the last replicas of writes")
     assert node.headline == "Node n3 is down"
     assert node.advice.startswith(
         "start n3 again, with the same options as before (--node-id, --data-dir) and also --seed n1"
@@ -100,9 +100,9 @@ def test_a_silent_node_is_looked_for_before_another_is_started():
     assert re.fullmatch(r"look for n2: .*; then start n3 again.*stop n1, n2, .*", node.advice)
 
 
-def beside_idle_node(size=3, copies=3, **faults):
+def beside_idle_node(size=3, replicas=3, **faults):
     """Return the survey of an outage in which one more node runs, and owns nothing."""
-    asked = outage(size + 1, copies, **faults)
+    asked = outage(size + 1, replicas, **faults)
     rings = [Answer(x.member, x.body | {"nodes": x.body["nodes"][:size]}) for x in asked.rings]
     return with_fields(
         attrs.evolve(asked, rings=rings), **{f"n{size + 1}": {"role": "coordinator"}}
@@ -124,8 +124,8 @@ def test_a_missed_node_may_be_started_or_replaced_by_an_idle_one(fault):
     [
         {"down": ["n2", "n3"]},
         {"down": ["n3"], "cuts": [("n1", "n2")]},
-        {"down": ["n3"], "copies": 1},
-        {"down": ["n2"], "size": 2, "copies": 2},
+        {"down": ["n3"], "replicas": 1},
+        {"down": ["n2"], "size": 2, "replicas": 2},
         {"hidden": ["n3"]},
     ],
 )
@@ -266,7 +266,7 @@ def test_advised_addresses_are_quoted_for_the_shell():
             {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": REFUSED, "seed": True}]},
             "start the node at n4:1 again",
         ),
-        (RECOVERING, "wait until the copies of n1, n2, n3 are complete again; do not stop"),
+        (RECOVERING, "wait until the replicas of n1, n2, n3 are complete again; do not stop"),
         ({}, "wait a minute"),
     ],
 )
@@ -318,17 +318,17 @@ def test_no_restart_and_no_ring_change_is_advised_during_an_outage():
 
 def test_a_full_disk_is_freed_before_a_ring_change_would_wait_for_it():
     idle = {"role": "coordinator", "replication_factor": 3, "disk": DISK | {"failure": "full"}}
-    first, *_ = troubles(with_fields(outage(copies=2), n3=idle))
+    first, *_ = troubles(with_fields(outage(replicas=2), n3=idle))
     assert first.advice == (
         "free space on the disk of n3, or repair it; then run hypercache plan join n3 --commit"
     )
 
 
 @pytest.mark.parametrize(
-    ("copies", "command"), [(1, "export FILE"), (2, "drain NODE --force"), (3, "drain NODE")]
+    ("replicas", "command"), [(1, "export FILE"), (2, "drain NODE --force"), (3, "drain NODE")]
 )
-def test_the_way_to_restart_depends_on_the_copies(copies, command):
-    [release] = troubles(with_fields(outage(copies=copies), n1={"release": "0.2.0"}))
+def test_the_way_to_restart_depends_on_the_replicas(replicas, command):
+    [release] = troubles(with_fields(outage(replicas=replicas), n1={"release": "0.2.0"}))
     assert release.advice.endswith(f"hypercache {command}")
 
 
@@ -337,14 +337,14 @@ def test_random_outages_are_told_apart(seed):
     rng = random.Random(seed)
     for _ in range(60):
         size = rng.randint(3, 6)
-        copies = rng.choice((1, 2, 3, min(5, size)))
+        replicas = rng.choice((1, 2, 3, min(5, size)))
         ids = [f"n{at}" for at in range(1, size + 1)]
         kinds = {x: rng.choice(("up", "up", "up", "down", "silent", "hidden")) for x in ids[1:]}
         faults = {
             kind: [x for x in kinds if kinds[x] == kind] for kind in ("down", "silent", "hidden")
         }
         cuts = [pair for pair in itertools.combinations(ids, 2) if rng.random() < 0.15]
-        asked = outage(size, copies, cuts=cuts, **faults)
+        asked = outage(size, replicas, cuts=cuts, **faults)
         situation = Situation.of(asked)
 
         assert situation.that_are(Presence.DOWN) == faults["down"]
@@ -352,9 +352,9 @@ def test_random_outages_are_told_apart(seed):
         said = " ".join(each.advice for each in diagnose(asked))
         started = re.findall(r"n\d", " ".join(re.findall(r"start ([n\d, ]+) again", said)))
         assert set(started) == set(faults["down"])
-        for majority in itertools.combinations(ids, quorum(copies)):
+        for majority in itertools.combinations(ids, quorum(replicas)):
             left = [each for each in majority if each not in faults["down"]]
-            assert len(left) != 1 or left[0] in situation.last_copies
+            assert len(left) != 1 or left[0] in situation.last_replicas
 
 
 @pytest.mark.parametrize("kept", list(itertools.product((0, 1, 2), repeat=2)))
@@ -365,8 +365,8 @@ def test_nodes_may_fall_silent_between_two_questions(kept):
 
 
 def test_no_node_is_the_last_one_in_a_healthy_cluster():
-    assert Situation.of(outage()).last_copies == []
-    assert Situation.of(outage(5, 5, down=["n2"])).last_copies == []
+    assert Situation.of(outage()).last_replicas == []
+    assert Situation.of(outage(5, 5, down=["n2"])).last_replicas == []
 
 
 def test_cuts_are_grouped_by_the_node_with_most_of_them():

@@ -59,8 +59,8 @@ def look_around(browser, data):
     page.get_by_label("Change", exact=True).select_option("leave")
     page.get_by_label("n2", exact=True).check()
     page.get_by_role("button", name="Show the plan").click()
-    page.get_by_text("if that is fine: “accept fewer copies or too little memory”").wait_for()
-    page.get_by_label("accept fewer copies").check()
+    page.get_by_text("if that is fine: “accept fewer replicas or too little memory”").wait_for()
+    page.get_by_label("accept fewer replicas").check()
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_text("Nothing has changed yet").wait_for()
 

@@ -112,7 +112,7 @@ async def test_the_picture_shows_owners_outages_and_changes():
 def accept_a_risk(browser):
     page = browser.page()
     page.get_by_role("link", name="Ring", exact=True).click()
-    risk = page.get_by_label("accept fewer copies")
+    risk = page.get_by_label("accept fewer replicas")
     page.get_by_label("Change", exact=True).select_option("leave")
     page.get_by_label("n2", exact=True).check()
     assert not risk.is_visible()

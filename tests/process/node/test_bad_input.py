@@ -155,7 +155,7 @@ REFUSED_HELLOS = {
     "client of another cluster": (client_hello(1, "other"), "of cluster 'default', not 'other'"),
     "peer of another cluster": (peer_hello(cluster="other"), "of cluster 'default', not 'other'"),
     "other partitions": (peer_hello(virtual_nodes=512), "has 1024 virtual nodes, not 512"),
-    "other copies": (peer_hello(replication_factor=2), "has replication factor 3, not 2"),
+    "other replicas": (peer_hello(replication_factor=2), "has replication factor 3, not 2"),
     "newer protocol": (
         peer_hello(version_min=8, version_max=9),
         "no common protocol version: 8 to 9 there",

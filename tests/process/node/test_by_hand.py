@@ -57,7 +57,7 @@ def free_ports(count):
         return [str(each.getsockname()[1]) for each in listeners]
 
 
-def test_the_example_of_the_help_keeps_three_copies():
+def test_the_example_of_the_help_keeps_three_replicas():
     lines = re.findall(
         r"^  hypercache node (.*)", hypercache("node", "--help").stdout, re.MULTILINE
     )

@@ -125,9 +125,9 @@ async def have_no_hints(nodes, target):
     return not any([await hints_for(node, target) for node in nodes])
 
 
-def _own_copies(node, keys):
-    """Return a node's own copy of each key, read through its management port."""
-    copies = {}
+def _own_replicas(node, keys):
+    """Return a node's own replica of each key, read through its management port."""
+    replicas = {}
     for some in chunks(keys, KEYS_PER_CONNECTION):
         connection = http.client.HTTPConnection(node.http, timeout=PATIENCE_S)
         for key in some:
@@ -135,15 +135,15 @@ def _own_copies(node, keys):
             answer = connection.getresponse()
             body = answer.read()
             assert answer.status in (200, 404), (key, answer.status, body)
-            copies[key] = body if answer.status == 200 else None
+            replicas[key] = body if answer.status == 200 else None
         connection.close()
-    return copies
+    return replicas
 
 
 async def lacks(node, wanted, load):
-    """Return the keys of which the node has no copy or an older one: key -> its copy."""
-    copies = await trio.to_thread.run_sync(_own_copies, node, list(wanted))
-    return {key: copies[key] for key in wanted if load.is_older(key, copies[key], wanted[key])}
+    """Return the keys of which the node has no replica or an older one: key -> its replica."""
+    replicas = await trio.to_thread.run_sync(_own_replicas, node, list(wanted))
+    return {key: replicas[key] for key in wanted if load.is_older(key, replicas[key], wanted[key])}
 
 
 async def still_lacks(node, wanted, load, patience_s):

@@ -75,7 +75,7 @@ async def has_purged_the_logouts(node):
         pytest.param("this", True, marks=pytest.mark.nightly),
     ],
 )
-async def test_a_killed_node_returns_by_itself_after_its_copies_became_void(
+async def test_a_killed_node_returns_by_itself_after_its_replicas_became_void(
     tmp_path, absent_release, waits_for_purge
 ):
     lay_out(tmp_path, LAST_RELEASE)

@@ -14,7 +14,7 @@ from cluster.redis.core.commands.answers import Problem, decoded, encoded
 from cluster.redis.port import actor
 from cluster.redis.port.connection.executor import RespConnection
 from cluster.redis.port.records.local_requests import LocalRequests
-from cluster.redis.port.records.own_copy import LocalReads
+from cluster.redis.port.records.own_replica import LocalReads
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 VALUE_MAX = 1 << 20
@@ -116,8 +116,8 @@ class Talker:
         return decoded(data)
 
 
-class NoCopies:
-    """The copies of a node that owns no key."""
+class NoReplicas:
+    """The replicas of a node that owns no key."""
 
     def peek(self, _):
         return None
@@ -130,7 +130,7 @@ class NoCopies:
 
 def requests_to(replicator, timeout_s=5.0):
     """Return local requests for a replicator that is a fake."""
-    own = LocalReads(NoCopies(), Registry(), int)
+    own = LocalReads(NoReplicas(), Registry(), int)
     return LocalRequests(
         replicator,
         trio.current_time,

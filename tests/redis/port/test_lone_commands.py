@@ -203,7 +203,7 @@ async def test_writes_still_share_requests_where_all_are_a_little_slow():
 async def test_a_write_that_this_node_cannot_coordinate_goes_to_another_one(taken):
     async with ports() as (cluster, connect):
         (link,) = await opened(connect, 1)
-        settings = cluster["n1"].node._replicator.copy_reader._coordinator.settings
+        settings = cluster["n1"].node._replicator.replica_reader._coordinator.settings
         object.__setattr__(settings, "requests_max", 0)  # it refuses all requests
         assert [await say(link, "SET k v"), await say(link, "GET k")] == ["OK", "v"]
         assert taken[1:] == ["GET k"]
@@ -233,7 +233,7 @@ async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
     async with ports() as (cluster, connect):
         key = await key_with(cluster, lambda owners: owners[0] == "n1")
         (link,) = await opened(connect, 1)
-        settings = cluster["n1"].node._replicator.copy_reader._coordinator.settings
+        settings = cluster["n1"].node._replicator.replica_reader._coordinator.settings
         object.__setattr__(settings, "requests_max", 0)  # it refuses all requests
         assert await say(link, f"INCR {key}") == 1
         object.__setattr__(settings, "requests_max", 100)

@@ -138,7 +138,7 @@ def test_it_asks_for_what_was_published_before():
     assert paths == ["/n1/peers", "/n1/ring_keeper"]
 
 
-def test_equal_copies_are_proof_for_both(world):
+def test_equal_replicas_are_proof_for_both(world):
     world.harness.advance(1.0)
     world.play()
     assert world.metric("clean_total") == 1

@@ -1,4 +1,4 @@
-"""The rebalancer, step by step: its reports of copies that may have lost records."""
+"""The rebalancer, step by step: its reports of replicas that may have lost records."""
 
 import re
 
@@ -9,11 +9,11 @@ from cluster.services.rebalancer.rebalancer import TELL_LOSS, Rebalancer, Rebala
 from tests.core.replicator.replication.coordination import view_of
 from tests.services.context import context_of
 
-COPIES = tuple(range(200))
+REPLICAS = tuple(range(200))
 
 
 class World:
-    """A rebalancer that pulls all copies."""
+    """A rebalancer that pulls all replicas."""
 
     def __init__(self):
         self.log, self.events = [], []
@@ -21,7 +21,7 @@ class World:
         context = context_of(self.ref, environment, log=self.log, events=self.events)
         self.harness = Harness(Rebalancer(context, RebalancerOptions(1000)), path="/n1/rebalancer")
         self.harness.start()
-        self.harness.deliver(PullPartitions(view_of(3), COPIES))
+        self.harness.deliver(PullPartitions(view_of(3), REPLICAS))
 
     def current_time(self):
         return self.harness.now if hasattr(self, "harness") else 0.0
@@ -29,8 +29,8 @@ class World:
     def ref(self, name):
         return self.harness.world.ref(f"/n1/{name}")
 
-    def lose(self, copies):
-        for each in copies:
+    def lose(self, replicas):
+        for each in replicas:
             self.harness.deliver(PartitionsJudged((each,), (each,), ()))
 
     def losses(self):
@@ -40,19 +40,19 @@ class World:
         return [int(re.search(r"in (\d+) partitions", text)[1]) for text in texts]
 
 
-def test_possible_losses_are_told_once_for_all_copies():
+def test_possible_losses_are_told_once_for_all_replicas():
     world = World()
-    world.lose(COPIES)
+    world.lose(REPLICAS)
     assert world.losses() == [200]
 
 
-def test_while_copies_still_come_losses_are_told_more_and_more_seldom():
+def test_while_replicas_still_come_losses_are_told_more_and_more_seldom():
     world = World()
-    world.lose(COPIES[:50])
+    world.lose(REPLICAS[:50])
     assert world.losses() == []
     world.harness.advance(TELL_LOSS.first_s)
     assert world.losses() == [50]
-    world.lose(COPIES[50:60])
+    world.lose(REPLICAS[50:60])
     world.harness.advance(TELL_LOSS.first_s)
     assert world.losses() == [50]
     world.harness.advance(TELL_LOSS.first_s)

@@ -12,7 +12,7 @@ the same moment share one, and a batch has one for each thousand keys. A round i
 The client handles the frequent, simple cases: a write that enough owners accept, with a new stamp
 if a majority refuses the first; and a read for which all answers agree. It hands everything else
 over to a coordinator, through `in_flight.operations`: if an owner cannot be reached, recovers its
-copies, is late or refuses, if answers differ or are older than the session, for registers, and
+replicas, is late or refuses, if answers differ or are older than the session, for registers, and
 after a change of the ring.
 
 A write that is handed over includes the stamps with which it was tried (`BatchOperation.tried`),

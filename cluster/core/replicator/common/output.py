@@ -111,8 +111,8 @@ class Output:
     ) -> None:
         """Report completed writes that an owner has not acked.
 
-        If this node itself has missed them, its copies are compared instead: a node keeps no hints
-        for itself. The placeholder of a void member gets none either.
+        If this node itself has missed them, its replicas are compared instead: a node keeps no
+        hints for itself. The placeholder of a void member gets none either.
         """
         if node == self._routes.node_id:
             self.effects.doubtful.extend(keys)

@@ -26,9 +26,9 @@ gone. And it evicts in the partitions of others if it stays a twentieth above it
 undersized node (`owners.memory_sizes`) evicts nothing, and makes no watermarks.
 
 During a ring change, only current owners decide, and they send the markers to the target owners,
-too. A target owner that still pulls its copy accepts the records whatever its limit is. Otherwise a
-node that is too small, and may never become a current owner, would evict records that the others
-have room for.
+too. A target owner that still pulls its replica accepts the records whatever its limit is.
+Otherwise a node that is too small, and may never become a current owner, would evict records that
+the others have room for.
 """
 
 import itertools
@@ -38,7 +38,7 @@ from typing import Final
 
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.eviction.registers import (
     MARKER_BYTES,
     EvictRegister,
@@ -108,7 +108,7 @@ EXHAUSTED_PAUSE_MS: Final = 500
 """Pause if the limit is exceeded and no partition has anything to evict."""
 
 DEADLINE_S: Final = 2.0
-"""How long an eviction is resent. Owners that it does not reach find out by comparing copies."""
+"""How long an eviction is resent. Owners that it does not reach find out by comparing replicas."""
 
 
 def deciding_owner(
@@ -125,7 +125,7 @@ class Evictor:
         self,
         time: BatchTime,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         writes: WriteCoordinator,
         end_register: EvictRegister,
         memory_limit: MemoryLimit,
@@ -137,7 +137,7 @@ class Evictor:
         Args:
             time: of the current batch of mail.
             routes: say who owns and who decides.
-            copies: have the table.
+            replicas: have the table.
             writes: sends the eviction markers to the owners.
             end_register: evicts a key that was written at level LINEARIZABLE.
             memory_limit: the memory limit.
@@ -146,10 +146,10 @@ class Evictor:
         """
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._writes: Final = writes
         self._memory_limit: Final = memory_limit
-        table = self._copies.table
+        table = self._replicas.table
         assert isinstance(table, EvictingTable), "who evicts knows what is used"
         self._table: Final = table
         self._shift: Final = partition_shift(table.partitions)

@@ -1,6 +1,6 @@
 """Eviction of registers: keys that were written at level LINEARIZABLE.
 
-An ordinary record is evicted by merging an eviction marker into each copy. For a register that
+An ordinary record is evicted by merging an eviction marker into each replica. For a register that
 would bypass the proposals under way: a client could get another sum for its increment than the one
 that is stored. So a register is evicted by a step that is proposed like those of clients, and that
 changes nothing if the record is no longer the one that was chosen for eviction. All clients see the

@@ -9,11 +9,11 @@ of promises it makes the new record from the newest one returned, and asks the o
 it, or from a record that descends from it.
 
 **Ballots are stamps** of level LINEARIZABLE (`clock.ballot`). The record that an owner holds is the
-one that it has accepted, under its stamp. Repair, hints and recovery merge copies by the greatest
+one that it has accepted, under its stamp. Repair, hints and recovery merge replicas by the greatest
 stamp. That is harmless here: it spreads proposed records, and proposals are made from the highest
 record that a quorum returns. A merged copy is no vote, though. So an owner that has promised a
-higher ballot reports it along with its record, and its copy counts for no read until the record has
-been written again.
+higher ballot reports it along with its record, and its replica counts for no read until the record
+has been written again.
 
 **The coordinator that wrote a record may write the next one without a prepare.** An owner that
 accepts a record also promises its successor ballot: the ballot of the same boot, `STRIDE` clock
@@ -21,11 +21,11 @@ readings later. So a quorum that accepted the record has also answered the prepa
 ballot, and has named that record (`successor`).
 
 **Lost promises.** An owner that has lost its memory replaces its promises by those of the owners
-from which it recovers its copies (`promised_in`, `recover`). Whether that is enough depends on
-quorums and boots, as for acknowledgements: see `voting_copies`. Owners of the first release report
-only the highest promise of each partition. It is kept as the **floor** of the partition: a promise
-of that ballot for every key in it. Such a promise covers more than was asked for. It refuses more
-than necessary, and is never wrong.
+from which it recovers its replicas (`promised_in`, `recover`). Whether that is enough depends on
+quorums and boots, as for acknowledgements: see `voting_replicas`. Owners of the first release
+report only the highest promise of each partition. It is kept as the **floor** of the partition: a
+promise of that ballot for every key in it. Such a promise covers more than was asked for. It
+refuses more than necessary, and is never wrong.
 
 The proposer's half is in `proposal` and `proposer`. How a new record is made from an old one:
 `atomic`.
@@ -35,7 +35,7 @@ from collections.abc import Collection, Container, Iterable, Sequence
 from itertools import islice
 from typing import Any, Final
 
-from cluster.core.replicator.common.own_copies import KeepReplaced
+from cluster.core.replicator.common.own_replicas import KeepReplaced
 from cluster.core.storage.clock import LOWEST_BALLOT, READING_BYTES, STAMP_BYTES, is_ballot
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.promises import Promises
@@ -267,7 +267,7 @@ class Acceptor:
                 self._floors[partition] = max(self._floors.get(partition, NOTHING), ballot)
 
     def drop(self, partitions: Container[int]) -> None:
-        """Forget the promises of these partitions, whose copies were dropped."""
+        """Forget the promises of these partitions, whose replicas were dropped."""
         self._all.drop_all(partitions)
         for partition in [each for each in self._floors if each in partitions]:
             del self._floors[partition]

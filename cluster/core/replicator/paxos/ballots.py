@@ -56,7 +56,7 @@ class Ballots:
             return False
         last_ballot, last_ancestry = written
         if not held.startswith(last_ballot):
-            return False  # the local copy has another record by now
+            return False  # the local replica has another record by now
         reading = hlc_of(held) + STRIDE
         behind_ms = self._time.wall_ms - (reading >> COUNTER_BITS)
         if behind_ms > SUCCESSOR_MAX_MS:

@@ -13,7 +13,7 @@ from cluster.core.replicator.replication.follow_ups import ReplicationFollowUp
 
 @attrs.define
 class QueueSteps:
-    """Queue steps for which the local copy has no room, since other owners have."""
+    """Queue steps for which the local replica has no room, since other owners have."""
 
     steps: Sequence[AtomicStep]
 

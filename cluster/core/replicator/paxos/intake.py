@@ -12,7 +12,7 @@ from cluster.core.messages.operations import ClientRequest, FailureCode, Origin
 from cluster.core.owners.routes import Route, Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep, step_of, steps_of
@@ -43,17 +43,17 @@ class StepIntake:
         settings: Settings,
         time: BatchTime,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         counters: Counters,
         queues: KeyQueues,
         open_steps: OpenSteps,
         room: RoomElsewhere[QueueSteps],
     ) -> None:
-        """Fill these queues. `room` takes over steps for which the local copy has no room."""
+        """Fill these queues. `room` takes over steps for which the local replica has no room."""
         self._settings: Final = settings
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._counters: Final = counters
         self._queues: Final = queues
         self._open_steps: Final = open_steps
@@ -77,7 +77,7 @@ class StepIntake:
             of_group = [steps[index] for index in indices]
             if not route.serves[Level.LINEARIZABLE]:
                 _refuse(request, indices, route)
-            elif self._copies.memory_limit is None or not route.local:
+            elif self._replicas.memory_limit is None or not route.local:
                 admitted += of_group
             else:
                 admitted += self._find_room(request, route, of_group)
@@ -87,7 +87,7 @@ class StepIntake:
     def _find_room(
         self, request: PendingRequest, route: Route, steps: Sequence[AtomicStep]
     ) -> list[AtomicStep]:
-        """Return the steps that fit into the local copy, and seek room elsewhere for others."""
+        """Return the steps that fit into the local replica, and seek room elsewhere for others."""
         fitting: list[AtomicStep] = []
         left: list[AtomicStep] = []
         for step in steps:
@@ -102,12 +102,12 @@ class StepIntake:
         return fitting
 
     def _fits(self, step: AtomicStep) -> bool:
-        """Whether the local copy has room for the value or claim of a step."""
-        memory_limit = self._copies.memory_limit
+        """Whether the local replica has room for the value or claim of a step."""
+        memory_limit = self._replicas.memory_limit
         if memory_limit is None or not (step.body or step.act is Act.CLAIM):
             return True
         key = step.request.keys[step.index]
-        if key.startswith(PREFIX):  # if the local copy refuses it, the other owners take it
+        if key.startswith(PREFIX):  # if the local replica refuses it, the other owners take it
             return True
         record = _ANY_STAMP + step.body if step.body else _ANY_CLAIM
         return memory_limit.has_room_for([key], [record], Origin.CLIENT)

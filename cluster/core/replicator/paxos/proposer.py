@@ -20,7 +20,7 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
@@ -61,7 +61,7 @@ class Proposer:
         time: BatchTime,
         clock: HybridClock,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         output: Output,
         counters: Counters,
         queues: KeyQueues,
@@ -75,7 +75,7 @@ class Proposer:
         self._time: Final = time
         self._clock: Final = clock
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._output: Final = output
         self._counters: Final = counters
         self._queues: Final = queues
@@ -100,19 +100,19 @@ class Proposer:
         first = steps[0]
         if first.act is not Act.GET or not _are_reads(steps):  # the first check is the cheap one
             return False
-        # A node without a copy knows the record if a read of another level has found it.
-        known = self._copies.table.get(key) or first.request.records[first.index]
+        # A node without a replica knows the record if a read of another level has found it.
+        known = self._replicas.table.get(key) or first.request.records[first.index]
         return is_unsealed_register(known, self._time.wall_ms)
 
     def _begin(self, key: bytes, steps: list[AtomicStep]) -> None:
-        """Make a proposal of steps, and start it in the cheapest way that the local copy allows."""
-        route = self._copies.route_for(key, self._routes.of_key(key))
+        """Make a proposal of steps, and start it as cheaply as the local replica allows."""
+        route = self._replicas.route_for(key, self._routes.of_key(key))
         joint = route.joints[Level.LINEARIZABLE]
         proposal = Proposal(key, route.owners, route.quorum, steps, joint)
         self._queues.begin(proposal)
         has_vote = route.local and route.votes
-        held = self._copies.table.get(key) or b""
-        if steps[0].act is Act.GET:  # the local copy may show that the value has expired
+        held = self._replicas.table.get(key) or b""
+        if steps[0].act is Act.GET:  # the local replica may show that the value has expired
             proposal.note_newest(held, self._time.wall_ms)
         if self._finds_rival(proposal):
             self._give_way(proposal)
@@ -184,10 +184,10 @@ class Proposer:
     # ------------------------------------------------------------------ other proposers
 
     def _finds_rival(self, proposal: Proposal) -> bool:
-        """Whether the local copy is promised to another node that a proposal gives way to."""
+        """Whether the local replica is promised to another node that a proposal gives way to."""
         if not proposal.reads_expired:
             return False
-        promised = self._copies.promises.open_promise(proposal.key)
+        promised = self._replicas.promises.open_promise(proposal.key)
         if not promised or boot_of(promised) == self._settings.boot:
             return False
         return proposal.gives_way_to(promised, self._time.wall_ms)
@@ -269,7 +269,7 @@ class Proposer:
         if any(each.open for each in proposal.steps):
             return
         if proposal.may_have_happened(step):
-            # Only some owners may have the record, so their copies should be compared soon.
+            # Only some owners may have the record, so their replicas should be compared soon.
             self._output.effects.doubtful.append(proposal.key)
         self._agenda.append(EndProposal(proposal))
 

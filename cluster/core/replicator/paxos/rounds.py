@@ -17,7 +17,7 @@ A round of accepts stays open until all owners that were asked have answered, or
 resent.
 
 A *look* is a prepare without a ballot: it only reads. A round is *mixed*, and has `shares`, if its
-keys have different owners. An answer is `non_voting` where its copy has no vote, as during
+keys have different owners. An answer is `non_voting` where its replica has no vote, as during
 recovery.
 """
 
@@ -187,7 +187,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         record = proposal.record
         joint = proposal.joint
         accepts = bool(record)
-        has_limit = self._copies.memory_limit is not None
+        has_limit = self._replicas.memory_limit is not None
         frees_memory = has_limit and accepts and not rec.has_value(record)
         reserved = reserved_prefix(proposal.key)
         bytes_max = SPARED_HEAD_BYTES_MAX if reserved else SPARED_BYTES_MAX
@@ -223,7 +223,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             round_.spread([proposal.owners for proposal in round_.proposals])
         need = quorum(round_.owners_per_key)
         if not round_.accepts:  # the owners then leave out the records that this node has, too
-            round_.held = [held or b"" for held in self._copies.table.read_many(round_.keys)]
+            round_.held = [held or b"" for held in self._replicas.table.read_many(round_.keys)]
         round_.early_at = self._time.now + SILENCE_MAX_S
         asked: Sequence[NodeId] = self._routes.reached(round_.owners)
         if round_.is_thrifty and not (round_.accepts and len(round_.keys) > SPARED_KEYS_MAX):
@@ -267,14 +267,14 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         return asked, spared
 
     def _ask_self(self, round_: PaxosRound) -> None:
-        """Ask the local copies. Recovering ones store the records, and have no vote."""
+        """Ask the local replicas. Recovering ones store the records, and have no vote."""
         node = self._settings.node_id
         keys = round_.share(node, round_.keys)
         records = round_.share(node, round_.records) if round_.accepts else []
         is_closed = self._routes.closed and self._routes.is_closed(keys)
-        if is_closed or self._copies.is_above_ceiling(records):
+        if is_closed or self._replicas.is_above_ceiling(records):
             return  # a new owner takes no writes yet, or the disk could forget a lock; see `repeat`
-        own = QuorumAnswer(node, self._settings.boot, self._copies.non_voting_in(keys), None)
+        own = QuorumAnswer(node, self._settings.boot, self._replicas.non_voting_in(keys), None)
         round_.answered.add(own)
         if round_.accepts and not own.non_voting:  # the usual case: all keys at once
             self._accept_share(round_, own, keys, records)
@@ -282,17 +282,17 @@ class PaxosRounds(RoundHandler[PaxosRound]):
         for proposal in [round_.proposals[at] for at in round_.current(node)]:
             answer = own
             if own.non_voting:  # that may concern only some of the keys
-                answer = own._replace(non_voting=self._copies.non_voting_in((proposal.key,)))
+                answer = own._replace(non_voting=self._replicas.non_voting_in((proposal.key,)))
             if not counts(node, answer.non_voting, round_.joint):
-                if round_.accepts:  # the copy has no vote, and only stores the record
-                    self._copies.table.apply(proposal.key, proposal.record)
+                if round_.accepts:  # the replica has no vote, and only stores the record
+                    self._replicas.table.apply(proposal.key, proposal.record)
             elif round_.accepts:
                 self._accept_one(round_, proposal, answer)
             else:
                 self._promise_one(round_, proposal, answer)
 
     def _promise_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
-        """Let the local copy answer the prepare or the look of one proposal."""
+        """Let the local replica answer the prepare or the look of one proposal."""
         key = proposal.key
         if proposal.ballot:
             told = self._acceptor.prepare(key, proposal.ballot)
@@ -304,15 +304,15 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             return
         promised, held = told
         ancestry = self._acceptor.ancestry_of(key, held)
-        retired = self._copies.table.retired_registers.of(key)
+        retired = self._replicas.table.retired_registers.of(key)
         answer = OwnerAnswer(promised, held, ancestry, retired)
         proposal.on_answer(QuorumAnswer(own.node, own.boot, own.non_voting, answer))
 
     def _accept_one(self, round_: PaxosRound, proposal: Proposal, own: QuorumAnswer[None]) -> None:
-        """Let the local copy accept the record of one proposal."""
+        """Let the local replica accept the record of one proposal."""
         key = proposal.key
         record = proposal.record
-        limit = self._copies.memory_limit
+        limit = self._replicas.memory_limit
         if limit is not None and not limit.has_room_for([key], [record], Origin.CLIENT):
             round_.refused[own.node] = FailureCode.FULL
         elif against := self._acceptor.accept(key, record, proposal.ancestry):
@@ -323,9 +323,9 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def _accept_share(
         self, round_: PaxosRound, own: QuorumAnswer[None], keys: list[bytes], records: list[bytes]
     ) -> None:
-        """Let the local copies accept their whole share of a round, in which they all vote."""
+        """Let the local replicas accept their whole share of a round, in which they all vote."""
         node = own.node
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.CLIENT):
             round_.refused[node] = FailureCode.FULL
         else:
@@ -384,8 +384,8 @@ class PaxosRounds(RoundHandler[PaxosRound]):
             if wanted is Next.WAIT:
                 waiting.append(proposal)
                 continue
-            if wanted is Next.ACCEPT and isinstance(self._copies.table, EvictingTable):
-                self._note_evicted(proposal, self._copies.table)
+            if wanted is Next.ACCEPT and isinstance(self._replicas.table, EvictingTable):
+                self._note_evicted(proposal, self._replicas.table)
             self._agenda.append(Advance(proposal, wanted))
         return waiting
 

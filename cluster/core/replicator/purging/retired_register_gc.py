@@ -2,9 +2,10 @@
 
 A record of level LINEARIZABLE outranks every ordinary one. Suppose that its owners removed it one
 after the other. A quorum of owners that have removed it could then accept a client's write, which
-would be lost as soon as it met the copy of an owner that has not. So on the proof of `tombstone_gc`
-an owner only retires the register: no reader sees the record any more, while its ballot still
-blocks clients' ordinary writes (`retired_registers`). The ballot is removed after this:
+would be lost as soon as it met the replica of an owner that has not. So on the proof of
+`tombstone_gc` an owner only retires the register: no reader sees the record any more, while its
+ballot still blocks clients' ordinary writes (`retired_registers`). The ballot is removed after
+this:
 
 1. This node was compared with every other owner, in its present boot, after this node had retired
 the register, and their leaves were equal. So the other owner has retired it, too, or never had it.
@@ -26,7 +27,7 @@ bring it back to the owners that were quicker, for ever. An owner that has retir
 not accept it again either, should a reader send it (`purge_cutoffs`). So each owner retires it
 once, whatever the others do, and then all leaves are equal.
 
-If the copies of a leaf differ in every comparison, its retired registers stay. That costs their
+If the replicas of a leaf differ in every comparison, its retired registers stay. That costs their
 memory, and one more round trip for ordinary writes of these keys.
 """
 

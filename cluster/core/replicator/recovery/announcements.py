@@ -1,7 +1,7 @@
 """Tells peers which partitions of this node are recovering or not synced, and which boots it knows.
 
 Peers that coordinate route requests by the first, and void acks of older boots by the second
-(`voting_copies` explains why). What a peer has not confirmed is sent again, with growing pauses.
+(`voting_replicas` explains why). What a peer has not confirmed is sent again, with growing pauses.
 **Until the peer has confirmed it, every answer to it carries the boots** (`unheard_boots`), so that
 each ack of this node arrives together with the restarts that this node knew of when it gave the
 ack. Nothing is sent while all peers are up to date, and an announcement leaves out the boots of
@@ -14,7 +14,7 @@ from typing import Final
 import attrs
 
 from cluster.core.backoff import ExponentialBackoff
-from cluster.core.messages.copies import DiskNews
+from cluster.core.messages.replicas import DiskNews
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard, bitmap_of
 from cluster.core.values import BootId, NodeId
 
@@ -173,7 +173,7 @@ class Announcements:
     def _pace_for(self, peer: _ToldPeer) -> float:
         """Return for how long changes for a peer are collected.
 
-        That all copies are complete is sent at once.
+        That all replicas are complete is sent at once.
         """
         if peer.told >= self._pressing:
             return PROGRESS_S

@@ -1,4 +1,4 @@
-"""Keeps the announcements of a node in step with its copies, its journal and the boots it knows.
+"""Keeps the announcements of a node in step with its replicas, its journal and the boots it knows.
 
 These may change many times within one batch of messages. So a change is only noted, and the state
 is read once, when it is needed. `announcements` decides when each peer is told.
@@ -9,7 +9,7 @@ from typing import Final
 
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.owners.memory_sizes import MemorySizes
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.recovery.announcements import Announcements
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
@@ -26,7 +26,7 @@ class Announcer:
 
     def __init__(
         self,
-        voting: VotingCopies,
+        voting: VotingReplicas,
         coordinator: Coordinator,
         disk: DiskRecovery | None,
         sizes: MemorySizes,
@@ -64,7 +64,7 @@ class Announcer:
         return frozenset() if self._is_stale else self._informed
 
     def note_change(self) -> None:
-        """Note that members, local copies, or what peers know of them may have changed."""
+        """Note that members, local replicas, or what peers know of them may have changed."""
         self._has_changed = True
 
     def enter_ring(self, view: RingView) -> None:

@@ -3,19 +3,19 @@
 The clock of a machine that has just started may be wrong. If it is ahead, the node would remove
 valid values that it has loaded from its disk, and save a ceiling for which later boots have to
 wait. The clock is compared with those of the other members when they connect, which is before
-copies are pulled from them.
+replicas are pulled from them.
 """
 
 from typing import Final
 
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.requests.coordinator import Coordinator
 
 
 class ClockTrust:
     """The trust of one node in its wall clock."""
 
-    def __init__(self, voting: VotingCopies, coordinator: Coordinator, *, has_disk: bool) -> None:
+    def __init__(self, voting: VotingReplicas, coordinator: Coordinator, *, has_disk: bool) -> None:
         self._voting: Final = voting
         self._settings: Final = coordinator.settings
         self._routes: Final = coordinator.routes

@@ -1,9 +1,9 @@
 """The part of recovery that only nodes with a journal have.
 
-It applies `loaded_copies` and `majority` to the node: it tells pulling owners and peers about the
-journal, fences absent owners, keeps copies without a vote until the ceilings have passed, and finds
-the copies to discard. `recovery` calls it, and changes the table. docs/protocol/full-stop.md has
-the rules.
+It applies `loaded_replicas` and `majority` to the node: it tells pulling owners and peers about the
+journal, fences absent owners, keeps replicas without a vote until the ceilings have passed, and
+finds the replicas to discard. `recovery` calls it, and changes the table.
+docs/protocol/full-stop.md has the rules.
 """
 
 from collections.abc import Mapping, Sequence
@@ -11,13 +11,13 @@ from typing import Final
 
 from cluster.core.journal.flushes import NO_CEILING, VoidJournal
 from cluster.core.journal.ledger import CEILING_MS, JournalLedger
-from cluster.core.journal.saved_state import NOT_SAVED, SavedCopies
-from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, DiskReport
+from cluster.core.journal.saved_state import NOT_SAVED, SavedReplicas
+from cluster.core.messages.replicas import NO_REPLICA, DiskNews, DiskReport, ReplicaState
 from cluster.core.messages.transfer import bitmap_of
-from cluster.core.owners.local_copies import bitmap
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.owners.local_replicas import bitmap
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.replicator.recovery.clock_trust import ClockTrust
-from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
+from cluster.core.replicator.recovery.loaded_replicas import LoadedReplicas
 from cluster.core.replicator.recovery.majority import (
     MustWait,
     PresentOwner,
@@ -38,38 +38,38 @@ SAVING_S: Final = 1.0
 
 def present_owner(heard: PulledFrom) -> PresentOwner:
     """Return a source as `majority` sees it; one without a journal has no more than its vote."""
-    if heard.copy is None or heard.disk is None:
-        copy = CopyState(heard.boot, is_whole=True) if heard.remembers else NO_COPY
-        copy = copy if heard.recovering else CopyState(heard.boot, is_whole=True)
-        return PresentOwner(not heard.recovering, copy, DiskReport())
-    return PresentOwner(not heard.recovering, heard.copy, heard.disk)
+    if heard.replica is None or heard.disk is None:
+        replica = ReplicaState(heard.boot, is_whole=True) if heard.remembers else NO_REPLICA
+        replica = replica if heard.recovering else ReplicaState(heard.boot, is_whole=True)
+        return PresentOwner(not heard.recovering, replica, DiskReport())
+    return PresentOwner(not heard.recovering, heard.replica, heard.disk)
 
 
 class DiskRecovery:
     """The part of recovery that only nodes with a journal have. Sets of partitions are bitmaps.
 
     Attributes:
-        copies: the lasting states of the copies.
+        replicas: the lasting states of the replicas.
         fenced: the nodes that were fenced here and are not logged yet.
     """
 
     def __init__(
         self,
         ledger: JournalLedger,
-        voting: VotingCopies,
+        voting: VotingReplicas,
         coordinator: Coordinator,
         trust: ClockTrust,
     ) -> None:
         self._settings: Final = coordinator.settings
         self._time: Final = coordinator.time
         self._clock: Final = coordinator.clock
-        self._copies: Final = coordinator.copies
+        self._replicas: Final = coordinator.replicas
         self._own: Final = self._settings.node_id
         self._ledger: Final = ledger
         self._voting: Final = voting
         self._coordinator: Final = coordinator
         self._routes: Final = coordinator.routes
-        self.copies: Final = LoadedCopies(self._own, self._settings.boot)
+        self.replicas: Final = LoadedReplicas(self._own, self._settings.boot)
         self.fenced: Final[list[NodeId]] = []
         self._ceiling = 0
         """The ceiling that was loaded from the disk."""
@@ -82,7 +82,7 @@ class DiskRecovery:
         self._saving_since: float | None = None
         """Since when requests for pages wait for the known boots to be saved."""
         self._unsaved_votes = 0
-        """Complete copies that get their votes once their states are on the disk."""
+        """Complete replicas that get their votes once their states are on the disk."""
         self._reports_loss: Final[dict[NodeId, bool]] = {}
         """By peer: whether its last announcement names a possible loss."""
         self._may_have_lost = False
@@ -94,9 +94,9 @@ class DiskRecovery:
 
     # ------------------------------------------------------------------ what the journal saves
 
-    def saved_copies(self) -> SavedCopies:
-        """Return the states of the copies."""
-        return self.copies.saved()
+    def saved_replicas(self) -> SavedReplicas:
+        """Return the states of the replicas."""
+        return self.replicas.saved()
 
     def next_ceiling(self, wall_ms: int) -> int:
         """Return the ceiling to save now. Only a disk that lags behind the replies needs one."""
@@ -107,7 +107,7 @@ class DiskRecovery:
     def use_saved_ceiling(self) -> None:
         """Let the tokens of locks rise up to the ceiling that is on the disk."""
         if not self._ledger.is_strict:
-            self._copies.ceiling = self._ledger.saved.ceiling
+            self._replicas.ceiling = self._ledger.saved.ceiling
 
     def save_awaited_state(self, attempt: int) -> None:
         """Have the next flush begin at once if a state that peers wait for has changed."""
@@ -120,7 +120,7 @@ class DiskRecovery:
             self._unsaved_votes,
             are_all_recovered,
             are_all_synced,
-            self.copies.saved().supersedes(),
+            self.replicas.saved().supersedes(),
         )
         if state != self._awaited_state:
             self._awaited_state = state
@@ -129,18 +129,18 @@ class DiskRecovery:
     # ------------------------------------------------------------------ start and ring
 
     def load(self) -> None:
-        """Take over the states of the copies from the journal, once its ring was entered."""
+        """Take over the states of the replicas from the journal, once its ring was entered."""
         found, boots = self._ledger.found.replay, self._routes.known_boots
         assert found is not None, "it has named the ring"
-        saved = SavedCopies()
-        if self._ledger.found.copies:
-            saved = SavedCopies.from_row(self._ledger.found.copies)
+        saved = SavedReplicas()
+        if self._ledger.found.replicas:
+            saved = SavedReplicas.from_row(self._ledger.found.replicas)
         elif found.is_whole and found.is_closed:  # written by a release that saves no states
-            saved = SavedCopies(
-                ((CopyState(found.boot, is_whole=True), self._voting.copies.current),)
+            saved = SavedReplicas(
+                ((ReplicaState(found.boot, is_whole=True), self._voting.replicas.current),)
             )
         doubt_ms = saved.doubt_ms or (0 if found.is_closed else max(1, found.saved_ms))
-        self.copies.load(saved, doubt_ms)
+        self.replicas.load(saved, doubt_ms)
         self._ceiling = found.ceiling
         if not doubt_ms:
             self._voting.remembered = sum(bits for each, bits in saved.states if each.is_whole)
@@ -149,11 +149,11 @@ class DiskRecovery:
                 self._coordinator.learn_boot(node, fence)
 
     def enter_ring(self, view: RingView, before: RingView | None, dropped: Sequence[int]) -> None:
-        """Follow a ring; call it before the `dropped` copies are removed from the table."""
+        """Follow a ring; call it before the `dropped` replicas are removed from the table."""
         if before is not None and before.epoch != view.epoch:
             self._lost = self._lost_before = self._unsaved_votes = 0
             self._lost_at.clear()
-            # A finished change has brought the copies to the disks of the new owners, if this node
+            # A finished change has brought the replicas to the new owners' disks, if this node
             # was a source. If it has missed the change, it cannot know that.
             was_source = before.is_changing and not (before.loss and self._own in before.removed)
             is_known = view.table_number == before.table_number or (
@@ -164,8 +164,8 @@ class DiskRecovery:
             if is_void and dropped:
                 self._ledger.note_void()
                 self._may_have_lost = any(self._reports_loss.values())
-        self.copies.enter_ring(view)
-        self.copies.note_returning(self._voting.returning)
+        self.replicas.enter_ring(view)
+        self.replicas.note_returning(self._voting.returning)
 
     def void_journal(self) -> VoidJournal:
         """Return what becomes of the journal that the node had when it became void."""
@@ -176,14 +176,14 @@ class DiskRecovery:
         return VoidJournal.DELETE if is_owner and not voting.recovering_bits else VoidJournal.KEEP
 
     def note_dropped(self, partitions: Sequence[int], *, sets_aside: bool) -> None:
-        """Tell the journal that copies are about to be dropped, and whether to keep its files."""
+        """Tell the journal that replicas are about to be dropped, and whether to keep its files."""
         self._ledger.note_dropped(partitions, sets_aside=sets_aside)
 
     # ------------------------------------------------------------------ what others are told
 
     def report(self) -> DiskReport:
         """Return the state of the journal, for an owner that pulls from this node."""
-        routes, doubt_ms = self._routes, self.copies.doubt_ms
+        routes, doubt_ms = self._routes, self.replicas.doubt_ms
         members = () if routes.view is None else routes.view.members
         fences = dict(self._ledger.saved.state.fences)
         absent = [
@@ -200,7 +200,7 @@ class DiskRecovery:
         """Whether the node may answer a request for a page now.
 
         It saves the boot of the asking node first, so that a later fence is above that boot. A disk
-        that fails or hangs holds up no recovery. Loaded copies wait until the node is confirmed.
+        that fails or hangs holds up no recovery. Loaded replicas wait until the node is confirmed.
         """
         ledger, now = self._ledger, self._time.now
         if ledger.saved.state.boots == ledger.known_boots.changes:
@@ -215,33 +215,33 @@ class DiskRecovery:
             return False
         for node, boot in self._heard_in.items():
             if not self._routes.is_current(node, boot):
-                self.copies.forget_peer(node)
-        return self._voting.confirmed or not any(self.copies.loaded >> p & 1 for p in partitions)
+                self.replicas.forget_peer(node)
+        return self._voting.confirmed or not any(self.replicas.loaded >> p & 1 for p in partitions)
 
     def is_held_back(self, partition: int) -> bool:
-        """Whether a copy may not be given to other owners yet; see `LoadedCopies.is_held_back`."""
+        """Whether a replica may not be given to others yet; see `LoadedReplicas.is_held_back`."""
         if partition in self._ledger.trimmed:
             return True
-        return self.copies.is_held_back(partition, self._voting.lost_sources)
+        return self.replicas.is_held_back(partition, self._voting.lost_sources)
 
     @property
     def unsaved_for_target(self) -> int:
         """The partitions of the target table that are not complete on the disk."""
-        view, saved = self._routes.view, self._ledger.saved.state.copies
+        view, saved = self._routes.view, self._ledger.saved.state.replicas
         if view is None or not view.is_changing:
             return 0
-        return saved.unsynced if saved.epoch == view.epoch else self._voting.copies.target
+        return saved.unsynced if saved.epoch == view.epoch else self._voting.replicas.target
 
     def news(self) -> DiskNews:
         """Return the announcement about the journal."""
         saved = self._ledger.saved.state
-        supersedes = saved.copies.supersedes()
+        supersedes = saved.replicas.supersedes()
         return DiskNews(
             supersedes=[(*pair, bitmap_of(bits)) for pair, bits in supersedes.items()],
-            lacking=bitmap_of(self.copies.lacking),
+            lacking=bitmap_of(self.replicas.lacking),
             lost=bitmap_of(self._lost),
             lost_before=self._lost_before,
-            is_saving=self.copies.saved().supersedes() != supersedes,
+            is_saving=self.replicas.saved().supersedes() != supersedes,
             has_saved=saved.boots != NOT_SAVED,
             holds_up_change=bool(self.unsaved_for_target) and not self._voting.unsynced,
         )
@@ -255,25 +255,25 @@ class DiskRecovery:
         self._may_have_lost |= self._reports_loss[node]
         if news is not None and news.has_saved:
             self._routes.known_boots.note_proven(node, boot)
-        # A node without a journal has no copy that outlasts its boot, and supersedes none.
+        # A node without a journal has no replica that outlasts its boot, and supersedes none.
         lacking = bitmap_of(self._routes.recovering_of(node))
-        self.copies.hear(node, news or DiskNews(lacking=lacking))
+        self.replicas.hear(node, news or DiskNews(lacking=lacking))
 
     def outdated_for_target(self, node: NodeId, boot: BootId, news: DiskNews) -> int:
-        """Return the copies for the target that may have writes which a current owner has lost.
+        """Return the replicas for the target that may have writes which a current owner has lost.
 
-        A copy that was reported as complete is spared unless that owner stays: the change may be
-        finished already, and then no other copy might be left.
+        A replica that was reported as complete is spared unless that owner stays: the change may be
+        finished already, and then no other replica might be left.
         """
-        view, copies = self._routes.view, self._voting.copies
+        view, replicas = self._routes.view, self._voting.replicas
         assert view is not None, "the announcement is about its epoch"
-        lost = int.from_bytes(news.lost, "little") & copies.target & ~copies.current
+        lost = int.from_bytes(news.lost, "little") & replicas.target & ~replicas.current
         known_boot, known = self._lost_at.get(node, (0, 0))
         self._lost_at[node] = boot, lost
         outdated = (
             each
             for each in bits_of(lost & ~known if boot == known_boot else lost)
-            if copies.unpulled >> each & 1 or node in view.owner_sets[view.groups[each]][1]
+            if replicas.unpulled >> each & 1 or node in view.owner_sets[view.groups[each]][1]
         )
         return bitmap(outdated, len(view.rows))
 
@@ -282,19 +282,19 @@ class DiskRecovery:
     def present(
         self, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
     ) -> dict[NodeId, PresentOwner]:
-        """Return this node, whose `report` is given, and the owners that a copy was pulled from."""
+        """Return this node with its `report`, and the owners that a replica was pulled from."""
         present = {node: present_owner(each) for node, each in heard.items()}
         present[self._own] = PresentOwner(
-            votes=False, copy=self.copies.state_of(partition), disk=report
+            votes=False, replica=self.replicas.state_of(partition), disk=report
         )
         return present
 
     def may_vote(self, partition: int, present: Mapping[NodeId, PresentOwner]) -> bool:
-        """Whether the clock and the disks let a copy get its vote, whatever the rule."""
+        """Whether the clock and the disks let a replica get its vote, whatever the rule."""
         if self._settings.clock_doubt():
             return False  # fences, and the ballots that it would refuse, are readings of the clock
         fence = superseded_by(present.values()).get(self._own)
-        if fence is not None and self.copies.superseded_at(fence) >> partition & 1:
+        if fence is not None and self.replicas.superseded_at(fence) >> partition & 1:
             return False  # it is discarded once that is announced
         assert self._routes.view is not None, "partitions are of a ring"
         owners = len(self._routes.view.holders[partition])
@@ -308,13 +308,13 @@ class DiskRecovery:
     def by_majority(
         self, partition: int, present: Mapping[NodeId, PresentOwner]
     ) -> tuple[VotingRule, Sequence[tuple[NodeId, BootId]]] | None:
-        """Decide about a copy without its absent owners, and fence these if that is needed.
+        """Decide about a replica without its absent owners, and fence these if that is needed.
 
         Returns:
             The rule by which it may vote, and the nodes that it supersedes then. None: it may not.
         """
         assert self._routes.view is not None, "partitions are of a ring"
-        if not self.copies.has_waited:
+        if not self.replicas.has_waited:
             return None
         there = {n: each for n, each in present.items() if n == self._own or self._is_present(n)}
         absent = [node for node in self._routes.view.holders[partition] if node not in there]
@@ -329,28 +329,28 @@ class DiskRecovery:
         return None
 
     def note_vote(self, partition: int, supersedes: Sequence[tuple[NodeId, BootId]]) -> None:
-        """Note that a copy is complete.
+        """Note that a replica is complete.
 
         If it leaves an absent owner behind, or was left behind itself, it votes once that is saved.
-        Otherwise another crash could forget it, after clients have relied on the copy.
+        Otherwise another crash could forget it, after clients have relied on the replica.
         """
-        before = self.copies.state_of(partition).supersedes
-        was_superseded = self.copies.vote(partition, supersedes)
-        added = set(self.copies.state_of(partition).supersedes).difference(before)
+        before = self.replicas.state_of(partition).supersedes
+        was_superseded = self.replicas.vote(partition, supersedes)
+        added = set(self.replicas.state_of(partition).supersedes).difference(before)
         if was_superseded or not all(self._is_present(node) for node, _ in added):
             self._unsaved_votes |= 1 << partition
             self._voting.set_votes(1 << partition, votes=False)
 
     @property
     def unsaved_votes(self) -> int:
-        """Complete copies that wait for the disk before they vote."""
+        """Complete replicas that wait for the disk before they vote."""
         return self._unsaved_votes
 
     def give_saved_votes(self) -> bool:
-        """Let the copies vote whose states are saved by now. Returns whether there are any."""
+        """Let the replicas vote whose states are saved by now. Returns whether there are any."""
         boot = self._settings.boot
         saved = sum(
-            bits for each, bits in self._ledger.saved.state.copies.states if each.voted_in == boot
+            bits for each, bits in self._ledger.saved.state.replicas.states if each.voted_in == boot
         )
         voting = self._unsaved_votes & saved
         if voting:
@@ -359,7 +359,7 @@ class DiskRecovery:
         return bool(voting)
 
     def note_loss(self, partition: int) -> None:
-        """Note that a copy has got its vote with a possible loss."""
+        """Note that a replica has got its vote with a possible loss."""
         self._may_have_lost = True
         self._lost |= 1 << partition
         clock = self._clock

@@ -1,17 +1,17 @@
-"""Decides whether a copy may vote that was pulled from a majority of its owners, not from all.
+"""Decides whether a replica may vote that was pulled from a majority of its owners, not from all.
 
 Every write at `QUORUM` was acknowledged by a majority of the owners, so every majority of whole
-copies has it, unless one of them has forgotten it in a crash. If that may be, the absent owners may
-have writes that the others go on without. They are fenced first, so that they acknowledge nothing
-more, and so that they discard these writes when they return. docs/protocol/full-stop.md has the
-steps of `decide`, and `tests/core/replicator/recovery/full_stop_model.py` plays them.
+replicas has it, unless one of them has forgotten it in a crash. If that may be, the absent owners
+may have writes that the others go on without. They are fenced first, so that they acknowledge
+nothing more, and so that they discard these writes when they return. docs/protocol/full-stop.md has
+the steps of `decide`, and `tests/core/replicator/recovery/full_stop_model.py` plays them.
 """
 
 from collections.abc import Collection, Mapping
 
 import attrs
 
-from cluster.core.messages.copies import CopyState, DiskReport, highest_fences
+from cluster.core.messages.replicas import DiskReport, ReplicaState, highest_fences
 from cluster.core.values import BootId, NodeId, quorum
 
 
@@ -20,19 +20,19 @@ class PresentOwner:
     """An owner from which the whole partition was pulled, or this node.
 
     Attributes:
-        votes: whether its copy has its vote.
-        copy: where the records of its copy come from.
+        votes: whether its replica has its vote.
+        replica: where the records of its replica come from.
         disk: the state of its journal when the pull began.
     """
 
     votes: bool
-    copy: CopyState
+    replica: ReplicaState
     disk: DiskReport
 
 
 @attrs.frozen
 class MayVote:
-    """The copy may vote.
+    """The replica may vote.
 
     Attributes:
         is_lossy: whether acknowledged writes may be lost.
@@ -45,7 +45,7 @@ class MayVote:
 
 @attrs.frozen
 class MustWait:
-    """The copy may not vote yet.
+    """The replica may not vote yet.
 
     Attributes:
         to_fence: absent owners that have to be fenced, each with its latest known boot.
@@ -79,13 +79,15 @@ class PossibleLoss:
 def decide(
     present: Mapping[NodeId, PresentOwner], absent: Collection[NodeId]
 ) -> MayVote | MustWait:
-    """Decide about one copy; `present` and `absent` together are the owners of its partition."""
+    """Decide about one replica; `present` and `absent` together are the owners of its partition."""
     needed = quorum(len(present) + len(absent))
     superseded = superseded_by(present.values())
     covered = {
-        node for node, each in present.items() if 0 < each.copy.voted_in < superseded.get(node, 0)
+        node
+        for node, each in present.items()
+        if 0 < each.replica.voted_in < superseded.get(node, 0)
     }
-    if sum(each.copy.is_whole or node in covered for node, each in present.items()) < needed:
+    if sum(each.replica.is_whole or node in covered for node, each in present.items()) < needed:
         return MustWait()
     reports = {node: _reports_of_absence(present.values(), node) for node in absent}
     if not all(reports.values()):
@@ -116,19 +118,19 @@ def _reports_of_absence(
 
 
 def superseded_by(owners: Collection[PresentOwner]) -> dict[NodeId, BootId]:
-    """Return the nodes that the copies of these owners supersede together, with their fences."""
-    return highest_fences(pair for each in owners for pair in each.copy.supersedes)
+    """Return the nodes that the replicas of these owners supersede together, with their fences."""
+    return highest_fences(pair for each in owners for pair in each.replica.supersedes)
 
 
 def may_have_forgotten(owner: PresentOwner) -> bool:
     """Whether an owner may lack a write that it has acknowledged."""
-    return not owner.votes and (not owner.copy.is_whole or bool(owner.disk.doubt_ms))
+    return not owner.votes and (not owner.replica.is_whole or bool(owner.disk.doubt_ms))
 
 
 def doubt_since_ms(present: Collection[PresentOwner], owners: int) -> int:
     """Return since when a majority of the owners may lack writes; 0: they may lack all of them."""
     since_ms = [
-        each.disk.doubt_ms if each.copy.is_whole else 0
+        each.disk.doubt_ms if each.replica.is_whole else 0
         for each in present
         if may_have_forgotten(each)
     ]

@@ -1,6 +1,6 @@
 """Answers the requests of other owners for pages, as far as the journal of this node allows it.
 
-`source` makes the pages, and `disk_recovery` has the rules for copies that came from a disk.
+`source` makes the pages, and `disk_recovery` has the rules for replicas that came from a disk.
 """
 
 from itertools import takewhile
@@ -10,7 +10,7 @@ import attrs
 
 from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.transfer import TransferRead, TransferReply
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.source import TransferSource
@@ -22,19 +22,19 @@ class PageGiver:
 
     def __init__(
         self,
-        voting: VotingCopies,
+        voting: VotingReplicas,
         coordinator: Coordinator,
         disk: DiskRecovery | None,
         counters: RecoveryCounters,
     ) -> None:
         self._settings: Final = coordinator.settings
         self._time: Final = coordinator.time
-        self._copies: Final = coordinator.copies
+        self._replicas: Final = coordinator.replicas
         self._disk: Final = disk
         self._counters: Final = counters
         self._source: Final = TransferSource(
             self._settings.boot,
-            self._copies.table,
+            self._replicas.table,
             voting,
             coordinator.routes.boots,
             coordinator.acceptor.promised_in,
@@ -56,15 +56,15 @@ class PageGiver:
         return reply
 
     def _answer_with_disk(self, disk: DiskRecovery, request: TransferRead) -> TransferReply:
-        """Make a page that also names the states of its copies and of the journal.
+        """Make a page that also names the states of its replicas and of the journal.
 
-        The page ends before the first loaded copy that may not be given yet. If the request begins
-        with such copies, the answer withholds them.
+        The page ends before the first loaded replica that may not be given yet. If the request
+        begins with such replicas, the answer withholds them.
         """
         asked = request.partitions
         if not disk.may_give(asked):
             return self._source.refuse(request, FailureCode.WARMING)
-        if disk.copies.loaded:
+        if disk.replicas.loaded:
             held_back = list(takewhile(disk.is_held_back, asked))
             if held_back and not request.may_withhold:
                 return self._source.refuse(request, FailureCode.WARMING)
@@ -76,5 +76,5 @@ class PageGiver:
         if page.refused:
             return page
         # The page may also hold a part of the partition after the complete ones.
-        copies = [disk.copies.state_of(each).as_row() for each in asked[: page.done + 1]]
-        return attrs.evolve(page, copies=copies, disk=[disk.report()])
+        replicas = [disk.replicas.state_of(each).as_row() for each in asked[: page.done + 1]]
+        return attrs.evolve(page, copies=replicas, disk=[disk.report()])

@@ -1,7 +1,7 @@
 """Checks pulled pages and merges them into the record table.
 
 A page is checked as a whole before any of its records is stored. This module also looks up the
-digests of the local copies, which the next requests name.
+digests of the local replicas, which the next requests name.
 """
 
 from collections.abc import Sequence
@@ -33,7 +33,7 @@ class PageReceiver:
         self._coordinator: Final = coordinator
         self._time: Final = coordinator.time
         self._clock: Final = coordinator.clock
-        self._table: Final = coordinator.copies.table
+        self._table: Final = coordinator.replicas.table
         self._counters: Final = counters
         self._epoch = 0
         self._last_partition: Final[dict[NodeId, tuple[int, set[bytes]]]] = {}
@@ -82,7 +82,7 @@ class PageReceiver:
             if refusal is not None:
                 self._counters.transfer_records_skewed += 1
                 return "a record is stamped further ahead of the own clock than --clock-offset-max"
-        limit = self._coordinator.copies.memory_limit
+        limit = self._coordinator.replicas.memory_limit
         if limit is not None and not limit.has_room_for_needed(page.keys, page.records):
             return f"this node {limit.why_full()}"
         self._store(sender, page)
@@ -118,7 +118,7 @@ class PageReceiver:
             table.take_watermarks(partition, readings, at_owner)
 
     def roots(self, partitions: Sequence[int]) -> list[tuple[int, int]]:
-        """Return the digests of local copies, for as many partitions as fit into one slice."""
+        """Return the digests of local replicas, for as many partitions as fit into one slice."""
         found: list[tuple[int, int]] = []
         looked = 0
         for partition in partitions:

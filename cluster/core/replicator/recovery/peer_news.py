@@ -1,7 +1,7 @@
 """Takes the announcements of peers: which partitions they recover, and which boots they know.
 
 Announcements may arrive twice or out of order, so only the latest one of each peer sets its routes.
-What an announcement means for the local copies is left to `recovery`.
+What an announcement means for the local replicas is left to `recovery`.
 """
 
 from typing import Final
@@ -39,7 +39,7 @@ class PeerNews:
     def __init__(self, coordinator: Coordinator, counters: RecoveryCounters) -> None:
         self._coordinator: Final = coordinator
         self._counters: Final = counters
-        self._bitmap_bytes_max: Final = (coordinator.copies.table.partitions + 7) // 8
+        self._bitmap_bytes_max: Final = (coordinator.replicas.table.partitions + 7) // 8
         self._latest: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By peer: the boot and the version of its latest announcement."""
 

@@ -1,12 +1,12 @@
-"""Recovery: how a node gets its copies, after a restart or for another ring, and drops them again.
+"""Recovery: how a node gets its replicas, after a restart or for another ring, and drops them.
 
-This is the part that runs next to the record table. `Recovery` follows the ring, drops the copies
-that no longer count, and passes each change of a copy on to the rest of the node. Its parts merge,
-judge and give pages, and exchange news with peers. `pulling`, elsewhere in the node, decides what
-to pull from which owner. `voting_copies` explains why all this is enough.
+This is the part that runs next to the record table. `Recovery` follows the ring, drops the replicas
+that no longer count, and passes each change of a replica on to the rest of the node. Its parts
+merge, judge and give pages, and exchange news with peers. `pulling`, elsewhere in the node, decides
+what to pull from which owner. `voting_replicas` explains why all this is enough.
 
-Invariant: routes, replica, watermarks and announcements agree with `VotingCopies` about the
-partitions of this node. So each change of it is followed by `Recovery._publish_copies`.
+Invariant: routes, replica, watermarks and announcements agree with `VotingReplicas` about the
+partitions of this node. So each change of it is followed by `Recovery._publish_replicas`.
 """
 
 from collections.abc import Mapping, Sequence
@@ -16,17 +16,17 @@ import attrs
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
-from cluster.core.owners.local_copies import bitmap
+from cluster.core.owners.local_replicas import bitmap
 from cluster.core.owners.memory_sizes import MemorySizes
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.core.replicator.recovery.clock_trust import ClockTrust
-from cluster.core.replicator.recovery.copy_judge import CopyJudge, CopyVerdict
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.page_giver import PageGiver
 from cluster.core.replicator.recovery.page_receiver import PageReceiver
 from cluster.core.replicator.recovery.peer_news import PeerNews
+from cluster.core.replicator.recovery.replica_judge import ReplicaJudge, ReplicaVerdict
 from cluster.core.replicator.recovery.stray_writes import StrayWrites
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.reserved_keys import PREFIX
@@ -44,7 +44,7 @@ class PullVerdict:
     """The result for partitions that seemed to be completely pulled.
 
     Attributes:
-        whole: partitions that need no more pulling: their copies vote, and are synced.
+        whole: partitions that need no more pulling: their replicas vote, and are synced.
         lost: partitions in which acknowledged writes may be lost.
         boots: the boots that this node knows. Partitions that are not in `whole` have to be pulled
             again from sources of which this names a newer boot.
@@ -58,26 +58,26 @@ class PullVerdict:
 
 
 class Recovery:
-    """The copies of one node. Sets of partitions are bitmaps.
+    """The replicas of one node. Sets of partitions are bitmaps.
 
     Attributes:
         disk: the rules for a node with a journal; None without one.
         sizes: the memory of this node and of its peers.
         receiver: merges the pages that this node pulls.
-        judge: decides whether a pulled copy is complete, and keeps the possible loss.
+        judge: decides whether a pulled replica is complete, and keeps the possible loss.
         giver: makes the pages that other owners pull.
         announcer: tells peers about this node.
         peer_news: keeps track of what peers tell about themselves.
         stray_writes: passes on what this node has taken in a ring that it had bootstrapped again.
-        attempt: how often copies were discarded; pulls from before that do not count.
+        attempt: how often replicas were discarded; pulls from before that do not count.
     """
 
     def __init__(
-        self, voting: VotingCopies, coordinator: Coordinator, journal: JournalLedger | None = None
+        self, voting: VotingReplicas, coordinator: Coordinator, journal: JournalLedger | None = None
     ) -> None:
         self._voting: Final = voting
         self._coordinator: Final = coordinator
-        self._table: Final = coordinator.copies.table
+        self._table: Final = coordinator.replicas.table
         self._journal: Final = journal
         settings = coordinator.settings
         self.sizes: Final = MemorySizes(settings.node_id, settings.memory_max)
@@ -90,7 +90,7 @@ class Recovery:
             else DiskRecovery(journal, voting, coordinator, self.clock_trust)
         )
         self.receiver: Final = PageReceiver(coordinator, self.counters)
-        self.judge: Final = CopyJudge(voting, coordinator, self.disk, self.counters)
+        self.judge: Final = ReplicaJudge(voting, coordinator, self.disk, self.counters)
         self.giver: Final = PageGiver(voting, coordinator, self.disk, self.counters)
         self.announcer: Final = Announcer(voting, coordinator, self.disk, self.sizes, self.counters)
         self.peer_news: Final = PeerNews(coordinator, self.counters)
@@ -100,8 +100,8 @@ class Recovery:
         self._is_founder = False
         """Whether the current ring was bootstrapped in this boot of this node."""
         self._restored = 0
-        """The recovering partitions, as a bitmap, whose copies were on the disk: they lack no more
-        than the last moments of the boot before."""
+        """The recovering partitions, as a bitmap, whose replicas were on the disk: they lack no
+        more than the last moments of the boot before."""
         if isinstance(self._table, EvictingTable):
             self._table.watermarks.lacking = voting.recovering_bits
 
@@ -110,12 +110,12 @@ class Recovery:
     def enter_ring(
         self, view: RingView, founding: Mapping[NodeId, BootId], *, confirmed: bool = True
     ) -> None:
-        """Adopt a ring, and drop the copies that this node is not to hold in it."""
+        """Adopt a ring, and drop the replicas that this node is not to hold in it."""
         before = self._view
         self._view = view
         if before is not None and view.table_number != before.table_number:
             # This node cannot know which writes were overwritten at the former owners.
-            moved = bits_of(self._voting.copies.moving)
+            moved = bits_of(self._voting.replicas.moving)
             self._table.overwritten.begin_again(moved, self._coordinator.clock.last)
         dropped = self._voting.enter_ring(
             view, self._coordinator.settings.boot, founding, confirmed=confirmed
@@ -134,7 +134,7 @@ class Recovery:
         self._discard_superseded()
         self.compare_sizes()
         self._discard_trimmed()
-        self._publish_copies()
+        self._publish_replicas()
         self.stray_writes.set_aside(astray)
 
     def _follow_founding(
@@ -143,7 +143,7 @@ class Recovery:
         """Note whether this boot is among those that have bootstrapped the new ring.
 
         Returns:
-            The keys and records of the `dropped` copies if the node leaves a ring that it has
+            The keys and records of the `dropped` replicas if the node leaves a ring that it has
             bootstrapped for one that it may not have, since the owners in that ring may lack them.
         """
         settings = self._coordinator.settings
@@ -154,7 +154,7 @@ class Recovery:
         return []
 
     def _drop(self, partitions: Sequence[int]) -> None:
-        """Remove the records and promises of copies that do not count in the new ring."""
+        """Remove the records and promises of replicas that do not count in the new ring."""
         if not partitions:
             return
         for partition in partitions:
@@ -171,7 +171,7 @@ class Recovery:
         """
         self.judge.note_restored()
         for partition in range(self._table.partitions):
-            # A flush of the journal may be later than its ring, and have parts of other copies.
+            # A flush of the journal may be later than its ring, and have parts of other replicas.
             if self._table.size_of(partition) and not self._voting.is_own(partition):
                 self._table.drop(partition)
         if self.disk is not None:
@@ -183,7 +183,7 @@ class Recovery:
     def on_saved(self) -> None:
         """Note that the journal has saved another state, for which votes may have waited."""
         if self.disk is not None and self.disk.give_saved_votes():
-            self._publish_copies()
+            self._publish_replicas()
         self.announcer.note_change()
 
     # ------------------------------------------------------------------ memory
@@ -197,8 +197,8 @@ class Recovery:
         self._tell_memory_limit()
 
     @property
-    def has_trimmed_copies(self) -> bool:
-        """Whether it is still open what becomes of some copies; see `JournalLedger.trimmed`."""
+    def has_trimmed_replicas(self) -> bool:
+        """Whether it is still open what becomes of some replicas; see `JournalLedger.trimmed`."""
         return self._journal is not None and bool(self._journal.trimmed)
 
     def peers_without_room(self) -> frozenset[NodeId]:
@@ -222,12 +222,12 @@ class Recovery:
             self._journal.evict_trimmed(self._coordinator.time.now)
 
     def _tell_memory_limit(self) -> None:
-        limit = self._coordinator.copies.memory_limit
+        limit = self._coordinator.replicas.memory_limit
         if limit is not None:
             limit.set_undersized(self._is_undersized)
 
     def _discard_trimmed(self) -> None:
-        """Discard the copies that did not fit when they were loaded, if larger owners hold them.
+        """Discard the replicas that did not fit when they were loaded, if larger owners hold them.
 
         All go at once: the journal then begins again, and would save the watermarks of the rest.
         """
@@ -257,15 +257,15 @@ class Recovery:
     def try_complete(
         self, pulled: Sequence[tuple[int, Mapping[NodeId, PulledFrom]]]
     ) -> PullVerdict:
-        """Let copies vote, or count as synced, if enough was pulled at this epoch.
+        """Let replicas vote, or count as synced, if enough was pulled at this epoch.
 
         Pages from a node that has restarted since do not count.
         """
-        verdicts: list[CopyVerdict] = []
+        verdicts: list[ReplicaVerdict] = []
         if self._view is not None and self._voting.confirmed:
             verdicts = self.judge.decide(self._view, pulled)
         if any(each.rule is not None for each in verdicts):
-            self._publish_copies()
+            self._publish_replicas()
         still_wanted = self._voting.recovering_bits | self._voting.unsynced
         if not still_wanted:
             self.receiver.forget_parts()
@@ -279,10 +279,10 @@ class Recovery:
     # ------------------------------------------------------------------ what peers cause
 
     def accept_writes(self, node: NodeId) -> None:
-        """Note that a node uses the current ring: see `VotingCopies.accept_writes`."""
+        """Note that a node uses the current ring: see `VotingReplicas.accept_writes`."""
         if self._voting.refusing_bits and self._voting.accept_writes(node):
-            self._publish_copies()
-            self._coordinator.own_copies_opened()
+            self._publish_replicas()
+            self._coordinator.own_replicas_opened()
 
     def on_bits(self, sender: NodeId, boot: BootId, message: WarmBits) -> list[WarmBitsHeard]:
         """Take a peer's announcement, and discard the records that the peer has gone on without.
@@ -305,7 +305,7 @@ class Recovery:
     def _on_disk_news(
         self, disk: DiskRecovery, sender: NodeId, boot: BootId, message: WarmBits
     ) -> None:
-        """Discard copies that a peer supersedes, and target copies with writes that it has lost."""
+        """Discard replicas that a peer supersedes, and target replicas with writes it has lost."""
         news = next(iter(message.disk), None)
         disk.hear(sender, boot, news)
         self._discard_superseded()
@@ -318,21 +318,21 @@ class Recovery:
                 self._discard(outdated, keep_from=news.lost_before)
 
     def _discard_superseded(self) -> None:
-        """Discard the copies that peers have gone on without; the ring may come after the news."""
-        if self.disk is not None and self.disk.copies.loaded:
-            superseded = self.disk.copies.superseded & self._voting.recovering_bits
+        """Discard replicas that peers have gone on without; the ring may come after the news."""
+        if self.disk is not None and self.disk.replicas.loaded:
+            superseded = self.disk.replicas.superseded & self._voting.recovering_bits
             if superseded:
                 self.counters.copies_superseded += superseded.bit_count()
                 self._discard(superseded)
 
     def _discard(self, partitions: int, *, keep_from: int | None = None) -> None:
-        """Remove the records of copies that do not vote, and pull these again from the start.
+        """Remove the records of replicas that do not vote, and pull these again from the start.
 
         Reserved keys stay: this disk may be one of the majority that has acknowledged them, and no
         other owner has gone on without such a record. The others do no harm when they come back.
 
         Args:
-            partitions: the copies, as a bitmap.
+            partitions: the replicas, as a bitmap.
             keep_from: a clock reading from which on records are kept, and promises with them. None:
                 no others are kept.
         """
@@ -340,7 +340,7 @@ class Recovery:
         table = self._table
         listed = list(bits_of(partitions))
         # The journal sets its files aside if they may be the last ones with these records.
-        may_be_last = keep_from is None or bool(partitions & self.disk.copies.whole)
+        may_be_last = keep_from is None or bool(partitions & self.disk.replicas.whole)
         self.disk.note_dropped(listed, sets_aside=may_be_last)
         for partition in listed:
             records = table.partition(partition)
@@ -351,22 +351,22 @@ class Recovery:
                 if key.startswith(PREFIX) or (keep_from is not None and hlc_of(each) >= keep_from)
             }
             table.apply_many(list(kept), list(kept.values()))
-        self.disk.copies.discard(partitions)
+        self.disk.replicas.discard(partitions)
         self._voting.pull_again(partitions)
         self.attempt += 1
         self._restored &= ~partitions
         self.receiver.forget_parts()
         if isinstance(self._table, EvictingTable):
             self._table.watermarks.lacking |= partitions
-        self._publish_copies()
+        self._publish_replicas()
 
     # ------------------------------------------------------------------ the invariant
 
-    def _publish_copies(self) -> None:
-        """Let the announcer, the table and the routes know the present state of the copies."""
+    def _publish_replicas(self) -> None:
+        """Let the announcer, the table and the routes know the present state of the replicas."""
         voting = self._voting
         self.announcer.note_change()
-        # A copy that has just got its vote cannot know which writes were overwritten before.
+        # A replica that has just got its vote cannot know which writes were overwritten before.
         overwritten = self._table.overwritten
         new_votes = overwritten.non_voting & ~voting.non_voting_bits
         overwritten.non_voting = voting.non_voting_bits

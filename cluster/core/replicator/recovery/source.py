@@ -12,10 +12,10 @@ it. If the last key of the page may have been removed since, the partition start
 removals must not cause that: a node that evicts removes records all the time.
 
 Nothing is sent of a partition that the requesting node already holds. Its request may name the
-digest of its copy (`merkle`). Each record that it held when it looked up the digest it still holds,
-or a newer one. So if the digest here is the same now, it has all records that are here. While
-clients write, digests mostly differ because of a record or two. So a request may also name the
-digests of the sixteenths of a partition, and gets only those that differ.
+digest of its replica (`merkle`). Each record that it held when it looked up the digest it still
+holds, or a newer one. So if the digest here is the same now, it has all records that are here.
+While clients write, digests mostly differ because of a record or two. So a request may also name
+the digests of the sixteenths of a partition, and gets only those that differ.
 
 Along with a partition, the source sends its watermarks (`watermarks`): up to when it has evicted
 keys. Another owner may hold older records of keys that this node no longer has. The requesting node
@@ -24,7 +24,7 @@ again if it gets its first one between two pages: the mark tells that, too.
 
 A pull guarantees two things: it contains all records that the source held when it answered the
 first page and has not removed since, and from then on the source knew the boot of the requesting
-node. `voting_copies` says why both matter.
+node. `voting_replicas` says why both matter.
 
 The messages are in `core.messages.transfer`. The rebalancer of the other node decides which
 partitions are pulled from which node, and when.
@@ -43,7 +43,7 @@ from cluster.core.messages.transfer import (
     TransferReply,
     bitmap_of,
 )
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, packed, unpacked
 from cluster.core.storage.table import RecordTable
@@ -65,7 +65,7 @@ class TransferSource:
         self,
         boot: BootId,
         table: RecordTable,
-        voting: VotingCopies,
+        voting: VotingReplicas,
         boots: Callable[[], list[tuple[NodeId, BootId]]],
         promised_in: Callable[[Collection[int]], Mapping[int, Sequence[tuple[bytes, Stamp]]]],
         *,
@@ -76,7 +76,7 @@ class TransferSource:
         Args:
             boot: boot of this node.
             table: records of this node.
-            voting: which copies of this node are complete.
+            voting: which replicas of this node are complete.
             boots: returns the boots that this node knows.
             promised_in: returns the promises in partitions; see `acceptor.Acceptor`.
             bytes_max: most bytes of a page.
@@ -91,7 +91,7 @@ class TransferSource:
         """Refused requests: under another ring, for partitions that this node does not own, or
         malformed."""
         self.same = 0
-        """Partitions of which nothing was sent, since the requesting node has the same copy."""
+        """Partitions of which nothing was sent, since the requesting node has the same replica."""
 
     def answer(
         self, message: TransferRead, *, same_ring: bool, is_idle: bool = False

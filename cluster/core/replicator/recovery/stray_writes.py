@@ -1,11 +1,12 @@
 """Passes on the writes that a node has taken while it ran as a separate cluster.
 
 Founders that restart empty, and do not reach the other members, bootstrap their first ring again.
-They take writes in it until they learn the later ring, and must then drop their copies. The records
-of these copies are *stray writes*. Each is written to a majority of its owners under its own stamp,
-so a later write of the same key wins. If this node is an owner, it stores its own copy at once.
+They take writes in it until they learn the later ring, and must then drop their replicas. The
+records of these replicas are *stray writes*. Each is written to a majority of its owners under its
+own stamp, so a later write of the same key wins. If this node is an owner, it stores its own
+replica at once.
 
-A founder that was only away drops its copies in the same way. Its records are outdated, and would
+A founder that was only away drops its replicas in the same way. Its records are outdated, and would
 bring deleted keys back. So the records are *set aside* until the ring keeper has proven that the
 cluster is older than this boot; see `earlier_cluster`. Without that proof they are never written.
 
@@ -62,7 +63,7 @@ class StrayWrites:
         return len(self.aside) + len(self._waiting) + len(self._batch)
 
     def set_aside(self, items: Iterable[tuple[bytes, bytes]]) -> None:
-        """Take the keys and records of copies that were dropped.
+        """Take the keys and records of replicas that were dropped.
 
         Registers are left out: they began from an empty key, so they continue no register of the
         cluster. So are the pages of ordered databases, which only such a register names.
@@ -70,7 +71,7 @@ class StrayWrites:
         for key, record in items:
             if not is_ballot(record) and not key.startswith(PREFIX):
                 self.aside.append((key, record))
-                self._coordinator.copies.table.aside_bytes += _memory_of([(key, record)])
+                self._coordinator.replicas.table.aside_bytes += _memory_of([(key, record)])
                 self._give_up_at = self._coordinator.time.now + GIVE_UP_S
 
     def release(self) -> None:
@@ -78,7 +79,7 @@ class StrayWrites:
         coordinator = self._coordinator
         for key, record in self.aside:
             if coordinator.routes.of_key(key).local:
-                coordinator.copies.table.apply(key, record)
+                coordinator.replicas.table.apply(key, record)
             self._waiting.append((key, record))
             self._give_up_at = coordinator.time.now + GIVE_UP_S
         self.aside.clear()
@@ -100,7 +101,7 @@ class StrayWrites:
 
     def _cut_down(self) -> int:
         """Give up unproven records if the table needs their memory; returns how many."""
-        table, limit = self._coordinator.copies.table, self._coordinator.copies.memory_limit
+        table, limit = self._coordinator.replicas.table, self._coordinator.replicas.memory_limit
         if limit is None or table.dropped.count:  # until it frees them, the table counts them, too
             return 0
         room_bytes = left_for_aside(limit.bytes_max)
@@ -108,7 +109,7 @@ class StrayWrites:
             return 0
         before = len(self.aside)
         while self.aside and table.aside_bytes > room_bytes:
-            self._coordinator.copies.table.aside_bytes -= _memory_of([self.aside.pop()])
+            self._coordinator.replicas.table.aside_bytes -= _memory_of([self.aside.pop()])
         count = before - len(self.aside)
         self._counters.stray_writes_given_up += count
         return count
@@ -129,8 +130,8 @@ class StrayWrites:
         """Queue the keys again that have failed; returns the number of the others."""
         failed = sorted(request.failures or ())
         self._waiting.extend(self._batch[index] for index in failed)
-        self._coordinator.copies.table.aside_bytes -= _memory_of(self._batch)
-        self._coordinator.copies.table.aside_bytes += _memory_of(
+        self._coordinator.replicas.table.aside_bytes -= _memory_of(self._batch)
+        self._coordinator.replicas.table.aside_bytes += _memory_of(
             self._batch[index] for index in failed
         )
         passed_on = len(self._batch) - len(failed)
@@ -143,7 +144,7 @@ class StrayWrites:
         count = len(self)
         self.aside.clear()
         self._waiting.clear()
-        self._coordinator.copies.table.aside_bytes = 0
+        self._coordinator.replicas.table.aside_bytes = 0
         self._counters.stray_writes_given_up += count
         return count
 

@@ -124,10 +124,10 @@ def with_room(
     indices: Sequence[int],
     records: Sequence[bytes | None],
 ) -> Sequence[int]:
-    """The indices of the keys for whose records the local copy has room.
+    """The indices of the keys for whose records the local replica has room.
 
     On a node that evicts, and for reserved keys, there is room for all or none. Pages begin in any
-    case: if the local copy refuses them, the other owners take them.
+    case: if the local replica refuses them, the other owners take them.
     """
     keys = [request.keys[at] for at in indices]
     some = [records[at] or b"" for at in indices]

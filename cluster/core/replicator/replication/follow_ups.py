@@ -94,7 +94,7 @@ class PushRecords:
 
     Attributes:
         owners: the owners of the keys, or a single one of them. The ack of a single owner counts
-            even if it is recovering its copy.
+            even if it is recovering its replica.
         keys: about as many as a request may name.
         records: one for each key.
         deadline: seconds on the node's clock.

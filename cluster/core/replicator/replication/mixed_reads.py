@@ -1,8 +1,8 @@
 """Mixed reads of the coordinator: one message to each node, for keys with different owners.
 
 `shares.MixedRead` chooses the owners and compares. This module sends, resends and hedges. It hands
-a key back to `reads`, for a round of its own owners, if its copies differ. So it does with all keys
-that lack an answer when an owner refuses or becomes unreachable.
+a key back to `reads`, for a round of its own owners, if its replicas differ. So it does with all
+keys that lack an answer when an owner refuses or becomes unreachable.
 
 Requests are answered together when the round is complete. Once a hedge is due, each is answered as
 soon as its own keys are, so that slow owners delay only the keys that need them.
@@ -35,8 +35,8 @@ class MixedReadRound(RequestRound):
     """Keys with different owners, each of which is read from `need` of them."""
 
     read: MixedRead
-    copies: list[bytes | None]
-    """The local copies; None also for keys that this node does not own."""
+    replicas: list[bytes | None]
+    """The local replicas; None also for keys that this node does not own."""
     stamps_only: bool
     """Whether writes wait for the round, which need only the highest stamp."""
     waits: dict[NodeId, float] = attrs.field(factory=dict)
@@ -62,7 +62,9 @@ class MixedReadRound(RequestRound):
         """The message for a node: the keys that it is asked for and has not answered."""
         positions = self.read.rest(node)
         keys = [self.keys[position] for position in positions]
-        versions = [version(copy) if (copy := self.copies[at]) else NO_VERSION for at in positions]
+        versions = [
+            version(replica) if (replica := self.replicas[at]) else NO_VERSION for at in positions
+        ]
         after = self.read.covered.get(node, 0)
         return ReplicaRead(
             self.round_id, self.deadline, keys, versions, self.chains(positions), after,
@@ -88,21 +90,21 @@ class MixedReads(RequestHandler[MixedReadRound]):
         """Start a mixed round for the keys and requests that a round has gathered."""
         keys = gathered.keys
         read = MixedRead(self._routes.owners_of(keys), gathered.need)
-        no_copies: list[bytes | None] = [None] * len(keys)
+        no_replicas: list[bytes | None] = [None] * len(keys)
         round_ = MixedReadRound(
-            gathered.round_id, read.shares.nodes, gathered.need, read, no_copies,
+            gathered.round_id, read.shares.nodes, gathered.need, read, no_replicas,
             gathered.stamps_only, keys=keys, parts=gathered.parts, deadline=gathered.deadline,
         )  # fmt: skip
         round_.shares = read.shares
         self.start(round_)
 
     def start(self, round_: MixedReadRound) -> None:
-        """Read the local copies, and ask as few other nodes as will do."""
+        """Read the local replicas, and ask as few other nodes as will do."""
         read = round_.read
         own = self._settings.node_id
         if own in round_.owners:
             self._read_own(round_)
-        # `_read_own` notes the boot only if the local copies vote.
+        # `_read_own` notes the boot only if the local replicas vote.
         has_lost_vote = own in round_.owners and own not in round_.boots
         if read.is_complete or has_lost_vote:
             self._finish(round_)
@@ -123,20 +125,20 @@ class MixedReads(RequestHandler[MixedReadRound]):
         self._rounds.open(round_)
 
     def _read_own(self, round_: MixedReadRound) -> None:
-        """Count the local copies as the first answer, unless they have lost their vote."""
+        """Count the local replicas as the first answer, unless they have lost their vote."""
         read = round_.read
         own = self._settings.node_id
         keys = round_.share(own, round_.keys)
-        if self._copies.non_voting_in(keys):  # the ring has changed since the round was gathered
+        if self._replicas.non_voting_in(keys):  # the ring has changed since the round was gathered
             return
         read.choose((own,))
-        copies = self._copies.table.read_many(keys)
-        for position, copy in zip(read.asked[own], copies, strict=True):
-            round_.copies[position] = copy
+        replicas = self._replicas.table.read_many(keys)
+        for position, replica in zip(read.asked[own], replicas, strict=True):
+            round_.replicas[position] = replica
         promised = (
-            self._copies.promises.with_open_promise(keys) if self._copies.promises.open else ()
+            self._replicas.promises.with_open_promise(keys) if self._replicas.promises.open else ()
         )
-        read.answer(own, copies, promised, self._old_peers.left_out(keys, self._time.now))
+        read.answer(own, replicas, promised, self._old_peers.left_out(keys, self._time.now))
         round_.boots[own] = self._settings.boot
 
     def _order(self, round_: MixedReadRound) -> Sequence[NodeId]:
@@ -171,8 +173,8 @@ class MixedReads(RequestHandler[MixedReadRound]):
         took_s = self._time.now - round_.waits.pop(sender)
         self._rounds.peer_latency.answered(sender, took_s)
         self._hedging.answered(took_s)
-        # The reply has only the records that differ from the local copies.
-        records = [round_.copies[position] for position in rest[: reply.covered]]
+        # The reply has only the records that differ from the local replicas.
+        records = [round_.replicas[position] for position in rest[: reply.covered]]
         for index, record in zip(reply.indices, reply.records, strict=True):
             records[index] = record
         read.answer(sender, records, reply.promised, reply.left_out)
@@ -240,7 +242,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
     def _unsettled(self, round_: MixedReadRound) -> set[int]:
         """The keys to read again: those without an outcome, or answered by an earlier boot.
 
-        For a write that asks only for stamps, it does not matter whether the copies differ.
+        For a write that asks only for stamps, it does not matter whether the replicas differ.
         """
         read = round_.read
         unsettled = read.unanswered() if round_.stamps_only else read.unsettled()

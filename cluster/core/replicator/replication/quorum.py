@@ -387,25 +387,25 @@ class WriteRound(RequestRound):
         )  # fmt: skip
 
 
-class _Copies(NamedTuple):
+class _Replicas(NamedTuple):
     """The answer of one owner to a read.
 
     Attributes:
         covered: how many of the keys it has answered.
         differing: the records that differ from the versions sent, by position.
-        promised: the positions at which its copy does not vote, because of a promise.
+        promised: the positions at which its replica does not vote, because of a promise.
     """
 
     covered: int
     differing: Mapping[int, bytes | None]
     promised: Collection[int]
 
-    def followed_by(self, more: "_Copies") -> "_Copies":
+    def followed_by(self, more: "_Replicas") -> "_Replicas":
         """This part of an answer together with the next, whose positions begin at 0 again."""
         start = self.covered
         differing = {start + at: record for at, record in more.differing.items()}
         promised = [start + at for at in more.promised]
-        return _Copies(
+        return _Replicas(
             start + more.covered, {**self.differing, **differing}, [*self.promised, *promised]
         )
 
@@ -435,21 +435,21 @@ class ReadOutcome:
 class ReadRound(RequestRound):
     """Some keys with the same owners that are read from `need` of them.
 
-    The local copy is the first answer if the coordinator is an owner.
+    The local replica is the first answer if the coordinator is an owner.
     """
 
     write_quorum: int
     stamps_only: bool = False
     """Whether writes wait for the round, which need only the highest stamp."""
-    copies: list[bytes | None] = attrs.field(factory=list)
-    """The local copies of the keys; empty if this node has not answered."""
+    replicas: list[bytes | None] = attrs.field(factory=list)
+    """The local replicas of the keys; empty if this node has not answered."""
     asked: dict[NodeId, float] = attrs.field(factory=dict)
     """The owners that were asked, each with the time of that in seconds on the node's clock."""
     hedges: list[NodeId] = attrs.field(factory=list)
     """Those of the asked owners that were added because others took long."""
-    answers: QuorumTally[_Copies] = attrs.field(factory=QuorumTally)
+    answers: QuorumTally[_Replicas] = attrs.field(factory=QuorumTally)
     """The whole answers that count, that of this node included."""
-    begun: QuorumTally[_Copies] = attrs.field(factory=QuorumTally)
+    begun: QuorumTally[_Replicas] = attrs.field(factory=QuorumTally)
     """The first parts of answers that are too large for one reply."""
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
@@ -457,7 +457,7 @@ class ReadRound(RequestRound):
     """Empty unless a coordinator of release 0.2.0 is in the cluster; see `release_0_2`."""
 
     def may_answer(self, node: NodeId) -> bool:
-        """Whether this owner can answer: it is not known to be recovering its copies."""
+        """Whether this owner can answer: it is not known to be recovering its replicas."""
         return self.refused.get(node) != FailureCode.WARMING
 
     def awaits(self, node: NodeId) -> bool:
@@ -473,7 +473,9 @@ class ReadRound(RequestRound):
         """The message with the keys that an owner has not answered."""
         keys = self.keys
         after = self.covered(node)
-        versions = [NO_VERSION if copy is None else version(copy) for copy in self.copies]
+        versions = [
+            NO_VERSION if replica is None else version(replica) for replica in self.replicas
+        ]
         if after:
             keys, versions = keys[after:], versions[after:]
         return ReplicaRead(
@@ -487,7 +489,7 @@ class ReadRound(RequestRound):
         """Count `copies` as the answer of this node."""
         self.answers.add(
             QuorumAnswer(
-                node, boot, non_voting, _Copies(len(self.keys), differing={}, promised=promised)
+                node, boot, non_voting, _Replicas(len(self.keys), differing={}, promised=promised)
             )
         )
 
@@ -496,7 +498,7 @@ class ReadRound(RequestRound):
         if reply.left_out:
             self.left_out.note(reply.left_out, wall_ms)
         differing = dict(zip(reply.indices, reply.records, strict=True)) if reply.indices else {}
-        told = _Copies(reply.covered, differing, reply.promised)
+        told = _Replicas(reply.covered, differing, reply.promised)
         non_voting = reply.warming
         if first := self.begun.pop(node, None):  # the reply continues a large answer
             assert first.boot == reply.boot, "a newer boot voids the parts of an older one"
@@ -533,12 +535,12 @@ class ReadRound(RequestRound):
         return self.answers.is_quorum(self.write_quorum, joint, nodes)
 
     @property
-    def confirms_copies(self) -> bool:
-        """Whether all owners agree with the local copies, so that there is nothing to `resolve`."""
+    def confirms_replicas(self) -> bool:
+        """Whether all owners agree with the local replicas, which leaves nothing to `resolve`."""
         for answer in self.answers.values():
             if answer.content.differing or answer.content.promised:
                 return False
-        return bool(self.copies) and not self.left_out
+        return bool(self.replicas) and not self.left_out
 
     def resolve(self) -> ReadOutcome:
         """Compare the answers: find the newest record of each key and the owners that lack it."""
@@ -548,28 +550,28 @@ class ReadRound(RequestRound):
         answers = {node: each.differing for node, each in told.items()}
         promised = {node: set(each.promised) for node, each in told.items() if each.promised}
         outcome = ReadOutcome(
-            records=list(self.copies) or [None] * total, write_back={}, repair={}, unsettled=[]
+            records=list(self.replicas) or [None] * total, write_back={}, repair={}, unsettled=[]
         )
-        if not (self.copies or promised or self.joint or self.left_out):
-            # Without a local copy the owners have sent all their records. Usually these are equal.
+        if not (self.replicas or promised or self.joint or self.left_out):
+            # Without a local replica the owners have sent all their records. Usually they agree.
             first, *others = answers.values()
             if all(each == first for each in others) and are_plain(first.values()):
                 outcome.records[:] = map(first.get, range(total))
                 return outcome
-        # Only keys that an answer names can differ: for the rest, all owners have the local copy.
+        # Only keys that an answer names can differ: for the rest, all have the local record.
         doubted = set[int]().union(*answers.values(), *promised.values())
-        # While release 0.2.0 leaves owners out, even equal copies may be too few.
+        # While release 0.2.0 leaves owners out, even equal replicas may be too few.
         for position in range(total) if self.left_out else sorted(doubted):
             voteless = {node for node, positions in promised.items() if position in positions}
-            own = self.copies[position] if self.copies else None
-            copies = {node: differing.get(position, own) for node, differing in answers.items()}
-            self._resolve_key(position, copies, voteless, outcome)
+            own = self.replicas[position] if self.replicas else None
+            replicas = {node: differing.get(position, own) for node, differing in answers.items()}
+            self._resolve_key(position, replicas, voteless, outcome)
         return outcome
 
     def _resolve_key(
         self,
         position: int,
-        copies: Mapping[NodeId, bytes | None],
+        replicas: Mapping[NodeId, bytes | None],
         voteless: Collection[NodeId],
         outcome: ReadOutcome,
     ) -> None:
@@ -577,14 +579,16 @@ class ReadRound(RequestRound):
 
         Args:
             position: of the key.
-            copies: the record of each owner that has answered.
+            replicas: the record of each owner that has answered.
             voteless: those of them that have an open promise for the key.
             outcome: of the round so far.
         """
-        newest = max(copy or b"" for copy in copies.values())
+        newest = max(replica or b"" for replica in replicas.values())
         outcome.records[position] = newest or None
         wanted = _version_of(newest)
-        holders = tuple(node for node, copy in copies.items() if _version_of(copy) == wanted)
+        holders = tuple(
+            node for node, replica in replicas.items() if _version_of(replica) == wanted
+        )
         is_register = voteless or (newest and is_ballot(newest))
         # A register is never written back: unless a quorum votes for it, Paxos has to decide.
         if is_register and self.need >= self.write_quorum:
@@ -594,18 +598,18 @@ class ReadRound(RequestRound):
                 return
         if not newest or self.need < self.write_quorum:
             return  # the key is absent, or the level is ONE: nothing is written back
-        if is_watermark(newest) and any(map(has_value, copies.values())):  # evicted at one owner
+        if is_watermark(newest) and any(map(has_value, replicas.values())):  # evicted at one owner
             outcome.evicted[position] = newest
         counted = self.left_out.counted(holders, newest) if self.left_out else holders
         if not self._is_at_quorum(counted):
             outcome.write_back.setdefault(counted, []).append(position)
-        elif len(holders) < len(copies):
-            behind = tuple(node for node in copies if node not in holders)
+        elif len(holders) < len(replicas):
+            behind = tuple(node for node in replicas if node not in holders)
             outcome.repair.setdefault(behind, []).append(position)
 
 
-def _version_of(copy: bytes | None) -> bytes:
-    return version(copy) if copy else NO_VERSION
+def _version_of(replica: bytes | None) -> bytes:
+    return version(replica) if replica else NO_VERSION
 
 
 def locate(round_: WriteRound | ReadRound, position: int) -> tuple["RequestPart", int]:

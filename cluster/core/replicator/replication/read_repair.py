@@ -6,7 +6,7 @@ thousand reads find missing is repaired once. Repairs are sent after `FLUSH_S`, 
 batch is full. Each peer gets one batch at a time, so that a slow peer is not flooded.
 
 All of it is bounded. Repairs that find no room are dropped and counted, and so are those for a peer
-that can no longer be reached: the next read, or the comparison of copies, finds them again. No
+that can no longer be reached: the next read, or the comparison of replicas, finds them again. No
 guarantee depends on them: a record that one depends on is written back before the read answers.
 """
 
@@ -19,7 +19,7 @@ from cluster.core.messages.operations import Origin
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.replication.follow_ups import PushRecords
 from cluster.core.storage.clock import is_ballot
@@ -61,7 +61,7 @@ class ReadRepair:
         settings: Settings,
         time: BatchTime,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         counters: Counters,
         push: Callable[[PushRecords], int],
         is_under_way: Callable[[int], bool],
@@ -69,7 +69,7 @@ class ReadRepair:
         self._settings: Final = settings
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._counters: Final = counters
         self._push: Final = push
         self._is_under_way: Final = is_under_way
@@ -95,17 +95,17 @@ class ReadRepair:
                 self._counters.read_repairs_dropped += 1
 
     def _repair_own(self, key: bytes, record: bytes) -> None:
-        """Merge a record into the local copy, unless that is full or takes no writes yet."""
+        """Merge a record into the local replica, unless that is full or takes no writes yet."""
         is_full = (
-            self._copies.memory_limit is not None
-            and not self._copies.memory_limit.has_room_for([key], [record], Origin.REPAIR)
+            self._replicas.memory_limit is not None
+            and not self._replicas.memory_limit.has_room_for([key], [record], Origin.REPAIR)
         )
         if is_full or (self._routes.closed and self._routes.is_closed([key])):
             self._counters.read_repairs_dropped += 1
             return
         if is_ballot(record):  # a register must not silently replace an ordinary write
-            self._copies.check_replaced([key], [record])
-        lost = self._copies.table.apply_many([key], [record])
+            self._replicas.check_replaced([key], [record])
+        lost = self._replicas.table.apply_many([key], [record])
         if not lost:
             self._counters.read_repairs += 1
 

@@ -1,8 +1,8 @@
 """The read half of the coordinator: asks enough owners, one more if they are slow, and compares.
 
 Requests of one batch share a round if they need equally many answers. If its keys have different
-owners, `mixed_reads` takes it over. Keys whose owners change or recover their copies, and keys
-whose copies differ, have rounds by owners.
+owners, `mixed_reads` takes it over. Keys whose owners change or recover their replicas, and keys
+whose replicas differ, have rounds by owners.
 
 Quick owners are asked in turn, so that the read load spreads over replicas. Slow owners are asked
 last (`peer_latency`). When the answers take long, one more owner is asked, as far as the budget
@@ -105,8 +105,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if route.current_only is not None and request.level == Level.ONE:
                 # While the owners change, one of the current owners is enough for level ONE.
                 route = route.current_only
-            if self._copies.is_disk_stuck:  # then local copies of reserved keys have no vote
-                route = self._copies.route_for(request.keys[0], route)
+            if self._replicas.is_disk_stuck:  # then local replicas of reserved keys have no vote
+                route = self._replicas.route_for(request.keys[0], route)
             if route.serves[request.level]:
                 found.append((route, indices))
             else:
@@ -141,7 +141,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self.submit(request, self._routes.groups_among(request.keys, indices), may_mix=False)
 
     def start(self, round_: ReadRound) -> None:
-        """Read the local copies, and ask as many other owners as are needed."""
+        """Read the local replicas, and ask as many other owners as are needed."""
         self._counters.rounds += 1
         if round_.is_mixed:
             self._mixed.begin(round_)
@@ -154,7 +154,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             return
         self._ask_first_owners(round_)
         self._rounds.open(round_)
-        if round_.refused or round_.joint:  # the local copy may have lost its vote since `submit`
+        # The local replica may have lost its vote since `submit`.
+        if round_.refused or round_.joint:
             self._fail_if_hopeless(round_)
 
     def _ask_first_owners(self, round_: ReadRound) -> None:
@@ -185,15 +186,15 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 self._probe_slow_owner(round_, [node for node in others if node not in first])
 
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
-        """Count the local copies as the first answer, unless they have no vote."""
+        """Count the local replicas as the first answer, unless they have no vote."""
         keys = round_.keys
-        non_voting = self._copies.non_voting_in(keys)
+        non_voting = self._replicas.non_voting_in(keys)
         if non_voting and not counts(own, non_voting, round_.joint):
             round_.refused[own] = FailureCode.WARMING
             return
-        round_.copies = self._copies.table.read_many(keys)
+        round_.replicas = self._replicas.table.read_many(keys)
         promised = (
-            self._copies.promises.with_open_promise(keys) if self._copies.promises.open else ()
+            self._replicas.promises.with_open_promise(keys) if self._replicas.promises.open else ()
         )
         round_.answer_own(own, self._settings.boot, non_voting, promised)
         if left_out := self._old_peers.left_out(keys, self._time.now):
@@ -220,7 +221,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         return next((node for node in others if node not in round_.asked), None)
 
     def _others(self, round_: ReadRound) -> tuple[NodeId, ...]:
-        """The other owners that are reachable and not known to be recovering their copies."""
+        """The other owners that are reachable and not known to be recovering their replicas."""
         others = self._routes.to(round_.owners).others
         return others if not round_.refused else tuple(filter(round_.may_answer, others))
 
@@ -272,8 +273,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if round_.stamps_only:
             self._settle(round_, self._continue_write)
             return
-        if round_.confirms_copies:  # as nearly always
-            round_.found = without_watermarks(round_.copies)
+        if round_.confirms_replicas:  # as nearly always
+            round_.found = without_watermarks(round_.replicas)
         else:
             round_.found = without_watermarks(self._compare(round_).records)
         self._settle(round_, self._give_records)
@@ -293,7 +294,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 request.records[index] = found[position]
 
     def _compare(self, round_: ReadRound) -> ReadOutcome:
-        """Compare the answers, and follow up the keys whose copies differ.
+        """Compare the answers, and follow up the keys whose replicas differ.
 
         A record that no write quorum has is written back before the read answers. Other owners that
         lack a record are repaired later. A register without a quorum goes on through Paxos.
@@ -313,7 +314,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             part, index = locate(round_, position)
             if part.open:
                 self._agenda.append(GoOnAsRegister(part.request, index))
-        if isinstance(table := self._copies.table, EvictingTable):
+        if isinstance(table := self._replicas.table, EvictingTable):
             for position, marker in outcome.evicted.items():
                 table.evictions.note(round_.keys[position], marker, self._time.now)
         return outcome

@@ -1,4 +1,4 @@
-"""Lets a write go on without the local copy, if that is full and enough other owners have room.
+"""Lets a write go on without the local replica, if that is full and enough other owners have room.
 
 `StoreFull` promises that nothing was done, so a full coordinator cannot simply try the write. It
 first asks the other owners for their highest stamp, and how much room they have. Nodes that evict
@@ -56,7 +56,7 @@ class RoomRound(RequestRound):
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
-    """The writes of one coordinator for which its own copies have no room."""
+    """The writes of one coordinator for which its own replicas have no room."""
 
     _agenda: Agenda[ReplicationFollowUp | FollowUpT_contra]
     _output: Output
@@ -79,7 +79,7 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
             write: begins the write. By then the clock has observed the stamps of those owners.
         """
         keys = [request.keys[index] for index in indices]
-        if self._copies.evicts or any_reserved(keys):  # such writes cannot skip the local copy
+        if self._replicas.evicts or any_reserved(keys):  # such writes cannot skip the local replica
             self._fail_as_full(request, indices)
             return
         round_ = RoomRound(self._rounds.new_id(), route.owners, route.needed[request.level], write)
@@ -145,7 +145,7 @@ class RoomElsewhere(RequestHandler[RoomRound], Generic[FollowUpT_contra]):
 
     def _fail_as_full(self, request: PendingRequest, indices: Sequence[int]) -> None:
         """Fail keys of a write for which this node has no memory."""
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         assert memory_limit is not None, "only a node with a limit is full"
         why = f"{self._settings.node_id} {memory_limit.why_full()}"
         request.fail(indices, FailureCode.FULL, f"{request.verb}: nothing was done, as {why}")

@@ -30,7 +30,7 @@ from cluster.core.owners.routes import Route, Routes, names_of, void_remark
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import NodeReply, Output
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import PendingRequest, RequestPart
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.replication.follow_ups import Agenda, PartDone, ReplicationFollowUp
@@ -353,11 +353,11 @@ class RoundHandler(ABC, Generic[RoundT]):
     _clock: HybridClock
     _routes: Routes
     _counters: Counters
-    _copies: OwnCopies
+    _replicas: OwnReplicas
 
     @abstractmethod
     def start(self, round_: RoundT) -> None:
-        """Start a round: use the local copy, and ask other owners."""
+        """Start a round: use the local replica, and ask other owners."""
 
     @abstractmethod
     def on_answer(self, round_: RoundT, sender: NodeId, reply: NodeReply) -> bool:

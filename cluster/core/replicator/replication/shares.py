@@ -85,7 +85,7 @@ class MixedRead:
     their keys, so that the last ones are not asked at all.
 
     The read settles only the keys on which the owners agree. Any other key has to be read again in
-    a round of its own owners (`quorum.ReadRound`), which has the rules for copies that differ.
+    a round of its own owners (`quorum.ReadRound`), which has the rules for replicas that differ.
     """
 
     def __init__(self, owners: Sequence[Owners], need: int) -> None:
@@ -105,7 +105,7 @@ class MixedRead:
         self._missing = need * len(owners)
         """How many answers all keys together still lack."""
         self._doubted: Final[set[int]] = set()
-        """The keys whose copies differ, or have an open promise."""
+        """The keys whose replicas differ, or have an open promise."""
         self._left_out: Final[set[NodeId]] = set()
 
     @property
@@ -154,12 +154,12 @@ class MixedRead:
         promised: Iterable[int] = (),
         left_out: Iterable[tuple[NodeId, int]] = (),
     ) -> None:
-        """Count the copies that a node holds of the first keys of its `rest`.
+        """Count the replicas that a node holds of the first keys of its `rest`.
 
         Args:
             node: the owner.
-            records: its copies; None or an eviction marker where it has none.
-            promised: the indices of the copies with an open Paxos promise. They count as answers,
+            records: its replicas; None or an eviction marker where it has none.
+            promised: the indices of the replicas with an open Paxos promise. They count as answers,
                 but their keys have to be read again.
             left_out: the owners that a write of release 0.2.0 has skipped. Their answers count,
                 too, but all their keys have to be read again.

@@ -62,7 +62,7 @@ class Stragglers:
     def end(self, round_: WriteRound) -> None:
         """Close a round, and report the owners that have missed its completed records.
 
-        Keys without an outcome are reported as doubtful, so that their copies are compared soon.
+        Keys without an outcome are reported as doubtful, so that their replicas are compared soon.
         """
         self._rounds.close(round_)
         if self._kept.pop(round_.round_id, None) is not None:

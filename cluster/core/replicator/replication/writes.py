@@ -1,11 +1,11 @@
 """The write half of the coordinator: one round to all owners, restamps, resends to stragglers.
 
 If an owner holds a record of level LINEARIZABLE for a key, or has promised a ballot for it, the key
-leaves its round and continues as a register. The local copy is checked for that before anything is
-sent, except in large rounds (`LARGE_KEYS`).
+leaves its round and continues as a register. The local replica is checked for that before anything
+is sent, except in large rounds (`LARGE_KEYS`).
 
 Requests of one batch share a round if they need equally many acks, whichever nodes own their keys
-(`shares`). Only keys whose owners change or recover their copies have rounds by owners. After its
+(`shares`). Only keys whose owners change or recover their replicas have rounds by owners. After its
 requests are answered, a round stays open for its `stragglers`.
 
 A write of room keys (`reserved_keys`) fails as soon as a single owner is full, which would
@@ -87,7 +87,7 @@ _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 """Refusals that a replica would repeat at every resend: a delivery to it alone fails with them."""
 
 LARGE_KEYS: Final = 100
-"""A round with this many keys or more is sent before it is applied to the local copy."""
+"""A round with this many keys or more is sent before it is applied to the local replica."""
 
 SMALL_KEYS_MAX: Final = 8
 SMALL_BYTES_MAX: Final = 4096
@@ -104,7 +104,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     _stragglers: Stragglers
     _quickest: QuickestOwners = attrs.field(factory=lambda: QuickestOwners(HELD_S), init=False)
     unapplied: list[WriteRound] = attrs.field(factory=list, init=False)
-    """Large rounds that were sent and are not applied to the local copy yet."""
+    """Large rounds that were sent and are not applied to the local replica yet."""
 
     # ------------------------------------------------------------------ requests
 
@@ -161,7 +161,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         acks_needed = route.needed[request.level]
         joint_quorum = route.joints[request.level]  # None unless the owners are changing
         # A full owner accepts deletes and refuses sets, so the two do not share a round.
-        frees_memory = self._copies.memory_limit is not None and request.op == DELETE
+        frees_memory = self._replicas.memory_limit is not None and request.op == DELETE
         prefix = reserved_prefix(request.keys[0])
         traits = owners, acks_needed, joint_quorum, kind, origin, frees_memory, prefix
         round_ = self._rounds.gathering(WriteRound, traits, size_bytes)
@@ -186,7 +186,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         Only a node that evicts checks for room this early. If peers take the room meanwhile, the
         write waits for more.
         """
-        if not self._copies.evicts:
+        if not self._replicas.evicts:
             return groups
         found = self._admitted(request, groups, request.unsent, is_admitted=False)
         admitted = sorted(index for _, indices in found for index in indices)
@@ -195,20 +195,21 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def write_final(self, request: PendingRequest, indices: Sequence[int]) -> None:
         """Stamp and write keys whose owners were asked for their highest stamps first.
 
-        The clock has observed the answers, and observes the local copies here. So its next stamp is
-        above every complete write, and is final.
+        The clock has observed the answers, and observes the local replicas here. So its next stamp
+        is above every complete write, and is final.
         """
-        copies = self._copies.table.peek_many([request.keys[at] for at in indices])
-        held = list(filter(None, copies))
+        replicas = self._replicas.table.peek_many([request.keys[at] for at in indices])
+        held = list(filter(None, replicas))
         unsent = {index: request.unsent[index] for index in indices}
-        if held and self._is_skewed(held):  # no stamp of this clock is sure to be above the copies
+        # No stamp of this clock is sure to be above the replicas.
+        if held and self._is_skewed(held):
             kind = WriteKind.GUESS
             records = self._stamped(request, unsent, stamp)
         else:
             kind = WriteKind.FINAL
             records = self._stamped(request, unsent, final_stamp)
         # A node that evicts has admitted the keys before they asked.
-        self.submit_some(request, records, kind, Origin.CLIENT, is_admitted=self._copies.evicts)
+        self.submit_some(request, records, kind, Origin.CLIENT, is_admitted=self._replicas.evicts)
 
     def restamp(self, request: PendingRequest, records: Mapping[int, bytes]) -> None:
         """Write records of a request, by index, under a new and final stamp."""
@@ -253,13 +254,13 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = self._routes.route(group)
-            if self._copies.is_disk_stuck:  # then local copies of reserved keys have no vote
-                route = self._copies.route_for(request.keys[0], route)
+            if self._replicas.is_disk_stuck:  # then local replicas of reserved keys have no vote
+                route = self._replicas.route_for(request.keys[0], route)
             if is_admitted:  # it may have taken effect, so "nothing was done" would be wrong
                 found.append((route, indices))
             elif not route.serves[request.level]:
                 fail_as_unavailable(request, indices, route)
-            elif self._copies.memory_limit is None or not route.local or request.op != SET:
+            elif self._replicas.memory_limit is None or not route.local or request.op != SET:
                 found.append((route, indices))  # it needs no room at this node
             elif fitting := self._find_room(request, route, indices, records):
                 found.append((route, fitting))
@@ -272,8 +273,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         indices: Sequence[int],
         records: Sequence[bytes | None],
     ) -> Sequence[int]:
-        """Return the keys that fit into the local copy, and seek room elsewhere for the others."""
-        memory_limit = self._copies.memory_limit
+        """Return the keys that fit into the local replica, and seek room elsewhere for the rest."""
+        memory_limit = self._replicas.memory_limit
         assert memory_limit is not None, "without a limit all keys fit"
         fitting = with_room(memory_limit, request, indices, records)
         if len(fitting) < len(indices):
@@ -292,7 +293,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ sending
 
     def start(self, round_: WriteRound) -> None:
-        """Apply a round to the local copy, send it to the other owners, and count the local answer.
+        """Apply a round to the local replica, send it to the other owners, and count this answer.
 
         A large round is only sent here; the next `flush` applies it.
         """
@@ -334,7 +335,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             else:
                 self._output.hold(node, message)
 
-    # ------------------------------------------------------------------ the local copy
+    # ------------------------------------------------------------------ the local replica
 
     def take_unapplied(self) -> list[WriteRound]:
         """Take the large rounds that were sent. The caller has to pass each to `apply_own`."""
@@ -342,37 +343,37 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self.unapplied = []
         return unapplied
 
-    def offered_to_own_copy(self) -> Iterator[WriteRound]:
-        """Yield the open rounds that the local copy was offered; it may not have taken them."""
+    def offered_to_own_replica(self) -> Iterator[WriteRound]:
+        """Yield the open rounds that the local replica was offered; it may not have taken them."""
         for round_ in self._rounds.of(WriteRound):
             if round_.round_id in self._rounds and round_ not in self.unapplied:
                 yield round_
 
     def unapplied_growth(self) -> int:
-        """By how many bytes the unapplied rounds will make the local copies larger."""
+        """By how many bytes the unapplied rounds will make the local replicas larger."""
         own = self._settings.node_id
         return sum(
-            self._copies.table.growth(each.share(own, each.keys), each.share(own, each.records))
+            self._replicas.table.growth(each.share(own, each.keys), each.share(own, each.records))
             for each in self.unapplied
             if own in each.owners
         )
 
     def apply_own(self, round_: WriteRound) -> None:
-        """Apply a round to the local copy and count the answer, unless it has answered before."""
+        """Apply a round to the local replica and count the answer, unless it has answered."""
         own = self._apply(round_)
         # A large round is applied after its start, and its deadline may have ended it meanwhile.
         if own is not None and round_.round_id in self._rounds:
             self._count(round_, own)
 
     def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:
-        """Apply a round to the local copy; returns its answer, None if it does not take it."""
+        """Apply a round to the local replica; returns its answer, None if it does not take it."""
         own = self._settings.node_id
         if own not in round_.owners or (round_.answers and not round_.awaits(own)):
             return None
         keys = round_.share(own, round_.keys)
         records = round_.share(own, round_.records)
         origin = round_.origin
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         if self._routes.closed and self._routes.is_closed(keys):
             return None  # as a new owner, this node takes no writes yet
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, origin):
@@ -380,13 +381,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._rounds.recent_refusals.note_refusal(own, self._time.now)
             return None
         is_recount = round_.kind is WriteKind.RECOUNT
-        higher = self._copies.write(keys, records, origin, is_recount=is_recount)
+        higher = self._replicas.write(keys, records, origin, is_recount=is_recount)
         refused = ACK
         if higher:
-            # A record that this copy held before a newer one replaced it counts as acked.
-            higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
+            # A record that this replica held before a newer one replaced it counts as acked.
+            higher, forgotten = self._replicas.table.overwritten.refused_among(
+                keys, records, higher
+            )
             refused = Refusals(dict(round_.located(own, higher) or ()), forgotten)
-        return QuorumAnswer(own, self._settings.boot, self._copies.non_voting_in(keys), refused)
+        return QuorumAnswer(own, self._settings.boot, self._replicas.non_voting_in(keys), refused)
 
     def _hand_over_registers(self, round_: WriteRound, own: QuorumAnswer[Refusals]) -> bool:
         """Hand the registers among a client's writes over before anything is sent.
@@ -435,7 +438,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         elif _writes_room_keys(round_) and FailureCode.FULL in round_.refused.values():
             full = min(node for node, code in round_.refused.items() if code == FailureCode.FULL)
             self._fail(round_, FailureCode.FULL, f"{full} has reached its --memory-max")
-        elif round_.is_full and not self._copies.evicts:  # owners that evict will make room
+        elif round_.is_full and not self._replicas.evicts:  # owners that evict will make room
             self._settle(round_, self._time_out)
             self._end(round_)
         elif round_.is_late and not round_.done:  # the refusal must not delay other keys
@@ -620,7 +623,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Note in their requests that owners may have stored the records at these positions.
 
         Returns the records by request and index. If a request has ended already, its key is
-        reported as doubtful instead, so that its copies are compared soon.
+        reported as doubtful instead, so that its replicas are compared soon.
         """
         found: dict[PendingRequest, dict[int, bytes]] = {}
         for position in positions:
@@ -680,9 +683,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._fail_delivery(round_, FailureCode.UNAVAILABLE, text)
 
     def repeat(self, round_: WriteRound) -> None:
-        """Resend a round, and apply it to the local copy again if that did not take it before.
+        """Resend a round, and apply it to the local replica again if that did not take it before.
 
-        The local copy may have been closed for writes (see `Routes.closed`).
+        The local replica may have been closed for writes (see `Routes.closed`).
         """
         if round_.done and _writes_room_keys(round_):
             self._finish(round_, was_done=True)  # it waits no longer for the remaining owners
@@ -725,7 +728,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._end(round_)
 
     def recovered(self, node: NodeId) -> None:
-        """Ask a peer again that may have recovered its copies: its ack may count now."""
+        """Ask a peer again that may have recovered its replicas: its ack may count now."""
         for round_ in self._rounds.of(WriteRound):
             if node in round_.answers and round_.awaits(node):
                 del round_.answers[node]  # so further news causes no resend before its answer

@@ -1,9 +1,9 @@
 """Backlog: client writes that wait at their coordinator until eviction has freed memory.
 
 A node that evicts frees memory while clients write. Clients that write faster than that are slowed
-down. A write that would bring the local copies close to `--memory-max` does not begin, and is sent
-to no other node, until enough was evicted. `MemoryLimit.wanted` tells the evictor how much memory
-the waiting writes need.
+down. A write that would bring the local replicas close to `--memory-max` does not begin, and is
+sent to no other node, until enough was evicted. `MemoryLimit.wanted` tells the evictor how much
+memory the waiting writes need.
 
 Clients take turns, so that one that writes much keeps no other waiting. The writes of each client
 begin in their order, except for those at level LINEARIZABLE. These have queues of their own, and
@@ -36,7 +36,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import PendingRequest, RequestStage
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.reply_cache import SessionReplies
@@ -84,7 +84,7 @@ class WaitingWrite:
     request: Write | Atomic
     since: float
     grows: int
-    """By how many bytes the write makes the local copies larger."""
+    """By how many bytes the write makes the local replicas larger."""
     size: int
 
 
@@ -92,12 +92,12 @@ class Backlog:
     """The waiting writes of one node. Times are seconds on its clock."""
 
     def __init__(
-        self, settings: Settings, time: BatchTime, routes: Routes, copies: OwnCopies
+        self, settings: Settings, time: BatchTime, routes: Routes, replicas: OwnReplicas
     ) -> None:
         self._settings: Final = settings
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._numbers: Final = count()
         self.waiting: dict[int, WaitingWrite] = {}
         self._queues: dict[tuple[int, bool], deque[int]] = {}
@@ -117,7 +117,7 @@ class Backlog:
 
     def queue_if_full(self, session: SessionReplies, request: ClientRequest) -> bool:
         """Queue a write for which there is no memory yet; False if it may begin at once."""
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         if (
             memory_limit is None
             or not memory_limit.evicts
@@ -172,7 +172,7 @@ class Backlog:
 
     def take_fitting(self) -> Iterator[WaitingWrite]:
         """Yield the writes for which there is enough memory now. The caller has to begin each."""
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         skipped: dict[tuple[int, bool], deque[int]] = {}
         while self._queues and memory_limit is not None:
             queue_key, queue = next(iter(self._queues.items()))
@@ -195,7 +195,7 @@ class Backlog:
 
     def reserve(self, pending: PendingRequest, request: Write) -> None:
         """Keep the memory for a set that reaches the table only after a round trip."""
-        if self._copies.memory_limit is not None and self._copies.memory_limit.evicts:
+        if self._replicas.memory_limit is not None and self._replicas.memory_limit.evicts:
             grows = max(0, self._growth(request))
             self._asking[pending] = grows
             self._asking_bytes += grows
@@ -222,7 +222,7 @@ class Backlog:
 
     def take_overdue(self) -> Iterator[tuple[SessionReplies, Refused]]:
         """Yield the refusals of the writes that have waited for as long as they may."""
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         while (
             memory_limit is not None
             and (wake_at := self.wake_at) is not None
@@ -255,8 +255,8 @@ class Backlog:
         return each
 
     def _growth(self, request: Write | Atomic) -> int:
-        """By how many bytes a write makes the local copies larger."""
-        table = self._copies.table
+        """By how many bytes a write makes the local replicas larger."""
+        table = self._replicas.table
         head_bytes = _HEAD_BYTES if request.ttl_ms else _HEAD_BYTES - EXPIRY_BYTES
         is_increment = isinstance(request, Atomic) and request.kind == AtomicKind.INCREMENT
         do_markers_count = table.counted_marker_bytes > 0

@@ -1,10 +1,10 @@
 """Boot gossip: decides which boots of other nodes to believe when a peer names them.
 
 Answers, pages and reports of recovering partitions carry the boots that their sender knows, so that
-answers from earlier boots no longer count (`voting_copies` has the argument). A known boot is never
-forgotten, and all messages that its node sends in a lower one are void. So a single boot far ahead,
-made up or due to a wrong clock, would exclude the node everywhere if each node adopted it and
-passed it on.
+answers from earlier boots no longer count (`voting_replicas` has the argument). A known boot is
+never forgotten, and all messages that its node sends in a lower one are void. So a single boot far
+ahead, made up or due to a wrong clock, would exclude the node everywhere if each node adopted it
+and passed it on.
 
 Therefore a second-hand boot is believed only up to `BOOT_SLACK_MS` and the clock offset ahead of
 this node's clock, or of the boot that its journal names. The boot that a node reports of itself

@@ -148,7 +148,7 @@ class Coordinator:
         self.clock: Final = clock
         self.time: Final = parts.time
         self.routes: Final = parts.routes
-        self.copies: Final = parts.copies
+        self.replicas: Final = parts.replicas
         self.output: Final = parts.output
         self.old_peers: Final = parts.old_peers
         self.acceptor: Final = parts.acceptor
@@ -218,7 +218,9 @@ class Coordinator:
         refused = parts.admission.refusal(request, self.pending, is_ordered=is_ordered)
         if refused is not None:
             self._refuse(session, refused, is_read=isinstance(request, Read))
-        elif self.copies.memory_limit is None or not parts.backlog.queue_if_full(session, request):
+        elif self.replicas.memory_limit is None or not parts.backlog.queue_if_full(
+            session, request
+        ):
             self._begin(session, request, self.time.now)
 
     def _begin(self, session: SessionReplies, request: ClientRequest, since: float) -> None:
@@ -278,8 +280,8 @@ class Coordinator:
         parts = self._parts
         wall_ms = self.time.wall_ms
         reading = self.clock.tick(wall_ms)
-        if pending.level == Level.ONE and self._is_above_own_copies(reading, groups):
-            # The write needs only the local copy, so it knows all that asking would tell.
+        if pending.level == Level.ONE and self._is_above_own_replicas(reading, groups):
+            # The write needs only the local replica, so it knows all that asking would tell.
             pending.stamp = final_stamp(reading, self.settings.boot)
             records = _records_of(request, pending.stamp, wall_ms)
             parts.writes.submit(pending, groups, records, WriteKind.FINAL)
@@ -300,7 +302,7 @@ class Coordinator:
             groups = {group: each for group, each in groups.items() if group not in asking}
         parts.writes.submit(pending, groups, records, WriteKind.GUESS)
 
-    def _is_above_own_copies(self, reading: int, groups: Iterable[int]) -> bool:
+    def _is_above_own_replicas(self, reading: int, groups: Iterable[int]) -> bool:
         """Whether this node is a voting owner of all keys, and the reading is new enough.
 
         It has to be above the stamps that clients have handed over, which the clock may not have
@@ -316,8 +318,8 @@ class Coordinator:
         messages.
         """
         route = self.routes.route(group)
-        if self.copies.is_disk_stuck:  # then local copies of reserved keys have no vote
-            route = self.copies.route_for(pending.keys[0], route)
+        if self.replicas.is_disk_stuck:  # then local replicas of reserved keys have no vote
+            route = self.replicas.route_for(pending.keys[0], route)
         if not route.is_stable or route.reachable < len(route.owners):
             return route.serves[pending.level]  # with too few owners it fails without asking
         if self._rounds.recent_refusals.are_healthy(route.owners, self.time.now):
@@ -403,19 +405,19 @@ class Coordinator:
         """Begin the writes that now have memory, and start all rounds that were gathered.
 
         Returns:
-            Whether large writes are still to be applied to the local copies. The next call does
+            Whether large writes are still to be applied to the local replicas. The next call does
             that, while the other owners work on them, too.
         """
         parts = self._parts
         if self._agenda:  # `pusher` and the evictor start their rounds by themselves
             self._follow_agenda()
-        overwritten = self.copies.table.overwritten
+        overwritten = self.replicas.table.overwritten
         if overwritten.is_due(self.time.now):
             # The table remembers overwritten guesses only for a while. The hybrid clock or the
             # wall clock may be far ahead, so the lower one says how late it is.
             reading = min(self.clock.last, self.time.wall_ms << COUNTER_BITS)
             overwritten.forget(self.time.now, reading)
-        memory_limit = self.copies.memory_limit
+        memory_limit = self.replicas.memory_limit
         if memory_limit is not None:
             for write in parts.backlog.take_fitting():
                 self._begin(write.session, write.request, write.since)
@@ -437,7 +439,7 @@ class Coordinator:
         return bool(parts.writes.unapplied)
 
     def _apply_own(self, rounds: Iterable[WriteRound]) -> None:
-        """Apply rounds to the local copies that were already sent to the other owners."""
+        """Apply rounds to the local replicas that were already sent to the other owners."""
         for round_ in rounds:
             self._parts.writes.apply_own(round_)
             self._follow_agenda()
@@ -464,10 +466,10 @@ class Coordinator:
     def tick(self) -> None:
         """Run deadlines, resends and other work that is due."""
         parts = self._parts
-        if self.copies.memory_limit is not None:
+        if self.replicas.memory_limit is not None:
             for session, refused in parts.backlog.take_overdue():
                 self._refuse(session, refused)
-        if self.copies.promises.open:
+        if self.replicas.promises.open:
             parts.promise_cleaner.tick()
         if parts.key_queues.by_key:
             for step in parts.open_steps.take_overdue(self.time.now):
@@ -508,10 +510,10 @@ class Coordinator:
             self._rounds.wake_at,
             self.output.held_until,
             parts.proposer.wake_at if parts.key_queues.by_key else None,
-            parts.promise_cleaner.look_at if self.copies.promises.open else None,
+            parts.promise_cleaner.look_at if self.replicas.promises.open else None,
             parts.late_accepts.wake_at,
             parts.repairs.wake_at,
-            parts.backlog.wake_at if self.copies.memory_limit is not None else None,
+            parts.backlog.wake_at if self.replicas.memory_limit is not None else None,
         )
         return min(filter(None, times), default=None)
 
@@ -695,13 +697,13 @@ class Coordinator:
             self.old_peers.note_change(self.clock.last)
             self._rounds.void(node, boot)
 
-    def own_copies_opened(self) -> None:
+    def own_replicas_opened(self) -> None:
         """Note that this node, as a new owner, accepts writes for more partitions."""
-        self._apply_own(self._parts.writes.offered_to_own_copy())
+        self._apply_own(self._parts.writes.offered_to_own_replica())
 
     def set_recovering(self, node: NodeId, bits: int) -> None:
         """Note which partitions a node, this one or a peer, is recovering, as a bitmap."""
-        # No flush: after a ring change, rounds must not start before the local copies are marked.
+        # No flush: after a ring change, rounds must not start before the local replicas are marked.
         self.routes.set_recovering(node, bits)
         if node != self.settings.node_id:
             self._parts.writes.recovered(node)
@@ -730,7 +732,7 @@ class Coordinator:
         return Evictor(
             self.time,
             self.routes,
-            self.copies,
+            self.replicas,
             parts.writes,
             parts.upkeep.evict,
             memory_limit,

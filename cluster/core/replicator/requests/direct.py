@@ -1,7 +1,7 @@
 """The direct path: what an owner checks for clients that count the answers themselves.
 
-Such a client is a coordinator without copies, and no node has reason to trust it. The replica that
-serves peers serves it, too (`replica`). These checks are added for clients:
+Such a client is a coordinator without replicas, and no node has reason to trust it. The replica
+that serves peers serves it, too (`replica`). These checks are added for clients:
 
 * A client writes only what clients write: values and tombstones, at the ordinary levels, for keys
   that this node owns.
@@ -35,7 +35,7 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.replicator.requests.replica import Replica
@@ -73,7 +73,7 @@ class DirectOwner:
         time: BatchTime,
         clock: HybridClock,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         output: Output,
         counters: Counters,
         replica: Replica,
@@ -82,7 +82,7 @@ class DirectOwner:
         self._time: Final = time
         self._clock: Final = clock
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._output: Final = output
         self._counters: Final = counters
         self._replica: Final = replica
@@ -147,11 +147,11 @@ class DirectOwner:
         """Report the local records of keys as missed by the owners that a client names.
 
         They are then repaired as if this node had coordinated the write. Coordinators that own no
-        copy ask for this, too. Returns the records.
+        replica ask for this, too. Returns the records.
         """
         if not same_ring or self._refusal_of_keys(message.keys):
             return []
-        records = self._copies.table.get_many(message.keys)
+        records = self._replicas.table.get_many(message.keys)
         for key, record in zip(message.keys, records, strict=True):
             if record is not None:
                 owners = self._routes.of_key(key).owners
@@ -204,13 +204,13 @@ class DirectOwner:
 
     def _no_room(self, keys: Sequence[bytes], records: Sequence[bytes]) -> int:
         """`FULL` if client writes would have to wait for memory here, else `NOT_REFUSED`."""
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         if memory_limit is None or not memory_limit.evicts:
             return NOT_REFUSED
         grows_max = sum(map(len, keys)) + sum(map(len, records)) + RECORD_OVERHEAD_BYTES * len(keys)
         if (
             memory_limit.taken_bytes + grows_max <= memory_limit.begins_max
-            or self._copies.table.growth(keys, records) <= 0
+            or self._replicas.table.growth(keys, records) <= 0
         ):
             return NOT_REFUSED
         return FailureCode.FULL

@@ -11,7 +11,7 @@ from typing import Final
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import TOUCH, PendingRequest
 from cluster.core.replicator.paxos.intake import StepIntake
 from cluster.core.replicator.replication.verdict import WriteKind
@@ -29,13 +29,13 @@ class Expiries:
         self,
         time: BatchTime,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         writes: WriteCoordinator,
         intake: StepIntake,
     ) -> None:
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._writes: Final = writes
         self._intake: Final = intake
 
@@ -51,9 +51,9 @@ class Expiries:
                 self._intake.continue_as_register(read, index)
 
     def has_only_registers(self, request: PendingRequest) -> bool:
-        """Whether the local copies show that all keys of a request are registers."""
-        copies = [self._copies.table.get(key) for key in request.keys]
-        return all(copy is not None and is_ballot(copy) for copy in copies)
+        """Whether the local replicas show that all keys of a request are registers."""
+        replicas = [self._replicas.table.get(key) for key in request.keys]
+        return all(replica is not None and is_ballot(replica) for replica in replicas)
 
     def propose(self, request: PendingRequest) -> None:
         """Give all keys of a touch or expire their expiry as registers, without reading them."""

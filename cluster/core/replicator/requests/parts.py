@@ -9,7 +9,7 @@ from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.paxos.ballots import Ballots
@@ -53,7 +53,7 @@ class _HandlerArguments(TypedDict):
     clock: HybridClock
     routes: Routes
     counters: Counters
-    copies: OwnCopies
+    replicas: OwnReplicas
 
 
 class CoordinatorParts:
@@ -79,13 +79,13 @@ class CoordinatorParts:
         queues = self.key_queues = KeyQueues()
         open_steps = self.open_steps = OpenSteps(agenda)
 
-        # The local copies.
+        # The local replicas.
         upkeep = self.upkeep = RegisterUpkeep(time, clock, counters, queues, open_steps, new_id)
-        copies = self.copies = OwnCopies(
+        replicas = self.replicas = OwnReplicas(
             table, memory_limit, routes, counters, upkeep.keep_replaced
         )
-        self.acceptor: Final = Acceptor(table, copies.promises, upkeep.keep_replaced)
-        self.promise_cleaner: Final = PromiseCleaner(time, routes, copies, counters, upkeep)
+        self.acceptor: Final = Acceptor(table, replicas.promises, upkeep.keep_replaced)
+        self.promise_cleaner: Final = PromiseCleaner(time, routes, replicas, counters, upkeep)
 
         # Reads and writes.
         shared = _HandlerArguments(
@@ -96,7 +96,7 @@ class CoordinatorParts:
             clock=clock,
             routes=routes,
             counters=counters,
-            copies=copies,
+            replicas=replicas,
         )
         room: RoomElsewhere[FollowUp] = RoomElsewhere(**shared, output=output)
         self.stragglers: Final = Stragglers(routes, output, counters, rounds)
@@ -116,9 +116,9 @@ class CoordinatorParts:
 
         # Records that are sent in the background.
         is_open = rounds.__contains__
-        self.pusher: Final = Pusher(settings, time, routes, copies, output, writes)
+        self.pusher: Final = Pusher(settings, time, routes, replicas, output, writes)
         self.repairs: Final = ReadRepair(
-            settings, time, routes, copies, counters, writes.push, is_open
+            settings, time, routes, replicas, counters, writes.push, is_open
         )
         behind = rounds.peer_latency.behind
         self.late_accepts: Final = LateAccepts(
@@ -127,7 +127,7 @@ class CoordinatorParts:
 
         # Level LINEARIZABLE.
         self.intake: Final = StepIntake(
-            settings, time, routes, copies, counters, queues, open_steps, room
+            settings, time, routes, replicas, counters, queues, open_steps, room
         )
         self.paxos_rounds: Final = PaxosRounds(
             **shared, acceptor=self.acceptor, hedging=hedging, late_accepts=self.late_accepts
@@ -137,7 +137,7 @@ class CoordinatorParts:
             time,
             clock,
             routes,
-            copies,
+            replicas,
             output,
             counters,
             queues,
@@ -150,8 +150,8 @@ class CoordinatorParts:
 
         # Requests before they begin, and between their stages.
         self.admission: Final = Admission(settings, time, routes, counters)
-        self.backlog: Final = Backlog(settings, time, routes, copies)
-        self.expiries: Final = Expiries(time, routes, copies, writes, self.intake)
+        self.backlog: Final = Backlog(settings, time, routes, replicas)
+        self.expiries: Final = Expiries(time, routes, replicas, writes, self.intake)
         self.undecided: Final = UndecidedGuesses(time, routes, reads, writes, new_id)
 
         self.handlers: Final[dict[type[Round], RoundHandler[Any]]] = {

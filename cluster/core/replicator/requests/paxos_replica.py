@@ -1,10 +1,10 @@
 """The owner's side of level LINEARIZABLE: answers the proposers of other nodes.
 
 `Acceptor` has the rules. This module checks the conditions first: the same ring, time left, valid
-records, a copy that votes, and memory.
+records, a replica that votes, and memory.
 
-A *look* is a prepare with an empty ballot: it reads the key, and nothing is promised. A copy that
-is being recovered has no vote; replies say so in `warming`.
+A *look* is a prepare with an empty ballot: it reads the key, and nothing is promised. A replica
+that is being recovered has no vote; replies say so in `warming`.
 """
 
 from typing import Final
@@ -20,7 +20,7 @@ from cluster.core.messages.paxos import (
 )
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.requests.replica import Replica
@@ -35,7 +35,7 @@ class PaxosReplica:
         self,
         settings: Settings,
         time: BatchTime,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         counters: Counters,
         acceptor: Acceptor,
         replica: Replica,
@@ -46,7 +46,7 @@ class PaxosReplica:
         """
         self._settings: Final = settings
         self._time: Final = time
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._counters: Final = counters
         self._boot: Final = self._settings.boot
         self._acceptor: Final = acceptor
@@ -62,7 +62,7 @@ class PaxosReplica:
         return self._prepare(message, same_ring=same_ring)
 
     def _accept(self, message: RegisterAccept, *, same_ring: bool) -> RegisterAccepted | None:
-        """Accept the records that no higher ballot blocks; copies without a vote merge them."""
+        """Accept the records that no higher ballot blocks; replicas without a vote merge them."""
         replica = self._replica
         keys, records = message.keys, message.records
         refused = (
@@ -72,11 +72,11 @@ class PaxosReplica:
         )
         if refused:
             return RegisterAccepted(message.round_id, self._boot, higher=[], refused=refused)
-        if replica.is_write_refused(keys) or self._copies.is_above_ceiling(records):
+        if replica.is_write_refused(keys) or self._replicas.is_above_ceiling(records):
             return None  # both pass soon, and the proposer resends
         non_voting = replica.non_voting_in(keys)
-        if non_voting and not replica.answers(keys):  # the copy counts in no quorum
-            self._copies.table.apply_many(keys, records)
+        if non_voting and not replica.answers(keys):  # the replica counts in no quorum
+            self._replicas.table.apply_many(keys, records)
             return RegisterAccepted(message.round_id, self._boot, higher=[], warming=non_voting)
         higher = self._acceptor.accept_many(keys, records, message.ancestries)
         return RegisterAccepted(message.round_id, self._boot, higher, warming=non_voting)
@@ -131,4 +131,6 @@ class PaxosReplica:
         """Whether a proposer with this version has the record that is held or was retired here."""
         if held:
             return version == rec.version(held)
-        return not version or rec.stamp_of(version) == self._copies.table.retired_registers.of(key)
+        return not version or rec.stamp_of(version) == self._replicas.table.retired_registers.of(
+            key
+        )

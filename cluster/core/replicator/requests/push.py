@@ -1,6 +1,6 @@
 """The pusher: sends existing records to one peer in the background.
 
-Hints, comparisons of copies and reads find that a peer lacks records, and leave the delivery to
+Hints, comparisons of replicas and reads find that a peer lacks records, and leave the delivery to
 this module. It uses a write round to that peer alone, which is resent until the peer has
 acked or the deadline has passed. If the peer holds a newer record, that one stays, and the delivery
 counts as acked.
@@ -15,7 +15,7 @@ from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Output
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.request import (
     DELIVER,
     UPKEEP,
@@ -39,14 +39,14 @@ class Pusher:
         settings: Settings,
         time: BatchTime,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         output: Output,
         writes: WriteCoordinator,
     ) -> None:
         self._settings: Final = settings
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._output: Final = output
         self._writes: Final = writes
 
@@ -89,8 +89,12 @@ class Pusher:
         if ring is not None and (view is None or view.digest != ring):
             self._fail(request, f"the ring has changed: compute again what {node} owns")
             return
-        copies = self._copies.table.get_many(keys) if records is None else records
-        held = [(key, copy) for key, copy in zip(keys, copies, strict=True) if copy is not None]
+        replicas = self._replicas.table.get_many(keys) if records is None else records
+        held = [
+            (key, replica)
+            for key, replica in zip(keys, replicas, strict=True)
+            if replica is not None
+        ]
         request.keys = [key for key, _ in held]
         if not held:
             self.report(request)

@@ -1,12 +1,13 @@
-"""The replica: merges records from coordinators into the local copies, and answers reads of them.
+"""The replica: merges records from coordinators into the local replicas, and answers reads of them.
 
 It refuses a sender that has another ring, so that no write is acknowledged and then dropped. It
 also refuses malformed records, and stamps too far ahead of its clock. Messages that are past their
 deadline get no answer.
 
-A copy that is being recovered accepts writes, but has no vote; replies say so in `warming`. While
-the ring changes, a copy may count only in the current table of owners, or only in the target table.
-In a reply to a write, `higher` lists the records that lost to a newer record or a promise.
+A replica that is being recovered accepts writes, but has no vote; replies say so in `warming`.
+While the ring changes, a replica may count only in the current table of owners, or only in the
+target table. In a reply to a write, `higher` lists the records that lost to a newer record or a
+promise.
 """
 
 from collections.abc import Sequence
@@ -26,9 +27,9 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.owners.release_0_2 import OldPeers
 from cluster.core.owners.routes import Routes
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.batch_time import BatchTime
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage.clock import (
@@ -117,9 +118,9 @@ class Replica:
         time: BatchTime,
         clock: HybridClock,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         old_peers: OldPeers,
-        voting: VotingCopies | None = None,
+        voting: VotingReplicas | None = None,
         *,
         tombstone_ttl_ms: int = TOMBSTONE_TTL_MS_DEFAULT,
     ) -> None:
@@ -127,7 +128,7 @@ class Replica:
         self._time: Final = time
         self._clock: Final = clock
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._old_peers: Final = old_peers
         self._voting: Final = voting
         self._boot: Final = self._settings.boot
@@ -149,7 +150,7 @@ class Replica:
         Returns:
             The reply, or None if there is none. Either the deadline has passed, so that the
             coordinator no longer waits. Or this new owner takes no writes yet
-            (`VotingCopies.accept_writes`), and the coordinator will resend.
+            (`VotingReplicas.accept_writes`), and the coordinator will resend.
         """
         counters = self.counters
         counters.replica_writes += 1
@@ -190,8 +191,8 @@ class Replica:
 
         The others are skipped and acknowledged with the batch: their records come from the owners
         that have them. An owner replays the record that it holds at that moment, which was compared
-        with the other copies before any purge. Older releases also replay records that a
-        coordinator without a copy once wrote, however old they are.
+        with the other replicas before any purge. Older releases also replay records that a
+        coordinator without a replica once wrote, however old they are.
         """
         view = self._routes.view
         assert view is not None, "nobody has the same ring as a node without one"
@@ -222,16 +223,18 @@ class Replica:
     ) -> ReplicaWriteReply:
         """Merge records that have passed the checks, and make the reply."""
         counters = self.counters
-        higher = self._copies.write(keys, records, origin, is_recount=is_recount)
-        if higher and origin != Origin.CLIENT and isinstance(self._copies.table, EvictingTable):
+        higher = self._replicas.write(keys, records, origin, is_recount=is_recount)
+        if higher and origin != Origin.CLIENT and isinstance(self._replicas.table, EvictingTable):
             # The sender still has values that were evicted here, so it gets their markers.
-            self._copies.table.queue_markers(keys, records, higher)
+            self._replicas.table.queue_markers(keys, records, higher)
         counters.replica_records_merged += len(keys) - len(higher)
         counters.replica_records_behind += len(higher)
         forgotten = NO_STAMP
         if higher and origin in AWAITED:
-            # A record that this copy held before a newer one replaced it counts as acked.
-            higher, forgotten = self._copies.table.overwritten.refused_among(keys, records, higher)
+            # A record that this replica held before a newer one replaced it counts as acked.
+            higher, forgotten = self._replicas.table.overwritten.refused_among(
+                keys, records, higher
+            )
         non_voting = self.non_voting_in(keys)
         if non_voting:
             counters.replica_acks_warming += 1
@@ -257,7 +260,7 @@ class Replica:
         if records and self._is_too_far_ahead(records):
             self.counters.replica_refused_skewed += 1
             raise InvalidRecordError("a stamp too far ahead of this node's clock")
-        memory_limit, table = self._copies.memory_limit, self._copies.table
+        memory_limit, table = self._replicas.memory_limit, self._replicas.table
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, Origin.REPAIR):
             self.counters.replica_refused_full += 1
             for key, record in zip(keys, records, strict=True):
@@ -265,7 +268,7 @@ class Replica:
                 if is_exempt or table.growth([key], [record]) <= 0:
                     table.apply(key, record)
             raise NoRoomError(f"{self._settings.node_id} {memory_limit.why_full()}")
-        self._copies.check_replaced(keys, records)
+        self._replicas.check_replaced(keys, records)
         held = table.get_many(keys)
         lost = table.apply_many(keys, records)
         if isinstance(table, EvictingTable):
@@ -339,8 +342,8 @@ class Replica:
         covered, indices, records = (
             self._highest(keys) if stamps_only else self._differing(keys, versions)
         )
-        promises = self._copies.promises
-        # The reader must know which copies it cannot rely on: those with an open Paxos promise, and
+        promises = self._replicas.promises
+        # The reader must know the unreliable replicas: those with an open Paxos promise, and
         # those of owners that a coordinator of release 0.2.0 has left out of a write.
         promised = promises.with_open_promise(keys[:covered]) if promises.open else []
         left_out = self._old_peers.left_out(keys, self._time.now)
@@ -351,8 +354,8 @@ class Replica:
         )  # fmt: skip
 
     def _room_bytes(self) -> int:
-        """By how many bytes a client's write may make the local copies larger."""
-        memory_limit = self._copies.memory_limit
+        """By how many bytes a client's write may make the local replicas larger."""
+        memory_limit = self._replicas.memory_limit
         if memory_limit is None or memory_limit.can_make_room:
             return ROOM_BYTES_MAX
         return min(max(memory_limit.bytes_max - memory_limit.held_bytes, 0), ROOM_BYTES_MAX)
@@ -362,8 +365,10 @@ class Replica:
 
         The result has the form of `_differing`.
         """
-        copies = zip(keys, self._copies.table.peek_many(keys), strict=True)
-        held = [record for key, copy in copies if (record := copy or self._eviction_marker(key))]
+        replicas = zip(keys, self._replicas.table.peek_many(keys), strict=True)
+        held = [
+            record for key, replica in replicas if (record := replica or self._eviction_marker(key))
+        ]
         if not held:
             return len(keys), [], []
         return len(keys), [_FIRST_KEY], [tombstone(stamp(highest_reading(held), self._boot))]
@@ -376,7 +381,7 @@ class Replica:
         Returns:
             The number of keys that were compared, then the positions and the records that differ.
         """
-        held = self._copies.table.read_many(keys)
+        held = self._replicas.table.read_many(keys)
         bytes_max = self._settings.reply_bytes_max
         if not versions and len(held) == 1:  # the first record always fits
             return len(held), [_FIRST_KEY], held
@@ -397,7 +402,7 @@ class Replica:
 
     def _eviction_marker(self, key: bytes) -> bytes:
         """The marker that stands for an absent key which may have been evicted; else empty."""
-        table = self._copies.table
+        table = self._replicas.table
         return table.watermarks.marker_for(key) if isinstance(table, EvictingTable) else b""
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
@@ -408,7 +413,7 @@ class Replica:
         return voting.non_voting_in(keys)
 
     def answers(self, keys: Sequence[bytes]) -> bool:
-        """Whether the local copies of all these keys count in the current or the target table."""
+        """Whether the local replicas of all these keys count in the current or the target table."""
         return self._voting is None or self._voting.answers(keys)
 
     def is_write_refused(self, keys: Sequence[bytes]) -> bool:
@@ -459,9 +464,9 @@ class Replica:
             self.counters.replica_refused_skewed += 1
             return FailureCode.CLOCK_SKEW
         # A client's write is no older than its deadline allows. The age of a record that an owner
-        # holds now does not matter: its copy was compared before any owner purged.
+        # holds now does not matter: its replica was compared before any owner purged.
         oldest = max(0, self._time.wall_ms - self.age_max_ms) << COUNTER_BITS
-        oldest = max(oldest, self._copies.table.purge_cutoffs.latest_reading + 1)
+        oldest = max(oldest, self._replicas.table.purge_cutoffs.latest_reading + 1)
         if origin == Origin.CLIENT and hlc_of(lowest) < oldest:
             self.counters.replica_refused_too_old += 1
             return FailureCode.TOO_OLD
@@ -483,7 +488,7 @@ class Replica:
 
     def no_room(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> int:
         """`FULL` if there is no memory for these records, else `NOT_REFUSED`."""
-        memory_limit = self._copies.memory_limit
+        memory_limit = self._replicas.memory_limit
         if memory_limit is None or memory_limit.has_room_for(keys, records, origin):
             return NOT_REFUSED
         self.counters.replica_refused_full += 1

@@ -1,9 +1,9 @@
 """Clears abandoned promises: those for which no record was ever accepted.
 
 A proposer may fail after its prepare and before any accept. The open promise would keep blocking
-ordinary writes, which then take more rounds, and would keep the copy from voting. So when an owner
-has received no record for longer than any message is valid, it proposes the newest record again,
-unchanged. All owners of the key accept it, which ends their promises.
+ordinary writes, which then take more rounds, and would keep the replica from voting. So when an
+owner has received no record for longer than any message is valid, it proposes the newest record
+again, unchanged. All owners of the key accept it, which ends their promises.
 
 All owners notice at about the same time, so each one waits `TURN_MS` for every reachable owner with
 a lower id. A failed attempt renews the promise. The owner tries again when the renewed promise is
@@ -16,7 +16,7 @@ from typing import Final
 from cluster.core.owners.routes import Routes
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
-from cluster.core.replicator.common.own_copies import OwnCopies
+from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.upkeep.registers import RegisterUpkeep
 from cluster.core.storage.clock import ballot, hlc_of
 from cluster.core.values import COUNTER_BITS, NO_BOOT
@@ -41,13 +41,13 @@ class PromiseCleaner:
         self,
         time: BatchTime,
         routes: Routes,
-        copies: OwnCopies,
+        replicas: OwnReplicas,
         counters: Counters,
         upkeep: RegisterUpkeep,
     ) -> None:
         self._time: Final = time
         self._routes: Final = routes
-        self._copies: Final = copies
+        self._replicas: Final = replicas
         self._counters: Final = counters
         self._upkeep: Final = upkeep
         self.look_at = LOOK_S
@@ -57,7 +57,7 @@ class PromiseCleaner:
         """Clear abandoned promises, a limited number at a time."""
         if self._time.now < self.look_at:
             return
-        promises = self._copies.promises
+        promises = self._replicas.promises
         latest = ballot(max(0, self._time.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, NO_BOOT)
         found = (key for key, promised in promises.open.items() if promised < latest)
         old = list(islice(found, AT_ONCE + 1))
@@ -72,7 +72,7 @@ class PromiseCleaner:
 
     def _has_its_turn(self, key: bytes) -> bool:
         """Whether the owners with lower ids have had their time to clear a promise."""
-        promised_ms = hlc_of(self._copies.promises.open[key]) >> COUNTER_BITS
+        promised_ms = hlc_of(self._replicas.promises.open[key]) >> COUNTER_BITS
         abandoned_for_ms = self._time.wall_ms - MESSAGE_LIFETIME_MS - promised_ms
         route = self._routes.of_key(key)
         before = [node for node in route.others if node < self._routes.node_id]

@@ -5,7 +5,7 @@ first. Three steps make the table:
 
 1. `rendezvous`: every partition takes the members for which it is cheapest, in distinct zones if
 there are enough of them.
-2. `bounded_load` on copies: every member holds its fair share (`fair_shares`) within epsilon.
+2. `bounded_load` on replicas: every member holds its fair share (`fair_shares`) within epsilon.
 3. `bounded_load` on primaries: the order within the lists gives every member its share of them.
 
 The table depends on ids, seats, weights and zones alone. The order in which members are given,
@@ -33,7 +33,7 @@ from cluster.core.slices import Steps, run_all
 from cluster.core.values import VIRTUAL_NODES_DEFAULT, NodeId
 
 PRIMARY_EPSILON: Final = 0.03
-"""`EPSILON` for primaries. It is smaller because choosing another primary moves no copy."""
+"""`EPSILON` for primaries. It is smaller because choosing another primary moves no replica."""
 
 _PARTITIONS_PER_STEP: Final = 256
 _TABLES_MAX: Final = 16
@@ -77,13 +77,13 @@ class Table:
         """The owners of all partitions of a group, sorted by id."""
         return self.group_sets[group]
 
-    def copies(self) -> dict[NodeId, int]:
-        """Number of copies that each owner holds, sorted by id."""
+    def replicas(self) -> dict[NodeId, int]:
+        """Number of replicas that each owner holds, sorted by id."""
         return _count(chain.from_iterable(self.rows))
 
     def primaries(self) -> dict[NodeId, int]:
         """Number of partitions of which each owner is the primary, sorted by id."""
-        return dict.fromkeys(self.copies(), 0) | _count(row[0] for row in self.rows)
+        return dict.fromkeys(self.replicas(), 0) | _count(row[0] for row in self.rows)
 
 
 _TABLES: Final[dict[tuple[tuple[Member, ...], int, int, float], Table]] = {}
@@ -92,7 +92,7 @@ _TABLES: Final[dict[tuple[tuple[Member, ...], int, int, float], Table]] = {}
 
 @attrs.frozen
 class Move:
-    """A copy of a partition that an owner in the new table has to pull."""
+    """A replica of a partition that an owner in the new table has to pull."""
 
     partition: int
     to: NodeId
@@ -111,7 +111,7 @@ def place(
         partitions: Number of partitions; a power of two.
         replication_factor: Owners per partition; fewer if there are not enough members.
         epsilon: How far a load may be from the fair share, as a fraction of it; rounded up to whole
-            copies.
+            replicas.
 
     Returns:
         The table. Repeated calls with equal arguments are cheap: recent tables are cached.
@@ -143,9 +143,9 @@ def placing(
 
 
 def moves(old: Table, new: Table) -> list[Move]:
-    """List the copies that have to move for the new table, by partition and owner.
+    """List the replicas that have to move for the new table, by partition and owner.
 
-    An owner that only changes its position in the list of owners keeps its copy.
+    An owner that only changes its position in the list of owners keeps its replica.
 
     Raises:
         ValueError: The tables differ in their number of partitions.
@@ -162,15 +162,15 @@ def _placing(
     members: tuple[Member, ...], partitions: int, replication_factor: int, epsilon: float
 ) -> Steps[Table]:
     check_place(members, partitions, replication_factor, epsilon)
-    copies = min(replication_factor, len(members))
+    replicas = min(replication_factor, len(members))
     names = sorted({member.zone for member in members})
     zones = [names.index(member.zone) for member in members]
-    limit = zone_limit(zones, copies)
-    fair = fair_shares([member.weight for member in members], zones, copies, limit)
+    limit = zone_limit(zones, replicas)
+    fair = fair_shares([member.weight for member in members], zones, replicas, limit)
 
     costs = CheapPairCosts(members, partitions)
     yield from costs.extend()
-    held = yield from _chosen(costs, zones, copies, limit)
+    held = yield from _chosen(costs, zones, replicas, limit)
 
     def may_shift(partition: int, giver: int, taker: int) -> bool:
         zone = zones[taker]
@@ -195,14 +195,14 @@ def _placing(
 
 
 def _chosen(
-    costs: PairCosts, zones: Sequence[int], copies: int, limit: int
+    costs: PairCosts, zones: Sequence[int], replicas: int, limit: int
 ) -> Steps[list[list[int]]]:
     """Per partition, the members for which it is cheapest, as far as zones allow."""
     held: list[list[int]] = []
     while len(held) < len(costs.rows):
         row = costs.rows[len(held)]
-        owners = choose(sorted(row, key=row.__getitem__), zones, copies, limit)
-        if len(owners) == copies and row[owners[-1]] < costs.limit:
+        owners = choose(sorted(row, key=row.__getitem__), zones, replicas, limit)
+        if len(owners) == replicas and row[owners[-1]] < costs.limit:
             held.append(owners)
             if not len(held) % _PARTITIONS_PER_STEP:
                 yield
@@ -238,19 +238,19 @@ def _primaries(
 ) -> Steps[list[list[int]]]:
     """Choose one owner of each partition as its primary, so that every member gets a fair share.
 
-    If the copies do not allow shares by weight, each member is the primary of an equal fraction of
-    its copies, which is always possible.
+    If the replicas do not allow shares by weight, each member is the primary of an equal fraction
+    of its replicas, which is always possible.
     """
-    copies = len(held[0])
+    replicas = len(held[0])
     chosen = [owners[:1] for owners in held]
 
     def balance(shares: Sequence[float]) -> Steps[bool]:
         bounds = [bounds_around(share, PRIMARY_EPSILON) for share in shares]
         return Balancer(chosen, held, costs, bounds, lambda *_: True).balance()
 
-    if not (yield from balance([share * len(held) / copies for share in fair])):
+    if not (yield from balance([share * len(held) / replicas for share in fair])):
         loads = Counter(chain.from_iterable(held))
-        reached = yield from balance([loads[member] / copies for member in range(len(fair))])
+        reached = yield from balance([loads[member] / replicas for member in range(len(fair))])
         assert reached, "every partition can split its primary evenly among its owners"
     return chosen
 

@@ -1,10 +1,10 @@
 """Evens out an assignment until every member's load is between its floor and its cap.
 
-Rendezvous hashing leaves loads to chance. Here units (copies of partitions, or their primaries) are
-shifted from member to member. The shifts that raise the cost least come first, so that the result
-stays close to the uneven one and a later join or leave moves little. The cap is that of Mirrokni,
-Thorup and Zadimoghaddam ("Consistent hashing with bounded loads", 2016); the floor is its mirror
-image.
+Rendezvous hashing leaves loads to chance. Here units (replicas of partitions, or their primaries)
+are shifted from member to member. The shifts that raise the cost least come first, so that the
+result stays close to the uneven one and a later join or leave moves little. The cap is that of
+Mirrokni, Thorup and Zadimoghaddam ("Consistent hashing with bounded loads", 2016); the floor is its
+mirror image.
 
 Greedy shifting can get stuck: a member is over its cap, and none of its units may go to a member
 with room. The repair step then looks for a chain of shifts (an augmenting path; Ford and Fulkerson,

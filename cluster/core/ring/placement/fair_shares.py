@@ -1,9 +1,9 @@
-"""Computes how many copies each member should hold: by weight, as far as copies and zones allow.
+"""Computes how many replicas a member should hold: by weight, as far as replicas and zones allow.
 
-A member holds at most one copy of a partition, and a zone at most `zone_limit` of them. Members and
-zones that are too heavy for that get their maximum, and the others share the rest by their weights
-("water-filling"). The result is a fractional placement that keeps every rule. Its existence
-guarantees a placement of whole copies within the bounds around it.
+A member holds at most one replica of a partition, and a zone at most `zone_limit` of them. Members
+and zones that are too heavy for that get their maximum, and the others share the rest by their
+weights ("water-filling"). The result is a fractional placement that keeps every rule. Its existence
+guarantees a placement of whole replicas within the bounds around it.
 """
 
 from collections.abc import Sequence
@@ -11,34 +11,34 @@ from collections.abc import Sequence
 _BRIM = 1.0 + 1e-12  # rounding must not decide whether a share is full
 
 
-def zone_limit(zones: Sequence[int], copies: int) -> int:
-    """Compute how many copies of one partition a zone has to take, if they are spread widely.
+def zone_limit(zones: Sequence[int], replicas: int) -> int:
+    """Compute how many replicas of one partition a zone has to take, if they are spread widely.
 
     Args:
         zones: The zone of each member, as an index.
-        copies: Copies of one partition; at most the number of members.
+        replicas: Replicas of one partition; at most the number of members.
 
     Returns:
-        1 if there are at least as many zones as copies. Otherwise more, and even more if some zones
-        have too few members.
+        1 if there are at least as many zones as replicas. Otherwise more, and even more if some
+        zones have too few members.
     """
     sizes = _sizes(zones)
     limit = 1
-    while sum(min(size, limit) for size in sizes) < copies:
+    while sum(min(size, limit) for size in sizes) < replicas:
         limit += 1
     return limit
 
 
 def fair_shares(
-    weights: Sequence[float], zones: Sequence[int], copies: int, limit: int
+    weights: Sequence[float], zones: Sequence[int], replicas: int, limit: int
 ) -> list[float]:
-    """Share out the copies of one partition.
+    """Share out the replicas of one partition.
 
     Args:
         weights: The weight of each member; above 0.
         zones: The zone of each member, as an index.
-        copies: Number of copies to share.
-        limit: Most copies in one zone, from `zone_limit`.
+        replicas: Number of replicas to share.
+        limit: Most replicas in one zone, from `zone_limit`.
 
     Returns:
         The share of each member, from 0 to 1; their sum is `copies`.
@@ -47,7 +47,7 @@ def fair_shares(
     members = [[m for m, z in enumerate(zones) if z == zone] for zone in range(len(sizes))]
     shares = [0.0] * len(weights)
     open_zones = list(range(len(sizes)))
-    rest = float(copies)
+    rest = float(replicas)
     while open_zones:
         open_members = [m for zone in open_zones for m in members[zone]]
         filled = _fill([weights[m] for m in open_members], rest)

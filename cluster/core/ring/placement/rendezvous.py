@@ -2,14 +2,14 @@
 
 Every pair of member and partition gets a cost that depends on nothing else, and a partition goes to
 the members for which it is cheapest (Thaler and Ravishankar, "Using name-based mappings to increase
-hit rates", 1998). A member that joins or leaves changes no other pair's cost: only copies that it
+hit rates", 1998). A member that joins or leaves changes no other pair's cost: only replicas that it
 wins or held have to move. Weights follow Schindler and Schomaker ("Weighted distributed hash
 tables", 2005): with u uniform in (0, 1), -ln(u) / weight is exponential, so that a member wins a
 partition with the probability weight / (sum of weights).
 
 The costs of one member are not drawn one by one but stratified (a Latin hypercube): its hashes rank
 the partitions, and the cost follows from the rank. All members then have the same set of costs, in
-different orders, so that their loads differ far less by chance: at 32 members and 3 copies the
+different orders, so that their loads differ far less by chance: at 32 members and 3 replicas the
 deviation is 5.5 % of the mean instead of 10 %, and `bounded_load` has less to move.
 
 Two nodes with the same member set must compute the same table to the last bit, on any machine. The
@@ -93,20 +93,20 @@ def _names(partitions: int) -> list[bytes]:
     return [partition.to_bytes(4, "big") for partition in range(partitions)]
 
 
-def choose(order: Sequence[int], zones: Sequence[int], copies: int, zone_limit: int) -> list[int]:
+def choose(order: Sequence[int], zones: Sequence[int], replicas: int, zone_limit: int) -> list[int]:
     """Take the first members of an order that the zones allow.
 
     Args:
         order: Members, as indices, in the order of preference.
         zones: The zone of each member, as an index.
-        copies: How many members to take.
+        replicas: How many members to take.
         zone_limit: How many of them may be in one zone.
 
     Returns:
         The members taken, in the order of preference.
     """
-    if zone_limit >= copies:
-        return list(order[:copies])
+    if zone_limit >= replicas:
+        return list(order[:replicas])
     chosen: list[int] = []
     used: dict[int, int] = {}
     for member in order:
@@ -115,6 +115,6 @@ def choose(order: Sequence[int], zones: Sequence[int], copies: int, zone_limit: 
         if in_zone < zone_limit:
             used[zone] = in_zone + 1
             chosen.append(member)
-            if len(chosen) == copies:
+            if len(chosen) == replicas:
                 break
     return chosen

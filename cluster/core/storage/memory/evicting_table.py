@@ -118,7 +118,7 @@ class EvictingTable(RecordTable):
         self.watermarks.restore(partition, readings)
 
     def drop(self, partition: int) -> None:
-        """Drop the local copy of a partition, and its watermarks."""
+        """Drop the local replica of a partition, and its watermarks."""
         super().drop(partition)
         self.watermarks.drop(partition)
 

@@ -3,7 +3,7 @@
 There are two limits. Up to `bytes_max` (`--memory-max`) every write is accepted. A node that evicts
 frees memory before that is reached (`eviction`), and lets writes of clients wait meanwhile
 (`backlog`). A node that may not evict refuses client writes that would make it larger than that. Up
-to `hard_max`, a tenth above, all other writes are accepted, so that copies stay equal: repairs,
+to `hard_max`, a tenth above, all other writes are accepted, so that replicas stay equal: repairs,
 hints, transfers, expiries, deletes. Beyond it, every write that makes the node larger is refused,
 whatever its origin. A write that does not make it larger is always accepted: deletes and overwrites
 of held records, and resends of merged ones.

@@ -14,7 +14,7 @@ whichever node sends it, and however long that node was unreachable.
 
 **What it costs.** A key that this node never had is taken for evicted, too, if other owners hold a
 record of it that is older than an eviction in its slot. This node must have missed that record for
-as long as other records stay here between their write and their eviction. The copies of the other
+as long as other records stay here between their write and their eviction. The replicas of the other
 owners are evicted then, as any record may be, and that is noted as an eviction (`EvictionLog`).
 
 **After a restart** a node holds no records, and has not evicted them either. So a partition has no
@@ -133,7 +133,7 @@ class Watermarks:
         return struct.pack(f">{self._slots}Q", *some) if any(some) else b""
 
     def drop(self, partition: int) -> None:
-        """Clear the watermarks of a partition whose local copy is dropped."""
+        """Clear the watermarks of a partition whose local replica is dropped."""
         start = partition * self._slots
         self._readings[start : start + self._slots] = array("Q", bytes(READING_BYTES * self._slots))
 

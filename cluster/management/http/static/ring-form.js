@@ -7,7 +7,7 @@ import { confirmed, field } from "./parts.js";
 
 /** What a refused plan may offer to accept: the option that the node names, its argument, and its words. */
 const RISKS = [
-  { option: "--force", argument: "force", words: "accept fewer copies or too little memory" },
+  { option: "--force", argument: "force", words: "accept fewer replicas or too little memory" },
   { option: "--accept-data-loss", argument: "accept_data_loss", words: "accept that writes may be lost" },
 ];
 

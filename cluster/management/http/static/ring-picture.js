@@ -145,7 +145,7 @@ export class RingPicture {
     ]);
   }
 
-  /** Curves from the nodes that give up copies to those that get them; the largest ones. */
+  /** Curves from the nodes that give up replicas to those that get them; the largest ones. */
   flowsOf(owners, target, nodes) {
     const counts = new Map();
     owners.forEach((row, partition) => {
@@ -169,7 +169,7 @@ export class RingPicture {
     });
   }
 
-  /** Lets the copies of one node stand out, or of none. */
+  /** Lets the replicas of one node stand out, or of none. */
   point(id) {
     this.pointed = id;
     const isDrawn = this.colours.has(id);

@@ -1,14 +1,15 @@
 """Asks the owners how many keys each partition has.
 
 An owner may have missed writes and deletes. So a number holds only if a majority of the voting
-copies has the same keys, by the same ring. Nodes up to release 0.3.0 cannot count, and have no say.
+replicas has the same keys, by the same ring. Nodes up to release 0.3.0 cannot count, and have no
+say.
 """
 
 from base64 import b64encode
 from collections.abc import Iterator, Mapping
 from typing import Any, Final
 
-from cluster.client.control.answers import copies_per_key
+from cluster.client.control.answers import replicas_per_key
 from cluster.client.control.key_listing import Control
 from cluster.client.control.owner_poll import OwnerPoll
 from cluster.core.storage.counting import KeyCount, agreed_count
@@ -65,9 +66,9 @@ class OwnerCounts:
         async def ask(owner: str) -> None:
             answers.append(await self._control("key_counts", node=owner, partition=first, **wanted))
 
-        copies = copies_per_key(ring)
-        majority = quorum(copies)
-        await poll([each["id"] for each in ring["nodes"]], copies - majority, ask)
+        replicas = replicas_per_key(ring)
+        majority = quorum(replicas)
+        await poll([each["id"] for each in ring["nodes"]], replicas - majority, ask)
         votes = [_votes_in(each, first) for each in answers if each["epoch"] == ring["epoch"]]
         is_outdated = any(each["epoch"] > ring["epoch"] for each in answers)
         if is_outdated or len(votes) < majority:
@@ -76,7 +77,7 @@ class OwnerCounts:
 
 
 def _votes_in(answer: Any, first: int) -> Iterator[KeyCount | None]:
-    """An owner's count for each partition from the first on; None where it has no voting copy."""
+    """An owner's count for each partition from the first on; None without a voting replica."""
     voting = int(answer["voting"], 16)
     for partition, count in enumerate(answer["counts"], first):
         yield KeyCount(*count) if voting >> partition & 1 else None

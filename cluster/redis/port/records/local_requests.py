@@ -56,7 +56,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.core.values import Level
 from cluster.errors import Overloaded, Timeout, error_for
 from cluster.redis.core.ordered.runtime.flows import answer_in
-from cluster.redis.port.records.own_copy import LocalReads
+from cluster.redis.port.records.own_replica import LocalReads
 from cluster.services.messages.front_door import KeysUsed, ToSession
 from cluster.services.messages.replicator import ClientBatch, ClientGone, tell_gone
 from cluster.wire.client_messages import FrameHeader

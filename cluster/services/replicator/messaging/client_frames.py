@@ -56,7 +56,7 @@ class ClientFrames:
     ) -> None:
         """Serve the direct requests of a frame at once, and then submit the others together.
 
-        A direct request asks only for this node's copy: the client collects the quorum itself.
+        A direct request asks only for this node's replica: the client collects the quorum itself.
         `before_change` is called before the first request that is not a direct read.
         """
         session_id = batch.session_id

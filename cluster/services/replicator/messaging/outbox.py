@@ -155,7 +155,7 @@ class ReplicatorOutbox:
                 self._spans.answered(session_id, replies, self._time.now)
 
     def _report(self, ctx: Context[Never], output: Effects) -> None:
-        """Tell the actors that repair copies what they need, and count finished requests."""
+        """Tell the actors that repair replicas what they need, and count finished requests."""
         if output.delivered or output.missed or output.doubtful or self._pushes.untold:
             self._pushes.tell(output)
             record_missed(self._node, ctx, output)

@@ -24,12 +24,12 @@ from cluster.services.messages.replicator import (
 )
 from cluster.services.messages.ring_keeper import FrameObserved
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.copy_recovery import CopyRecovery, RecoveryTimer
 from cluster.services.replicator.digest_answers import DigestAnswers, DigestTimer
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox, outcome_of
 from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 from cluster.services.replicator.messaging.readiness import Readiness
+from cluster.services.replicator.replica_recovery import RecoveryTimer, ReplicaRecovery
 from cluster.services.replicator.request_spans import RequestSpans
 
 _REPLIES: Final = (ReplicaWriteReply, ReplicaReadReply, RegisterPromise, RegisterAccepted)
@@ -46,7 +46,7 @@ class PeerFrames:
         mail: PeerMail,
         outbox: ReplicatorOutbox,
         digests: DigestAnswers,
-        recovering: CopyRecovery,
+        recovering: ReplicaRecovery,
         readiness: Readiness,
         popular: PopularityReports,
         spans: RequestSpans | None,

@@ -3,7 +3,7 @@
 from collections.abc import Callable
 from typing import Final
 
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.requests.coordinator import Coordinator
 
 
@@ -11,7 +11,7 @@ class Readiness:
     """Calls `on_serving` once in a boot, even if the node loses its quorums again."""
 
     def __init__(
-        self, coordinator: Coordinator, voting: VotingCopies, on_serving: Callable[[], None]
+        self, coordinator: Coordinator, voting: VotingReplicas, on_serving: Callable[[], None]
     ) -> None:
         self._coordinator: Final = coordinator
         self._voting: Final = voting
@@ -19,12 +19,12 @@ class Readiness:
         self._has_reported = False
 
     def check(self) -> None:
-        """Report once that a quorum is reachable for every key and no local copy is missing."""
+        """Report once that a quorum is reachable for every key and no local replica is missing."""
         if self._has_reported or self._voting.recovering_bits:
             return
         view = self._coordinator.view
         if view is not None and self._coordinator.settings.node_id in view.void:
-            return  # this node was away for so long that its copies no longer count
+            return  # this node was away for so long that its replicas no longer count
         if self._coordinator.serving:
             self._has_reported = True
             self._on_serving()

@@ -6,11 +6,11 @@ from actors import Context
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, RingHeard
-from cluster.services.replicator.copy_recovery import CopyRecovery, RecoveryTimer
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 from cluster.services.replicator.messaging.readiness import Readiness
+from cluster.services.replicator.replica_recovery import RecoveryTimer, ReplicaRecovery
 
 
 class RingFollower:
@@ -21,7 +21,7 @@ class RingFollower:
         coordinator: Coordinator,
         mail: PeerMail,
         digests: DigestAnswers,
-        recovering: CopyRecovery,
+        recovering: ReplicaRecovery,
         readiness: Readiness,
         journal: JournalExchange | None,
     ) -> None:
@@ -34,7 +34,7 @@ class RingFollower:
         self._founding: tuple[tuple[str, int], ...] = ()
 
     def enter(self, ctx: Context[RecoveryTimer], message: RingChanged) -> None:
-        """Use a new ring for the disk, frame headers, routes, digests and the local copies."""
+        """Use a new ring for the disk, frame headers, routes, digests and the local replicas."""
         if self._journal is not None:
             self._journal.note_ring(message)
         self._founding = message.founding

@@ -53,7 +53,7 @@ class ReplicatorTimers:
         self._popular: Final = popular
         self._clock: Final = clock
         self._time: Final = coordinator.time
-        self._table: Final = coordinator.copies.table
+        self._table: Final = coordinator.replicas.table
         self._tick: Final = Timer(_Tick(), self._late_s)
         self._sweep: Final = Timer(_Expire())
 

@@ -1,4 +1,4 @@
-"""Checks of the copies, gauges and counters of nodes."""
+"""Checks of the replicas, gauges and counters of nodes."""
 
 import pytest
 
@@ -16,8 +16,8 @@ from chaos.history.violation import (
 
 
 def test_owners_that_hold_the_same():
-    copies = {"a": {"n1": "10", "n2": "10"}, "b": {"n2": None, "n3": None}, "c": {}}
-    assert convergence.check(copies, CONVERGENCE, 9.0) == []
+    replicas = {"a": {"n1": "10", "n2": "10"}, "b": {"n2": None, "n3": None}, "c": {}}
+    assert convergence.check(replicas, CONVERGENCE, 9.0) == []
 
 
 @pytest.mark.parametrize(
@@ -36,7 +36,7 @@ def test_owners_that_differ(held, behind):
     assert violation.nodes == behind
 
 
-def test_a_replica_without_a_copy_is_reported_as_behind():
+def test_a_replica_without_a_replica_is_reported_as_behind():
     held = {"n1": "20", "n2": None}
     (violation,) = convergence.check({"k": held}, CONVERGENCE_AFTER_READS, 9.0)
     assert violation.text == "the owners of 'k' differ: n1 20, n2 nothing; behind: n2."
@@ -110,5 +110,5 @@ def test_a_node_that_holds_what_it_does_not_own_is_named_with_some_keys():
     held = {f"k{number}": "10" for number in range(10)}
     (violation,) = strays.check({"n1": {}, "n4": held}, 9.0)
     assert (violation.property, violation.nodes, violation.at_s) == (OWNERS_ONLY, ("n4",), 9.0)
-    assert violation.text.startswith("n4 holds copies that it does not own: 'k0' 10, 'k1' 10,")
+    assert violation.text.startswith("n4 holds replicas that it does not own: 'k0' 10, 'k1' 10,")
     assert violation.text.endswith("'k7' 10 and 2 more.")

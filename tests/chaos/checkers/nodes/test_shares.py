@@ -1,4 +1,4 @@
-"""Shares of nodes after ring changes, and the copies that moved for them."""
+"""Shares of nodes after ring changes, and the replicas that moved for them."""
 
 import attrs
 import pytest
@@ -11,7 +11,7 @@ THREE = {"n1": 256, "n2": 256, "n3": 256}
 
 
 def planned(before, after, weights=None):
-    """Return a plan in which no node exchanges one copy for another."""
+    """Return a plan in which no node exchanges one replica for another."""
     nodes = before.keys() | after.keys()
     gets = {node: max(0, after.get(node, 0) - before.get(node, 0)) for node in nodes}
     return Planned(before, after, gets, weights or {})
@@ -20,9 +20,9 @@ def planned(before, after, weights=None):
 JOIN, LEAVE = planned(THREE, FOUR), planned(FOUR, THREE)
 
 
-def at_rest(rings, copies, *dropped):
+def at_rest(rings, replicas, *dropped):
     names = ("n1", "n2", "n3", "n4")
-    return AtRest(9.0, rings, copies, 256, dict(zip(names, dropped, strict=False)))
+    return AtRest(9.0, rings, replicas, 256, dict(zip(names, dropped, strict=False)))
 
 
 @pytest.mark.parametrize(
@@ -37,7 +37,7 @@ def at_rest(rings, copies, *dropped):
     ],
     ids=["join", "and leave", "cancelled", "never heard of", "cancelled, then joined", "restarts"],
 )
-def test_shares_and_moved_copies_that_match_the_plan_pass(changes, end):
+def test_shares_and_moved_replicas_that_match_the_plan_pass(changes, end):
     assert check(changes, end) == []
 
 
@@ -47,11 +47,11 @@ def test_a_change_that_was_begun_and_forgotten():
     assert violation.text == "2 changes were begun, and only 2 rings followed the first."
 
 
-def test_other_copies_than_planned():
+def test_other_replicas_than_planned():
     (violation,) = check([JOIN], at_rest(2, THREE | {"n1": 255, "n4": 1}))
     assert violation.property == PLANNED_SHARES
     assert violation.text == (
-        "planned were the copies n1 192, n2 192, n3 192, n4 192, and there are n1 255, n2 256, "
+        "planned were the replicas n1 192, n2 192, n3 192, n4 192, and there are n1 255, n2 256, "
         "n3 256, n4 1."
     )
 
@@ -59,9 +59,9 @@ def test_other_copies_than_planned():
 @pytest.mark.parametrize(
     ("changes", "end", "node", "text"),
     [
-        ([JOIN], at_rest(2, FOUR, 64, 65, 64, 0), "n2", "65 copies, and planned were 64"),
-        ([JOIN], at_rest(2, FOUR, 64, 64, 0, 0), "n3", "0 copies, and planned were 64"),
-        ([JOIN], at_rest(2, THREE, 0, 0, 0, 193), "n4", "193 copies, and planned were 0 to 192"),
+        ([JOIN], at_rest(2, FOUR, 64, 65, 64, 0), "n2", "65 replicas, and planned were 64"),
+        ([JOIN], at_rest(2, FOUR, 64, 64, 0, 0), "n3", "0 replicas, and planned were 64"),
+        ([JOIN], at_rest(2, THREE, 0, 0, 0, 193), "n4", "193 replicas, and planned were 0 to 192"),
     ],
     ids=["one too many", "none", "cancelled"],
 )
@@ -77,7 +77,7 @@ def test_a_share_that_is_not_fair():
     assert check([planned(THREE, uneven)], at_rest(2, uneven)) == []
     found = check([planned(THREE, unfair)], at_rest(2, unfair))
     assert [each.nodes for each in found] == [("n1",), ("n2",)]
-    assert found[0].text == "n1 has 203 copies, not 182 to 202."
+    assert found[0].text == "n1 has 203 replicas, not 182 to 202."
 
 
 def test_weights_count_until_their_node_leaves():

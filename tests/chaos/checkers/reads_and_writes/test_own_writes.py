@@ -1,4 +1,4 @@
-"""Reads of a Redis connection from the copy of its node, in hand-made histories."""
+"""Reads of a Redis connection from the replica of its node, in hand-made histories."""
 
 import pytest
 

@@ -17,7 +17,7 @@ pytestmark = pytest.mark.swarm
 
 
 def stray_writes_are_dropped():
-    """Founders drop their copies when they learn the later ring."""
+    """Founders drop their replicas when they learn the later ring."""
     return patch.object(StrayWrites, "set_aside", lambda *_: None)
 
 

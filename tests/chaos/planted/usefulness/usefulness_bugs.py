@@ -91,5 +91,5 @@ def purges_wait_for_an_absent_owner():
 
 
 def void_members_stay_void():
-    """A member that has returned gets no copies back."""
+    """A member that has returned gets no replicas back."""
     return patch.object(AbsenceWatch, "_may_return", lambda *_: False)

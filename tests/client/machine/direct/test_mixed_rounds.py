@@ -36,7 +36,7 @@ class OfNine(Caller):
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.ALL])
 def test_each_node_gets_one_message(level, is_batch):
     caller = OfNine()
-    for act, kind, copies in (
+    for act, kind, replicas in (
         (caller.set, DirectWrite, 3),
         (caller.get, DirectRead, level),
     ):
@@ -46,8 +46,8 @@ def test_each_node_gets_one_message(level, is_batch):
             operations = caller.at_once(lambda key, act=act: act(key, level=level), KEYS)
         caller.play("wait 1000")
         assert max(Counter(node for node, _ in caller.got(kind)).values()) == 1
-        assert Counter(caller.keys_at(kind)) == dict.fromkeys(KEYS, copies)
-        assert {each.asked for each in operations} == {copies}
+        assert Counter(caller.keys_at(kind)) == dict.fromkeys(KEYS, replicas)
+        assert {each.asked for each in operations} == {replicas}
     found = [value_of(record) for each in operations for record in each.outcomes]
     assert found == KEYS
     assert len(caller.got(DirectRead)) == (9 if level is Level.ALL else 8)

@@ -38,7 +38,7 @@ def test_a_write_of_a_dead_client_stays_once_it_was_read():
 
 
 @pytest.mark.parametrize(("level", "links"), [("A", "hold n3 n1; hold n3 n2"), ("Q", "pause n2")])
-def test_a_write_waits_for_owners_that_recover_their_copies(level, links):
+def test_a_write_waits_for_owners_that_recover_their_replicas(level, links):
     world = make_world()
     write = world.call(f"{links}; kill n3; start n3; set c1 x {level}; wait 300")
     assert write.outcome == "open"

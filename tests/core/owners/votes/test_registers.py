@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.core.replicator.common import own_copies
+from cluster.core.replicator.common import own_replicas
 from cluster.core.values import Level
 from tests.core.owners.votes.races import seen, unheard
 from tests.core.replicator.replication.coordination import Cluster
@@ -43,7 +43,7 @@ def test_the_vote_of_an_earlier_boot_is_dropped_between_two_rounds():
 
 
 def test_a_second_prepare_does_not_accept_a_lock_above_the_ceiling(monkeypatch):
-    monkeypatch.setattr(own_copies, "is_lease", lambda record: record.endswith(b"lock"))
+    monkeypatch.setattr(own_replicas, "is_lease", lambda record: record.endswith(b"lock"))
     large = [b"large-%d" % number for number in range(15)]  # they need two answers
     cluster = Cluster(3)
     node = cluster.nodes["n1"]
@@ -52,7 +52,7 @@ def test_a_second_prepare_does_not_accept_a_lock_above_the_ceiling(monkeypatch):
     for key in large:
         node.table.remove(key)
         cluster.nodes["n3"].table.remove(key)
-    node.coordinator.copies.ceiling = 1
+    node.coordinator.replicas.ceiling = 1
     cluster.cut = {("n1", "n2"), ("n1", "n3")}
     cluster.sent.clear()
     cluster.write("n1", dict.fromkeys(large, b"y") | {b"k": b"lock"}, Level.LINEARIZABLE)

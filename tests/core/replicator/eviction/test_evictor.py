@@ -108,9 +108,9 @@ def limited(cluster, limit, *, evicts=True, only=()):
         node = cluster.nodes[name]
         table = make_table(cluster.view.virtual_nodes, limit, evicts=evicts)
         memory_limit = make_memory_limit(table, limit, evicts=evicts)
-        node.table = node.coordinator.copies.table = table
-        node.coordinator.copies.promises._table = node.coordinator.acceptor._table = table
-        node.coordinator.copies.memory_limit = memory_limit
+        node.table = node.coordinator.replicas.table = table
+        node.coordinator.replicas.promises._table = node.coordinator.acceptor._table = table
+        node.coordinator.replicas.memory_limit = memory_limit
         if evicts:
             popularity = table.popularity
             evictors[name] = node.coordinator.evictor(memory_limit, popularity, random.Random(5))
@@ -146,10 +146,10 @@ def fill(cluster, node, numbers, size=100):
 
 def overfill(cluster, node, numbers, size=100):
     """Like `fill`, through a coordinator whose writes do not wait for free memory."""
-    copies = cluster.nodes[node].coordinator.copies
-    memory_limit, copies.memory_limit = copies.memory_limit, None
+    replicas = cluster.nodes[node].coordinator.replicas
+    memory_limit, replicas.memory_limit = replicas.memory_limit, None
     fill(cluster, node, numbers, size)
-    copies.memory_limit = memory_limit
+    replicas.memory_limit = memory_limit
 
 
 def forget(cluster):
@@ -188,12 +188,12 @@ def test_room_is_made_everywhere_alike_and_no_more_than_is_needed():
     assert all(node.table.held_bytes > LIMIT for node in cluster.nodes.values())
     make_room(cluster, evictors)
     cluster.run(3)
-    copies = [live(node) for node in cluster.nodes.values()]
-    assert copies[0] == copies[1] == copies[2]
-    assert 130 <= len(copies[0]) < 172
-    assert sum(each.evicted for each in evictors.values()) == 172 - len(copies[0])
+    replicas = [live(node) for node in cluster.nodes.values()]
+    assert replicas[0] == replicas[1] == replicas[2]
+    assert 130 <= len(replicas[0]) < 172
+    assert sum(each.evicted for each in evictors.values()) == 172 - len(replicas[0])
     recent = [key for each in evictors.values() for key, _, _ in each.recent.values()]
-    assert {b"key %d" % number for number in range(172)} - copies[0] == set(recent)
+    assert {b"key %d" % number for number in range(172)} - replicas[0] == set(recent)
 
 
 def test_frequently_read_keys_survive_eviction():
@@ -252,7 +252,7 @@ def test_a_node_with_less_room_than_others_ends_what_they_leave_to_it():
 
 
 def test_while_the_ring_changes_owners_in_force_decide_and_tell_those_to_come():
-    """n4 is too small for its copies, and would evict keys that the others have room for."""
+    """n4 is too small for its replicas, and would evict keys that the others have room for."""
     cluster = Cluster(4)
     cluster.view = ring = RingView.of(begin(view_of(3), view_of(4).members))
     for node in cluster.nodes.values():
@@ -312,7 +312,7 @@ def test_a_node_that_needs_room_drops_markers_instead_of_values_unless_they_are_
 def test_only_following_the_memory_ends_a_lack_of_victims():
     cluster = Cluster(1)
     (evictor,) = limited(cluster, LIMIT).values()
-    memory_limit = cluster.nodes["n1"].coordinator.copies.memory_limit
+    memory_limit = cluster.nodes["n1"].coordinator.replicas.memory_limit
     memory_limit.can_make_room = False
     assert not evictor.is_due()
     assert not memory_limit.can_make_room
@@ -357,7 +357,7 @@ def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
     table.apply_many(values, [record(1, value=bytes(100))] * len(values))
     assert 0.95 * LIMIT < table.held_bytes < 0.97 * LIMIT
     assert evictor.step() == 0
-    cluster.nodes["n1"].coordinator.copies.memory_limit.wanted = 26
+    cluster.nodes["n1"].coordinator.replicas.memory_limit.wanted = 26
     assert evictor.step() > 0
 
 
@@ -414,7 +414,7 @@ def test_no_draw_for_writes_that_wait_has_only_the_popular_values_of_the_node():
     cluster, evictors, popular, _ = only_full_node(25 * LIMIT, 500, 3_400)
     node = cluster.nodes["n1"]
     read_often(node, popular)
-    node.coordinator.copies.memory_limit.wanted = 5 * LIMIT
+    node.coordinator.replicas.memory_limit.wanted = 5 * LIMIT
     for _ in range(15):
         assert evictors["n1"].step()
         cluster.pump(node)
@@ -450,7 +450,7 @@ def full_cluster(full=("n1", "n2", "n3")):
     for name in full:
         node = cluster.nodes[name]
         memory_limit = MemoryLimit(node.table, node.table.held_bytes, evicts=False)
-        node.coordinator.copies.memory_limit = memory_limit
+        node.coordinator.replicas.memory_limit = memory_limit
     return cluster
 
 
@@ -520,7 +520,7 @@ def test_a_delete_never_shares_the_fate_of_a_set(first):
     delete = Delete(902, Level.QUORUM, deadline, [b"key 1"])
     requests = (write, delete) if first == "set" else (delete, write)
     node = cluster.nodes["n1"]
-    node.coordinator.copies.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
+    node.coordinator.replicas.memory_limit = MemoryLimit(node.table, 1 << 30, evicts=False)
     node.coordinator.submit(CLIENT, requests)
     node.coordinator.flush()
     cluster.pump(node)

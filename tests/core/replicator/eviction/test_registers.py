@@ -48,7 +48,7 @@ class FullCluster(Cluster):
         super().__init__(*arguments, **options)
         self.evictors = {
             name: node.coordinator.evictor(
-                node.coordinator.copies.memory_limit, node.table.popularity, random.Random(5)
+                node.coordinator.replicas.memory_limit, node.table.popularity, random.Random(5)
             )
             for name, node in self.nodes.items()
         }
@@ -107,9 +107,9 @@ def full():
 def test_counters_end_at_all_owners_and_begin_anew(full):
     cluster = full
     cluster.make_room()
-    copies = [cluster.live(name).keys() for name in cluster.nodes]
-    assert copies[0] == copies[1] == copies[2]
-    over = {b"counter %d" % number for number in range(FITS)} - copies[0]
+    replicas = [cluster.live(name).keys() for name in cluster.nodes]
+    assert replicas[0] == replicas[1] == replicas[2]
+    over = {b"counter %d" % number for number in range(FITS)} - replicas[0]
     assert over
     told = [key for each in cluster.evictors.values() for key, _, _ in each.recent.values()]
     assert sorted(told) == sorted(over), "each by one node"
@@ -137,7 +137,7 @@ def test_counters_that_are_there_go_on_in_a_node_without_room():
     cluster = FullCluster()
     cluster.count(range(5))
     node = cluster.nodes["n1"]
-    memory_limit = node.coordinator.copies.memory_limit
+    memory_limit = node.coordinator.replicas.memory_limit
     while memory_limit.held_bytes <= memory_limit.begins_max:
         node.table.apply(
             b"%d" % memory_limit.held_bytes, rec.make(stamp(1 << 40, 1), b"\x01" + bytes(300))
@@ -268,8 +268,8 @@ def test_an_increment_that_is_quicker_is_kept(full, seed):
         sums = Counter(some)
         assert sums[1] <= ended[key], "only then it begins anew"
         assert all(sums[each] <= sums[each - 1] + (each == 2) for each in sums if each > 1)
-        (copy,) = set(cluster.held(key).values())
-        assert not rec.is_visible(copy, 0) or integer_of_body(rec.body_of(copy)) in sums
+        (replica,) = set(cluster.held(key).values())
+        assert not rec.is_visible(replica, 0) or integer_of_body(rec.body_of(replica)) in sums
 
 
 def test_few_are_under_way_at_a_time(full):

@@ -63,7 +63,7 @@ def test_of_a_key_that_was_evicted_it_is_told_that_it_is_over():
     assert acceptor.promise_and_record(KEY)[1] == table.watermarks.marker_for(KEY)
 
 
-def test_the_ancestry_of_a_copy_comes_with_the_accept(acceptor, table):
+def test_the_ancestry_of_a_replica_comes_with_the_accept(acceptor, table):
     table.apply(KEY, made(5))
     assert acceptor.ancestry_of(KEY, made(5)) == b""
     assert acceptor.accept(KEY, made(5), bytes(16)) == b""
@@ -115,7 +115,7 @@ def test_a_retired_register_still_refuses_lower_ballots(acceptor, table, promise
     assert acceptor.accept(KEY, made(6), b"") == b""
 
 
-def test_a_copy_is_no_vote_for_who_promised_something_higher(acceptor, table):
+def test_a_replica_is_no_vote_for_who_promised_something_higher(acceptor, table):
     acceptor.prepare(KEY, at(7))
     table.apply(KEY, made(5))
     assert acceptor.promise_and_record(KEY) == (at(7), made(5))

@@ -130,7 +130,7 @@ def test_nothing_is_done_where_too_few_owners_can_be_reached():
 def full(cluster, node):
     table = cluster.nodes[node].table
     memory_limit = make_memory_limit(table, table.held_bytes + 1, evicts=False)
-    cluster.nodes[node].coordinator.copies.memory_limit = memory_limit
+    cluster.nodes[node].coordinator.replicas.memory_limit = memory_limit
 
 
 def test_an_owner_without_room_leaves_it_to_the_others():

@@ -68,7 +68,7 @@ def test_a_look_at_what_a_quorum_agrees_on_is_enough_to_read(held):
     assert transcript.tell(held, held) is Next.DONE
 
 
-def test_a_copy_of_who_promised_more_is_no_vote():
+def test_a_replica_of_who_promised_more_is_no_vote():
     transcript = Talk(Act.GET)
     assert transcript.tell(OLD, OLD, promised=at(9)) is Next.WAIT
     for _ in range(LOOKS_MAX):

@@ -283,7 +283,7 @@ def test_owners_without_memory_are_named():
     for name in ("n2", "n3"):
         node = cluster.nodes[name]
         node.table.apply(b"other", rec.make(stamp(START_MS << 16, 1), b"\x01" + b"x" * 900))
-        node.coordinator.copies.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
+        node.coordinator.replicas.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     request = increment(cluster, "n1", timeout_s=1.0)
     cluster.run(2.0)
     reply = cluster.reply(request)
@@ -294,7 +294,7 @@ def test_owners_without_memory_are_named():
 def test_a_full_coordinator_says_so_if_a_second_owner_is_full():
     cluster = RegisterCluster()
     for node in (cluster.nodes["n1"], cluster.nodes["n2"]):
-        node.coordinator.copies.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
+        node.coordinator.replicas.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     written = cluster.write("n1", {b"k": b"v" * 900}, LINEARIZABLE)
     cluster.run(0.01)
     reply = cluster.reply(written)
@@ -326,7 +326,7 @@ def test_a_completed_operation_does_not_fail_for_lack_of_room_in_the_reply():
 
 
 def test_a_read_does_not_tell_what_nobody_chose():
-    """n2 is about to write a value made from its own copy, which would replace that of n3."""
+    """n2 is about to write a value made from its own replica, which would replace that of n3."""
     cluster = RegisterCluster()
     for number, name in enumerate(("n1", "n2"), 1):
         old = rec.make(stamp((START_MS << 16) + number, number), body_of_integer(number))

@@ -44,7 +44,7 @@ class Halting(RegisterCluster):
 
 
 def promises_are_forgotten(fields=("promises", "promised")):
-    """Let nodes recover their copies without the promises."""
+    """Let nodes recover their replicas without the promises."""
     original = PageReceiver.merge
 
     def merge(self, sender, page):

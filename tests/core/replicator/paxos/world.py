@@ -1,7 +1,7 @@
-"""A cluster with all parts that level LINEARIZABLE needs: `coordination`, and recovery of copies.
+"""A cluster with all parts that level LINEARIZABLE needs: `coordination`, and recovery of replicas.
 
 A restarted node has lost all records. It pulls its partitions from the others, page by page, over
-the same bad network, and votes again when `VotingCopies` allows it. The test does the work of the
+the same bad network, and votes again when `VotingReplicas` allows it. The test does the work of the
 actors: it delivers messages, and the boots that each message names.
 """
 
@@ -12,7 +12,7 @@ import attrs
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas
 from cluster.core.rebalancer.pulls import Pulls
 from cluster.core.rebalancer.wanted import Pulled
 from cluster.core.replicator.recovery.recovery import Recovery
@@ -31,16 +31,16 @@ NEWER = 100
 
 @attrs.define(eq=False)
 class Store(Node):
-    """A node whose copies can be lost and recovered."""
+    """A node whose replicas can be lost and recovered."""
 
     recovery: Recovery
-    voting: VotingCopies
+    voting: VotingReplicas
     registers: PaxosReplica
     pulls: Pulls
 
 
 class RegisterCluster(Cluster):
-    """A cluster that all of its nodes have bootstrapped together, so that every copy votes at
+    """A cluster that all of its nodes have bootstrapped together, so that every replica votes at
     once.
     """
 
@@ -58,7 +58,7 @@ class RegisterCluster(Cluster):
     def start(self, node_id: str, boot: int, skew_ms: int = 0) -> Store:
         plain = super().start(node_id, boot, skew_ms)
         clock, table, coordinator = plain.clock, plain.table, plain.coordinator
-        voting = VotingCopies(node_id, self.view.virtual_nodes)
+        voting = VotingReplicas(node_id, self.view.virtual_nodes)
         replica = replica_of(coordinator, voting)
         recovery = Recovery(voting, coordinator)
         registers = paxos_replica_of(coordinator, replica)
@@ -91,7 +91,7 @@ class RegisterCluster(Cluster):
 
     @property
     def is_warm(self) -> bool:
-        """Whether every copy votes."""
+        """Whether every replica votes."""
         return not any(node.voting.recovering_bits for node in self.nodes.values())
 
     def meet(self, node: Any) -> None:

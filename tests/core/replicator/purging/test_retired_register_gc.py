@@ -135,7 +135,7 @@ def test_an_owner_of_an_older_release_does_not_say_who_lacks_it():
 
 
 def test_a_copy_that_comes_late_meets_no_acknowledged_write():
-    """A reader has sent the copy to `n3` just before the others retired the register."""
+    """A reader has sent the replica to `n3` just before the others retired the register."""
     stage = Stage()
     stage.prove()
     stage.work()

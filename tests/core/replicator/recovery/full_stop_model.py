@@ -1,6 +1,6 @@
 """A model of one partition whose owners have journals, for docs/protocol/full-stop.md.
 
-The decisions are made by the real `decide` and `LoadedCopies`. A run is a list of steps, each the
+The decisions are made by the real `decide` and `LoadedReplicas`. A run is a list of steps, each the
 name of a method of `Model` with its arguments. A step that is not possible does nothing, so a run
 that breaks a promise can be shortened by leaving steps out.
 
@@ -17,10 +17,10 @@ from typing import Any, TypeAlias
 
 import attrs
 
-from cluster.core.journal.saved_state import SavedCopies
-from cluster.core.messages.copies import CopyState, DiskNews, DiskReport
-from cluster.core.owners.voting_copies import sources_needed
-from cluster.core.replicator.recovery.loaded_copies import LoadedCopies
+from cluster.core.journal.saved_state import SavedReplicas
+from cluster.core.messages.replicas import DiskNews, DiskReport, ReplicaState
+from cluster.core.owners.voting_replicas import sources_needed
+from cluster.core.replicator.recovery.loaded_replicas import LoadedReplicas
 from cluster.core.replicator.recovery.majority import (
     MayVote,
     MustWait,
@@ -55,18 +55,18 @@ class Bug(enum.Enum):
     UNSAVED_FENCE_COUNTS = enum.auto()
     NO_DISCARD = enum.auto()
     NO_HOLDING_BACK = enum.auto()
-    EMPTY_COPIES_COUNT = enum.auto()
+    EMPTY_REPLICAS_COUNT = enum.auto()
     MINORITY_FENCES = enum.auto()
     VOTE_BEFORE_SAVE = enum.auto()
-    """A copy votes before the disk says which owners it supersedes."""
+    """A replica votes before the disk says which owners it supersedes."""
     RETURN_BEFORE_SAVE = enum.auto()
-    """A copy that was superseded votes while its disk still says that it is."""
+    """A replica that was superseded votes while its disk still says that it is."""
     UNSAVED_BOOT_COUNTS = enum.auto()
-    """A voting copy gives pages before its node has saved the boot of the asking one."""
+    """A voting replica gives pages before its node has saved the boot of the asking one."""
     PAGES_NOT_CHECKED = enum.auto()
-    """A loaded copy votes although a page says that it is superseded."""
-    PARTIAL_COPIES_KEPT = enum.auto()
-    """A copy that is not whole is never discarded."""
+    """A loaded replica votes although a page says that it is superseded."""
+    PARTIAL_REPLICAS_KEPT = enum.auto()
+    """A replica that is not whole is never discarded."""
 
 
 class BrokenPromiseError(AssertionError):
@@ -76,7 +76,7 @@ class BrokenPromiseError(AssertionError):
 @attrs.frozen
 class Disk:
     records: frozenset[int] = frozenset()
-    copies: SavedCopies = attrs.field(factory=SavedCopies)
+    replicas: SavedReplicas = attrs.field(factory=SavedReplicas)
     boots: Boots = attrs.field(factory=dict)
     fences: Boots = attrs.field(factory=dict)
     is_clean: bool = False
@@ -119,10 +119,10 @@ class Node:
         self.name, self.boot, self.disk = name, boot, attrs.evolve(disk, is_clean=False)
         self.records = set(disk.records)
         self.boots, self.fences = {**disk.boots, name: boot}, dict(disk.fences)
-        self.copies = LoadedCopies(name, boot)
-        self.copies.enter_ring(view)
-        self.copies.load(disk.copies, disk.copies.doubt_ms or int(not disk.is_clean))
-        self.copies.loaded &= 1  # the other partitions are not played
+        self.replicas = LoadedReplicas(name, boot)
+        self.replicas.enter_ring(view)
+        self.replicas.load(disk.replicas, disk.replicas.doubt_ms or int(not disk.is_clean))
+        self.replicas.loaded &= 1  # the other partitions are not played
         self.is_complete = self.votes = False
         self.heard_in: Boots = {}
         self.arriving: dict[str, Page] = {}
@@ -136,13 +136,13 @@ class Node:
         return self.fences.get(name, 0) > self.boots.get(name, 0)
 
     def save(self) -> None:
-        saved = self.copies.saved()
+        saved = self.replicas.saved()
         self.disk = Disk(frozenset(self.records), saved, dict(self.boots), dict(self.fences))
         self.votes = self.is_complete
 
     @property
     def is_saving(self) -> bool:
-        return self.copies.state_of(0).supersedes != tuple(self.disk.copies.supersedes())
+        return self.replicas.state_of(0).supersedes != tuple(self.disk.replicas.supersedes())
 
 
 @functools.cache
@@ -160,7 +160,7 @@ class Model:
         disk = Disk(boots=dict.fromkeys(self.names, FIRST_BOOT))
         self.nodes = {name: Node(name, FIRST_BOOT, disk, self.view) for name in self.names}
         for node in self.nodes.values():
-            node.copies.vote(0, ())
+            node.replicas.vote(0, ())
             node.is_complete = True
             node.save()
         self.up = dict(self.nodes)
@@ -325,39 +325,39 @@ class Model:
             return
         if node.latest(sender) != source.boot:
             return
-        saved = source.disk.copies
+        saved = source.disk.replicas
         news = DiskNews(
             [(*pair, b"\1") for pair in saved.supersedes()],
             lacking=bytes([not saved.states]),
             is_saving=source.is_saving,
         )
         node.heard_in[sender] = source.boot
-        node.copies.hear(sender, news)
-        if node.copies.superseded and self._may_discard(node):
+        node.replicas.hear(sender, news)
+        if node.replicas.superseded and self._may_discard(node):
             self._discard(node)
 
     def _discard(self, node: Node) -> None:
         dropped, node.records = node.records, set()
-        node.copies.discard(1)
+        node.replicas.discard(1)
         node.pulled.clear()
         node.arriving.clear()
         for write in dropped & self.promises.keys():
             is_kept = any(self._holds(each, write) for each in self.names)
             if self.promises[write].keepers and not is_kept:
-                raise BrokenPromiseError(f"discarded: the last copy of {write}")
+                raise BrokenPromiseError(f"discarded: the last replica of {write}")
 
     def _may_discard(self, node: Node) -> bool:
-        is_kept = Bug.PARTIAL_COPIES_KEPT in self.bugs and not node.copies.whole
+        is_kept = Bug.PARTIAL_REPLICAS_KEPT in self.bugs and not node.replicas.whole
         return not is_kept and Bug.NO_DISCARD not in self.bugs
 
     def wait(self, name: str) -> None:
-        self.nodes[name].copies.has_waited = True
+        self.nodes[name].replicas.has_waited = True
 
     def _is_held_back(self, node: Node) -> bool:
         for name, boot in node.heard_in.items():
             if node.latest(name) > boot:
-                node.copies.forget_peer(name)
-        return Bug.NO_HOLDING_BACK not in self.bugs and node.copies.is_held_back(0)
+                node.replicas.forget_peer(name)
+        return Bug.NO_HOLDING_BACK not in self.bugs and node.replicas.is_held_back(0)
 
     def _is_absent(self, node: Node, other: str) -> bool:
         return not self._reaches(node.name, other) or node.is_fenced(other)
@@ -369,8 +369,8 @@ class Model:
             for each in self.names
             if self._is_absent(node, each)
         ]
-        disk = DiskReport(node.copies.doubt_ms, absent=absent)
-        return PresentOwner(node.votes, node.copies.state_of(0), disk)
+        disk = DiskReport(node.replicas.doubt_ms, absent=absent)
+        return PresentOwner(node.votes, node.replicas.state_of(0), disk)
 
     def pull(self, name: str, owner: str) -> None:
         """Let an owner make a page."""
@@ -379,7 +379,7 @@ class Model:
             return
         if self.faults is Faults.SYNCED:
             source.save()
-        has_to_save = source.copies.loaded or Bug.UNSAVED_BOOT_COUNTS not in self.bugs
+        has_to_save = source.replicas.loaded or Bug.UNSAVED_BOOT_COUNTS not in self.bugs
         if has_to_save and source.disk.boots != source.boots:
             return
         known = dict(source.boots), dict(source.fences)
@@ -396,14 +396,14 @@ class Model:
             node.pulled[owner] = page
 
     def vote(self, name: str, later: int) -> None:
-        """Give a copy its vote if it may have one, or fence the absent owners."""
+        """Give a replica its vote if it may have one, or fence the absent owners."""
         node = self.up.get(name)
         if node is None or node.is_complete:
             return
         pulled = {n: page.owner for n, page in node.pulled.items() if node.latest(n) == page.boot}
         fence = superseded_by(pulled.values()).get(name)
         is_checked = Bug.PAGES_NOT_CHECKED not in self.bugs and self._may_discard(node)
-        if fence and is_checked and node.copies.superseded_at(fence):
+        if fence and is_checked and node.replicas.superseded_at(fence):
             return
         present = {**pulled, name: self._report(node)}
         absent = [each for each in self.names if each not in present]
@@ -412,7 +412,7 @@ class Model:
             outcome = MayVote()
         elif not absent:
             outcome = MayVote(sum(map(may_have_forgotten, present.values())) >= self.needed)
-        elif node.copies.has_waited and all(self._is_absent(node, each) for each in absent):
+        elif node.replicas.has_waited and all(self._is_absent(node, each) for each in absent):
             outcome = self._decide(present, absent)
         else:
             return
@@ -423,7 +423,7 @@ class Model:
         for each, _ in outcome.supersedes:
             self._release(each, set(self.promises))
         supersedes = (*superseded_by(pulled.values()).items(), *outcome.supersedes)
-        was_superseded = node.copies.vote(0, supersedes)
+        was_superseded = node.replicas.vote(0, supersedes)
         node.is_complete = True
         node.votes = (Bug.VOTE_BEFORE_SAVE in self.bugs or not node.is_saving) and (
             Bug.RETURN_BEFORE_SAVE in self.bugs or not was_superseded
@@ -439,11 +439,13 @@ class Model:
     def _decide(self, present: dict[str, PresentOwner], absent: list[str]) -> MayVote | MustWait:
         """Call `decide`; a planted bug changes what it is told, or its result."""
         for name, each in present.items():
-            if Bug.EMPTY_COPIES_COUNT in self.bugs:
-                whole = CopyState(each.copy.voted_in, True, each.copy.supersedes)
-                present[name] = attrs.evolve(each, copy=whole)
+            if Bug.EMPTY_REPLICAS_COUNT in self.bugs:
+                whole = ReplicaState(each.replica.voted_in, True, each.replica.supersedes)
+                present[name] = attrs.evolve(each, replica=whole)
             if Bug.MINORITY_FENCES in self.bugs and each.votes:
-                present[name] = PresentOwner(False, each.copy, attrs.evolve(each.disk, doubt_ms=0))
+                present[name] = PresentOwner(
+                    False, each.replica, attrs.evolve(each.disk, doubt_ms=0)
+                )
         outcome = decide(present, absent)
         if Bug.NO_FENCE in self.bugs and isinstance(outcome, MustWait) and outcome.to_fence:
             return MayVote(True, tuple((each, boot + 1) for each, boot in outcome.to_fence))
@@ -455,11 +457,11 @@ class Model:
             return
         for name in self.names:
             self.crash(name)
-        disks = [self.nodes[name].disk.copies for name in side]
+        disks = [self.nodes[name].disk.replicas for name in side]
         covered = {name for disk in disks for name, _ in disk.supersedes()}
         for name, disk in zip(side, disks, strict=True):
             if not disk.states[0][0].is_whole and name not in covered:
-                return  # it has discarded its copy on the word of an owner that stays away
+                return  # it has discarded its replica on the word of an owner that stays away
         self.split(side)
         for _ in range(12):
             self.play(("start", name, 1) for name in side)

@@ -25,7 +25,7 @@ def test_a_clock_that_starts_ahead_is_right_whenever_it_is_trusted(ahead_ms, eve
 
 
 @pytest.mark.parametrize("has_disk", [False, True])
-def test_where_no_clocks_are_compared_a_node_with_a_disk_waits_for_its_copies(has_disk):
+def test_where_no_clocks_are_compared_a_node_with_a_disk_waits_for_its_replicas(has_disk):
     world = make_world(f"disks={has_disk:d}")
     world.play("kill n1; start n1")
     assert world.nodes["n1"].clock_trust.is_trusted is not has_disk

@@ -60,8 +60,8 @@ RETURNS = {
             "split ABC; pull C A; pull C B; merge C A; merge C B; vote C 1; save C; get CA"
         ),
     ),
-    "write to a recovering copy": (
-        Bug.PARTIAL_COPIES_KEPT,
+    "write to a recovering replica": (
+        Bug.PARTIAL_REPLICAS_KEPT,
         f"crash C; lose_disk C; start C 1; put ACB; crash AB; {WITHOUT_C}; {ALL_MEET}",
     ),
 }
@@ -134,7 +134,7 @@ def test_an_empty_disk_loses_a_write_only_if_it_counts_for_the_majority():
         "crash ABC; start AC 1; recover AC; crash AC; start AB 3; recover AB; put BA; crash A;"
         "lose_disk A; start AC 1; recover AC; get CA"
     )
-    assert broken_by(steps, 3, Faults.LOST_DISKS, [Bug.EMPTY_COPIES_COUNT]) == "lost"
+    assert broken_by(steps, 3, Faults.LOST_DISKS, [Bug.EMPTY_REPLICAS_COUNT]) == "lost"
     assert not broken_by(steps, 3, Faults.LOST_DISKS)
 
 
@@ -142,7 +142,7 @@ def test_an_empty_disk_loses_a_write_only_if_it_counts_for_the_majority():
 @pytest.mark.parametrize(
     ("bug", "promise"),
     [
-        (Bug.EMPTY_COPIES_COUNT, "lost"),
+        (Bug.EMPTY_REPLICAS_COUNT, "lost"),
         (Bug.NO_FENCE, "discarded"),
         (Bug.VOTE_BEFORE_SAVE, "returned"),
     ],

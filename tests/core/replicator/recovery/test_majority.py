@@ -1,6 +1,6 @@
-"""Whether a copy may vote that was pulled from a majority of its owners."""
+"""Whether a replica may vote that was pulled from a majority of its owners."""
 
-from cluster.core.messages.copies import NO_COPY, CopyState, DiskReport
+from cluster.core.messages.replicas import NO_REPLICA, DiskReport, ReplicaState
 from cluster.core.replicator.recovery.majority import (
     MayVote,
     MustWait,
@@ -9,13 +9,13 @@ from cluster.core.replicator.recovery.majority import (
     doubt_since_ms,
 )
 
-WHOLE = CopyState(10, is_whole=True)
-SUPERSEDES_C = CopyState(12, is_whole=True, supersedes=(("c", 11),))
+WHOLE = ReplicaState(10, is_whole=True)
+SUPERSEDES_C = ReplicaState(12, is_whole=True, supersedes=(("c", 11),))
 
 
-def owner(copy=WHOLE, *, votes=False, doubt_ms=0, boot=10, fence=0):
+def owner(replica=WHOLE, *, votes=False, doubt_ms=0, boot=10, fence=0):
     """An owner that cannot reach `c`, of which it knows this boot and has saved this fence."""
-    return PresentOwner(votes, copy, DiskReport(doubt_ms, absent=[("c", boot, fence)]))
+    return PresentOwner(votes, replica, DiskReport(doubt_ms, absent=[("c", boot, fence)]))
 
 
 def without_c(a, b):
@@ -26,8 +26,8 @@ def test_a_majority_votes_without_a_fence_after_a_clean_shutdown():
     assert without_c(owner(), owner()) == MayVote()
 
 
-def test_an_empty_copy_does_not_count():
-    assert without_c(owner(), owner(NO_COPY)) == MustWait()
+def test_an_empty_replica_does_not_count():
+    assert without_c(owner(), owner(NO_REPLICA)) == MustWait()
 
 
 def test_an_owner_that_another_one_reaches_is_awaited_only_if_writes_may_be_lost():
@@ -59,9 +59,9 @@ def test_a_superseded_owner_counts_as_absent_only_if_it_was_seen_since():
     assert without_c(a, owner(doubt_ms=5, boot=12)) == MustWait()
 
 
-def test_a_discarded_copy_counts_beside_the_copy_that_supersedes_it():
+def test_a_discarded_replica_counts_beside_the_replica_that_supersedes_it():
     disk = DiskReport(absent=[("b", 12, 0)])
-    c = PresentOwner(False, CopyState(10), disk)
+    c = PresentOwner(False, ReplicaState(10), disk)
     assert decide({"a": PresentOwner(False, SUPERSEDES_C, disk), "c": c}, ["b"]) == MayVote()
     assert decide({"a": PresentOwner(False, WHOLE, disk), "c": c}, ["b"]) == MustWait()
 
@@ -69,4 +69,4 @@ def test_a_discarded_copy_counts_beside_the_copy_that_supersedes_it():
 def test_the_doubt_begins_when_a_majority_may_lack_writes():
     assert doubt_since_ms([owner(doubt_ms=5), owner(doubt_ms=7)], 3) == 5
     assert doubt_since_ms([owner(doubt_ms=5), owner(doubt_ms=7), owner(doubt_ms=9)], 3) == 7
-    assert doubt_since_ms([owner(doubt_ms=5), owner(NO_COPY)], 3) == 0
+    assert doubt_since_ms([owner(doubt_ms=5), owner(NO_REPLICA)], 3) == 0

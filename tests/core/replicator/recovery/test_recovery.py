@@ -10,8 +10,8 @@ from cluster.core.journal.replay import Replay
 from cluster.core.membership.peer_directory import BOOT_SLACK_MS
 from cluster.core.messages.operations import Origin
 from cluster.core.messages.transfer import TransferReply, WarmBits, WarmBitsHeard
-from cluster.core.owners import voting_copies
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies
+from cluster.core.owners import voting_replicas
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.recovery import page_receiver
 from cluster.core.replicator.recovery.recovery import Recovery
@@ -46,7 +46,7 @@ class World:
         self.coordinator.set_view(view_of(nodes))
         self.coordinator.time.wall_ms = WALL_MS
         self.routes = self.coordinator.routes
-        voting = VotingCopies("n1", PARTITIONS)
+        voting = VotingReplicas("n1", PARTITIONS)
         ledger = JournalLedger(FoundJournal(Replay(PARTITIONS)), table, clock) if has_disk else None
         self.recovery = Recovery(voting, self.coordinator, ledger)
         self.boot = boot_at(WALL_MS - 1000)
@@ -101,9 +101,9 @@ def test_the_work_for_a_bitmap_grows_as_its_length_not_as_its_square(monkeypatch
             looked.append(byte)
             return super().__getitem__(byte)
 
-    monkeypatch.setattr(voting_copies, "_BITS_OF_BYTE", Table(voting_copies._BITS_OF_BYTE))
+    monkeypatch.setattr(voting_replicas, "_BITS_OF_BYTE", Table(voting_replicas._BITS_OF_BYTE))
     size = 1 << 14
-    assert sum(1 for _ in voting_copies.bits_of((1 << 8 * size) - 1)) == 8 * size
+    assert sum(1 for _ in voting_replicas.bits_of((1 << 8 * size) - 1)) == 8 * size
     assert len(looked) == size
 
 
@@ -203,7 +203,7 @@ def test_the_boot_of_a_node_is_news_from_when_it_is_a_member():
 
 def test_a_sync_report_for_one_ring_does_not_count_for_the_next():
     """A report that is due may be sent just after the next ring was adopted: with that ring's epoch
-    in the frame, but computed before its copies were checked. The change would end at once.
+    in the frame, but computed before its replicas were checked. The change would end at once.
     """
     world = World()
     ring = RingSpec(1, [RingMember("n2", "n2:7946")], PARTITIONS, 3)
@@ -253,7 +253,9 @@ def test_pulled_promises_and_retired_registers_block_older_writes():
     )
     assert world.recovery.receiver.merge("n2", page) == ""
     written = [b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01v"] * 3
-    lost = world.coordinator.copies.promises.apply([b"k", b"old", b"free"], written, Origin.CLIENT)
+    lost = world.coordinator.replicas.promises.apply(
+        [b"k", b"old", b"free"], written, Origin.CLIENT
+    )
     assert lost == [(0, AT), (1, AT)]
 
 
@@ -269,7 +271,7 @@ def test_a_page_whose_promises_make_no_sense_is_not_merged(field, key, at):
     assert world.coordinator.acceptor.promises == 0
 
 
-# --------------------------------------------------------------------------- copies from a disk
+# --------------------------------------------------------------------------- replicas from a disk
 
 KEY = b"register"
 
@@ -292,7 +294,7 @@ def test_acceptors_that_restarted_together_refuse_ballots_from_before(has_disk, 
     assert acceptor.accept(KEY, make(now, b"\x01value"), b"") == b""
 
 
-def test_digests_of_copies_from_a_disk_are_looked_up_before_others_are_asked():
+def test_digests_of_replicas_from_a_disk_are_looked_up_before_others_are_asked():
     world = World()
     world.recovery.enter_ring(view_of(3), {})
     everything = list(range(PARTITIONS))
@@ -305,7 +307,7 @@ def test_digests_of_copies_from_a_disk_are_looked_up_before_others_are_asked():
 
 def test_records_on_a_disk_of_partitions_that_the_ring_gives_to_others_are_dropped():
     world = World()
-    table, view = world.coordinator.copies.table, view_of(5)
+    table, view = world.coordinator.replicas.table, view_of(5)
     keys = [b"%d" % number for number in range(200)]
     table.apply_many(keys, [make(bytes(15) + b"\x01", b"\x01value")] * len(keys))
     world.recovery.enter_ring(view, {})

@@ -6,14 +6,14 @@ import pytest
 
 from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
 from cluster.core.owners.memory_sizes import MemorySizes
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.recovery.announcer import Announcer
-from cluster.core.replicator.recovery.copy_judge import CopyJudge, CopyVerdict
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.page_giver import PageGiver
 from cluster.core.replicator.recovery.page_receiver import PageReceiver
 from cluster.core.replicator.recovery.peer_news import HeardNews, PeerNews
+from cluster.core.replicator.recovery.replica_judge import ReplicaJudge, ReplicaVerdict
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.record import make
@@ -37,7 +37,7 @@ def coordinator():
 
 @pytest.fixture
 def voting():
-    voting = VotingCopies("n1", PARTITIONS)
+    voting = VotingReplicas("n1", PARTITIONS)
     voting.enter_ring(VIEW, 1, {})
     return voting
 
@@ -64,15 +64,15 @@ def test_no_peer_counts_as_informed_between_a_change_and_the_refresh(voting, coo
 
 
 def test_the_answer_of_a_source_that_has_restarted_gives_no_vote(voting, coordinator):
-    judge = CopyJudge(voting, coordinator, None, RecoveryCounters())
+    judge = ReplicaJudge(voting, coordinator, None, RecoveryCounters())
     heard = dict.fromkeys(("n2", "n3"), PulledFrom(1, recovering=False))
-    assert judge.decide(VIEW, [(0, heard)]) == [CopyVerdict(0, VotingRule.QUORUM)]
+    assert judge.decide(VIEW, [(0, heard)]) == [ReplicaVerdict(0, VotingRule.QUORUM)]
     coordinator.learn_boot("n2", 2)
-    assert judge.decide(VIEW, [(1, heard)]) == [CopyVerdict(1, None)]
+    assert judge.decide(VIEW, [(1, heard)]) == [ReplicaVerdict(1, None)]
 
 
 def test_a_possible_loss_is_kept_until_it_is_acknowledged(voting, coordinator):
-    judge = CopyJudge(voting, coordinator, None, RecoveryCounters())
+    judge = ReplicaJudge(voting, coordinator, None, RecoveryCounters())
     heard = dict.fromkeys(("n2", "n3"), PulledFrom(1, recovering=True))
     judge.decide(VIEW, [(0, heard), (1, heard)])
     assert judge.acknowledge_loss().partitions == 2
@@ -85,9 +85,9 @@ def test_a_page_of_an_earlier_epoch_is_not_merged(coordinator):
     record = make(stamp(1, 1), b"\x01value")
     page = TransferReply(1, 1, 1, b"", [b"key"], [record], b"", [])
     assert receiver.merge("n2", page, epoch=1) == "it was asked for at epoch 1"
-    assert coordinator.copies.table.get(b"key") is None
+    assert coordinator.replicas.table.get(b"key") is None
     assert receiver.merge("n2", page, epoch=2) == ""
-    assert coordinator.copies.table.get(b"key") == record
+    assert coordinator.replicas.table.get(b"key") == record
 
 
 def test_pages_and_refusals_are_counted_apart(voting, coordinator):

@@ -25,7 +25,7 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.messages.paxos import RegisterAccept, RegisterPrepare
-from cluster.core.owners.voting_copies import VotingCopies
+from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.request import PendingRequest
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -63,16 +63,20 @@ class Node:
     registers: PaxosReplica
 
 
-def replica_of(coordinator: Coordinator, voting: VotingCopies | None = None, **options) -> Replica:
-    """Return a replica over the copies of a coordinator."""
+def replica_of(
+    coordinator: Coordinator, voting: VotingReplicas | None = None, **options
+) -> Replica:
+    """Return a replica over the replicas of a coordinator."""
     c = coordinator
-    return Replica(c.settings, c.time, c.clock, c.routes, c.copies, c.old_peers, voting, **options)
+    return Replica(
+        c.settings, c.time, c.clock, c.routes, c.replicas, c.old_peers, voting, **options
+    )
 
 
 def paxos_replica_of(coordinator: Coordinator, replica: Replica) -> PaxosReplica:
     """Return the part that serves the registers of a coordinator."""
     c = coordinator
-    return PaxosReplica(c.settings, c.time, c.copies, c.counters, c.acceptor, replica)
+    return PaxosReplica(c.settings, c.time, c.replicas, c.counters, c.acceptor, replica)
 
 
 def change_settings(coordinator: Coordinator, **changes) -> None:
@@ -255,8 +259,8 @@ class Cluster:
 
     def send(self, source: Node, target: str, message: object) -> None:
         self.sent.append((source.id, target, message))
-        copies = 2 if self.rng.random() < self.duplicate else 1
-        for _ in range(copies):
+        replicas = 2 if self.rng.random() < self.duplicate else 1
+        for _ in range(replicas):
             delay_s = self.delay_of(source)
             if self.rng.random() >= self.drop:
                 self.at(self.now + delay_s, lambda: self.deliver(source, target, message))

@@ -1,4 +1,4 @@
-"""Large writes are sent to the other owners before the local copies are written."""
+"""Large writes are sent to the other owners before the local replicas are written."""
 
 from cluster.core.messages.operations import Write
 from cluster.core.replicator.replication.writes import LARGE_KEYS
@@ -15,7 +15,7 @@ def submit(cluster, number, keys):
     return names
 
 
-def test_others_are_asked_first_and_the_own_copies_follow():
+def test_others_are_asked_first_and_the_own_replicas_follow():
     cluster = Cluster()
     node = cluster.nodes["n1"]
     large = submit(cluster, 1, LARGE_KEYS)
@@ -67,4 +67,4 @@ def test_a_large_write_back_that_ends_before_its_local_write_is_not_kept():
 
     node.coordinator.check_invariants()
     assert node.coordinator.gauges()["rounds_write"] == 0
-    assert all(node.coordinator.copies.table.get(key) for key in keys)
+    assert all(node.coordinator.replicas.table.get(key) for key in keys)

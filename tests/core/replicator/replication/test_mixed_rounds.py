@@ -208,7 +208,7 @@ def test_a_register_among_the_keys_stays_one():
     assert [at for at, each in enumerate(reply.records) if is_ballot(each)] == [70]
 
 
-def test_only_keys_whose_copies_differ_are_read_again():
+def test_only_keys_whose_replicas_differ_are_read_again():
     cluster = twelve()
     key = next(key for key in KEYS if "n1" not in owners(cluster, key))
     for number, node in enumerate(sorted(owners(cluster, key))):
@@ -246,7 +246,7 @@ def test_the_answer_of_a_node_that_has_restarted_since_does_not_count():
 
 
 @pytest.mark.parametrize(("level", "silent"), [(Level.QUORUM, SILENT), (Level.ALL, {"n2"})])
-def test_a_key_whose_copies_differ_does_not_wait_for_keys_without_a_quorum(level, silent):
+def test_a_key_whose_replicas_differ_does_not_wait_for_keys_without_a_quorum(level, silent):
     cluster = twelve()
     cluster.cut = {("n1", "n5")}
     cluster.write("n1", dict.fromkeys(KEYS, b"new"))

@@ -24,8 +24,8 @@ def ack(round_, node, boot, refused=(), *, held=b"", forgotten=b"", non_voting=0
     return round_.take(QuorumAnswer(node, boot, non_voting, Refusals(higher, forgotten)))
 
 
-def reading(need=2, *, own="n1", copies=(None, None, None)):
-    round_ = ReadRound(1, OWNERS, need, 2, keys=list(KEYS), copies=list(copies) if own else [])
+def reading(need=2, *, own="n1", replicas=(None, None, None)):
+    round_ = ReadRound(1, OWNERS, need, 2, keys=list(KEYS), replicas=list(replicas) if own else [])
     if own:
         round_.answer_own(own, 10, 0, ())
     return round_
@@ -135,12 +135,12 @@ class TestWrites:
 
 
 class TestReads:
-    def test_the_own_copy_is_the_first_answer(self):
-        round_ = reading(need=1, copies=[value(1), None, None])
+    def test_the_own_replica_is_the_first_answer(self):
+        round_ = reading(need=1, replicas=[value(1), None, None])
         assert round_.complete
         assert round_.resolve().records == [value(1), None, None]
 
-    def test_without_own_copy_all_answers_come_from_others(self):
+    def test_without_own_replica_all_answers_come_from_others(self):
         round_ = reading(own=None)
         assert round_.message().versions == []
         assert len(round_.answers) == 0
@@ -153,16 +153,16 @@ class TestReads:
         assert (outcome.write_back, outcome.repair) == ({}, {})
 
     def test_equal_answers_cause_nothing(self):
-        round_ = reading(copies=[value(1), None, rec.tombstone(stamp(2 << 16, 1))])
+        round_ = reading(replicas=[value(1), None, rec.tombstone(stamp(2 << 16, 1))])
         assert len(round_.message().versions) == 3
         assert round_.message().versions[1] == b""
         assert answer(round_, "n2", 10, 3, [], [])
         outcome = round_.resolve()
-        assert outcome.records == round_.copies
+        assert outcome.records == round_.replicas
         assert (outcome.write_back, outcome.repair) == ({}, {})
 
     def test_the_newest_wins_and_is_written_back_first(self):
-        round_ = reading(copies=[value(1), value(9), None])
+        round_ = reading(replicas=[value(1), value(9), None])
         answer(round_, "n2", 10, 3, [0, 1, 2], [value(2), value(3), value(4)])
         outcome = round_.resolve()
         assert outcome.records == [value(2), value(9), value(4)]
@@ -170,7 +170,7 @@ class TestReads:
         assert outcome.repair == {}
 
     def test_a_record_at_a_write_quorum_is_repaired_without_a_write_back(self):
-        round_ = reading(need=3, copies=[value(9), value(9), value(1)])
+        round_ = reading(need=3, replicas=[value(9), value(9), value(1)])
         answer(round_, "n2", 10, 3, [], [])
         answer(round_, "n3", 10, 3, [0, 1, 2], [None, value(9), value(9)])
         outcome = round_.resolve()
@@ -187,7 +187,7 @@ class TestReads:
 
     def test_a_tombstone_is_an_answer_like_any_other(self):
         dead = rec.tombstone(stamp(9 << 16, 1))
-        round_ = reading(copies=[value(1), None, None])
+        round_ = reading(replicas=[value(1), None, None])
         answer(round_, "n2", 10, 3, [0], [dead])
         outcome = round_.resolve()
         assert outcome.records[0] == dead
@@ -222,7 +222,7 @@ class TestReads:
         assert not round_.complete
 
     def test_a_part_of_an_answer_is_no_vote(self):
-        round_ = reading(copies=[None, None, None])
+        round_ = reading(replicas=[None, None, None])
         answer(round_, "n2", 10, 2, [0], [value(1)])
         assert len(round_.answers) == 1
         assert not round_.complete

@@ -57,12 +57,12 @@ def test_repairs_from_many_reads_are_sent_in_one_batch():
     assert cluster.nodes["n1"].coordinator.gauges()["read_repairs_waiting"] == 0
 
 
-def test_the_own_copy_is_not_repaired_beyond_the_memory_there_is():
+def test_the_own_replica_is_not_repaired_beyond_the_memory_there_is():
     table, clock = RecordTable(256), HybridClock()
     memory_limit = MemoryLimit(table, 10_000, evicts=True)
     x = Coordinator(Settings(node_id="n1", boot=1), clock, table, lambda: 1, memory_limit)
     repair = ReadRepair(
-        x.settings, x.time, x.routes, x.copies, x.counters, lambda *_: 1, lambda _: False
+        x.settings, x.time, x.routes, x.replicas, x.counters, lambda *_: 1, lambda _: False
     )
     for number in range(200):
         repair.note(["n1"], b"k%d" % number, record_at(1, bytes(100)))
@@ -92,7 +92,7 @@ def test_a_full_batch_does_not_wait():
     assert [len(batch.keys) for batch in repairs(cluster)] == [200, 50]
 
 
-def test_the_own_copy_is_repaired_at_once():
+def test_the_own_replica_is_repaired_at_once():
     cluster = behind(stale="n1")
     cluster.read("n1", [b"k0"], Level.ALL)
     cluster.run(0.01)
@@ -181,7 +181,7 @@ class Bench:
             x.settings,
             x.time,
             x.routes,
-            x.copies,
+            x.replicas,
             x.counters,
             self.bring,
             lambda n: n in self.under_way.values(),

@@ -16,7 +16,7 @@ def fill(cluster, *names, room_bytes=500):
     for name in names:
         node = cluster.nodes[name]
         limit = make_memory_limit(node.table, node.table.held_bytes + room_bytes, evicts=False)
-        node.coordinator.copies.memory_limit = limit
+        node.coordinator.replicas.memory_limit = limit
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.LINEARIZABLE])

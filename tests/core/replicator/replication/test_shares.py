@@ -67,7 +67,7 @@ def test_only_keys_on_which_the_owners_agree_are_settled(other):
     assert (read.unsettled(), read.found[0]) == ({1}, NEW)
 
 
-def test_a_copy_under_a_promise_settles_nothing():
+def test_a_replica_under_a_promise_settles_nothing():
     assert answered([NEW, None], [NEW, None], promised=[1]).unsettled() == {1}
 
 

@@ -103,7 +103,7 @@ def test_every_input(staying, leaving, joining):
 
 
 @pytest.mark.parametrize("kind", WriteKind)
-def test_only_a_copy_that_owners_pass_on_yields_to_a_register(kind):
+def test_only_a_replica_that_owners_pass_on_yields_to_a_register(kind):
     answers = QuorumTally()
     answers.add(QuorumAnswer("a", 1, 0, Said.HELD))
     answers.add(QuorumAnswer("b", 1, 0, Said.REGISTER))

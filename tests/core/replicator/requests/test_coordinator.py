@@ -130,7 +130,7 @@ def test_a_stale_owner_that_was_asked_is_repaired_in_the_background():
     assert (counters.read_repairs, counters.write_backs) == (1, 0)
 
 
-def test_a_read_at_one_that_finds_only_its_own_copy_writes_nothing_back():
+def test_a_read_at_one_that_finds_only_its_own_replica_writes_nothing_back():
     cluster = Cluster(3)
     cluster.nodes["n1"].table.apply(b"k", rec.make(stamp(START_MS << 16, 1), b"\x01v"))
     read = cluster.read("n1", [b"k"], Level.ONE)

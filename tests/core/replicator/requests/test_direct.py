@@ -27,7 +27,7 @@ def owner_of(cluster, node_id="n1"):
     node = cluster.nodes[node_id]
     c = node.coordinator
     return DirectOwner(
-        c.settings, c.time, c.clock, c.routes, c.copies, c.output, c.counters, node.replica
+        c.settings, c.time, c.clock, c.routes, c.replicas, c.output, c.counters, node.replica
     )
 
 
@@ -106,8 +106,8 @@ def test_keys_and_rings_are_looked_at():
 
 def test_where_clients_have_to_wait_for_room_it_is_refused():
     cluster = Cluster(3)
-    copies = cluster.nodes["n1"].coordinator.copies
-    copies.memory_limit = MemoryLimit(copies.table, 1000, evicts=True)
+    replicas = cluster.nodes["n1"].coordinator.replicas
+    replicas.memory_limit = MemoryLimit(replicas.table, 1000, evicts=True)
     answers = [
         write(cluster, rec.make(at(cluster), BODY + bytes(100)), key=b"%d" % number).refused
         for number in range(9)

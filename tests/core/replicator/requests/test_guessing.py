@@ -59,7 +59,7 @@ def test_a_write_asks_first_and_gets_no_values(trouble):
     assert list(map(len, answer.records)) == [rec.HEADER_BYTES]
 
 
-def test_a_write_at_one_asks_only_its_own_copy():
+def test_a_write_at_one_asks_only_its_own_replica():
     cluster = Cluster(3)
     for other in ("n2", "n3"):
         cluster.nodes["n1"].coordinator.peer_down(other)

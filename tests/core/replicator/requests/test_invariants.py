@@ -32,7 +32,7 @@ def play():
     cluster.atomic("n1", AtomicKind.INCREMENT, [b"n"], [body_of_integer(1)])
     cluster.run(0.1)
     node = cluster.nodes["n1"]
-    node.coordinator.copies.memory_limit = MemoryLimit(node.table, 1 << 20, evicts=True)
+    node.coordinator.replicas.memory_limit = MemoryLimit(node.table, 1 << 20, evicts=True)
     node.coordinator.peer_down("n3")
     cluster.write("n1", {b"asks first": b"v"})
     cluster.run(0.1)

@@ -46,7 +46,7 @@ def test_records_come_to_one_peer_as_they_are():
     assert cluster.nodes["n1"].coordinator.gauges()["rounds_write"] == 0
 
 
-def test_without_records_the_own_copies_are_sent_as_far_as_there_are_any():
+def test_without_records_the_own_replicas_are_sent_as_far_as_there_are_any():
     cluster = Cluster(3)
     cluster.nodes["n1"].table.apply(b"a", record(5))
     deliver(cluster, "n1", "n2", KEYS)
@@ -58,7 +58,7 @@ def test_without_records_the_own_copies_are_sent_as_far_as_there_are_any():
 def test_a_delivery_to_a_full_peer_fails_before_the_deadline():
     cluster = Cluster(3)
     node = cluster.nodes["n2"]
-    node.coordinator.copies.memory_limit = MemoryLimit(node.table, 1, evicts=False)
+    node.coordinator.replicas.memory_limit = MemoryLimit(node.table, 1, evicts=False)
     deliver(cluster, "n1", "n2", KEYS, [record(1), record(2)], timeout_s=60.0)
     cluster.run(1.0)
     failures = only(cluster).failures

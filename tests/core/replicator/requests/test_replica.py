@@ -54,7 +54,7 @@ def test_a_write_is_merged_and_acked_in_this_boot():
 def test_requested_records_are_refused_beyond_the_hard_memory_limit():
     world = World()
     replica, memory_limit = world.replica, MemoryLimit(world.table, 10_000, evicts=False)
-    world.coordinator.copies.memory_limit = memory_limit
+    world.coordinator.replicas.memory_limit = memory_limit
     refused = 0
     for number in range(100):
         try:
@@ -70,7 +70,7 @@ def test_a_full_node_merges_only_the_records_that_need_no_more_memory():
     world = World()
     large = value(1, b"\x01" + bytes(500))
     world.write({b"k": large})
-    world.coordinator.copies.memory_limit = MemoryLimit(world.table, 1, evicts=True)
+    world.coordinator.replicas.memory_limit = MemoryLimit(world.table, 1, evicts=True)
     with pytest.raises(NoRoomError, match="n1 holds"):
         world.replica.merge_requested([b"new", b"k"], [large, rec.tombstone(at(2))])
     assert world.table.get(b"k") == rec.tombstone(at(2))
@@ -217,7 +217,7 @@ def test_even_absent_keys_fill_a_reply_in_the_end():
     assert world.read([b"%d" % number for number in range(100)]).covered < 100
 
 
-def test_equal_copies_take_no_room_in_a_reply():
+def test_equal_replicas_take_no_room_in_a_reply():
     world = World(reply_bytes_max=100)
     items = {b"key-%02d" % number: value(1) for number in range(50)}
     world.write(items)
@@ -272,13 +272,13 @@ def test_hints_that_are_too_old_are_left_out_of_their_batch_and_the_others_taken
 
 
 @pytest.mark.parametrize("origin", [Origin.REPAIR, Origin.TRANSFER])
-def test_copies_of_owners_are_taken_whatever_their_age(origin):
+def test_replicas_of_owners_are_taken_whatever_their_age(origin):
     world = old_world()
     assert send(world, {b"k": value(-9 * TTL_MS)}, origin) == 0
     assert world.table.get(b"k") is not None
 
 
-def test_hints_of_a_node_that_owns_no_copy_are_acked_and_not_stored():
+def test_hints_of_a_node_that_owns_no_replica_are_acked_and_not_stored():
     """Older releases send them, and they may be older than a purged delete."""
     world = old_world()
     assert send(world, {b"k": value(1)}, Origin.HINT, "n9") == 0

@@ -119,7 +119,7 @@ def test_without_a_majority_it_is_tried_again_when_the_promise_is_as_old_as_befo
 
 
 def test_a_promise_that_cannot_be_settled_does_not_block_others():
-    """An example is a partition whose copy cannot recover while another owner is down."""
+    """An example is a partition whose replica cannot recover while another owner is down."""
     cluster = Deserting()
     keys = [b"k%d" % number for number in range(3 * AT_ONCE)]
     partitions = {key: cluster.view.partition_of(key) for key in keys}
@@ -132,7 +132,7 @@ def test_a_promise_that_cannot_be_settled_does_not_block_others():
     cluster.run(SETTLE_S + 2 * TURN_S + LOOK_S)
     assert free
     for node in cluster.nodes.values():
-        assert not free & node.coordinator.copies.promises.open.keys()
+        assert not free & node.coordinator.replicas.promises.open.keys()
 
 
 def test_owners_that_are_full_of_promises_for_different_keys_come_free(monkeypatch):

@@ -30,9 +30,9 @@ def spread(counts, expected):
 
 @pytest.mark.parametrize("count", [3, 5, 10, 32])
 @pytest.mark.parametrize("seed", range(ID_SETS))
-def test_copies_and_primaries_are_balanced(count, seed):
+def test_replicas_and_primaries_are_balanced(count, seed):
     table = place(ids(seed, count))
-    fullest, emptiest = spread(table.copies(), 1024 * 3 / count)
+    fullest, emptiest = spread(table.replicas(), 1024 * 3 / count)
     assert fullest <= 1.06
     assert emptiest >= 0.94
     fullest, emptiest = spread(table.primaries(), 1024 / count)
@@ -42,26 +42,26 @@ def test_copies_and_primaries_are_balanced(count, seed):
 
 @pytest.mark.parametrize("seed", range(ID_SETS))
 def test_a_fourth_member_moves_only_what_it_gets(seed):
-    """A join must move the copies that the new member gets, and it moves no others."""
+    """A join must move the replicas that the new member gets, and it moves no others."""
     members = ids(seed, 4)
     moved = moves(place(members[:3]), place(members))
     assert {move.to for move in moved} == {members[3].id}
-    assert len(moved) == place(members).copies()[members[3].id]
+    assert len(moved) == place(members).replicas()[members[3].id]
     assert len(moved) <= 1.06 * 1024 * 3 / 4
 
 
 def join_factor(before, after):
-    """Return the moves of a join as a multiple of the copies that the new members get."""
+    """Return the moves of a join as a multiple of the replicas that the new members get."""
     table = place(after)
     news = {member.id for member in after} - {member.id for member in before}
-    return len(moves(place(before), table)) / sum(table.copies()[new] for new in news)
+    return len(moves(place(before), table)) / sum(table.replicas()[new] for new in news)
 
 
 def leave_factor(before, after):
-    """Return the moves of a leave as a multiple of the copies that the leavers held."""
+    """Return the moves of a leave as a multiple of the replicas that the leavers held."""
     table = place(before)
     gone = {member.id for member in before} - {member.id for member in after}
-    return len(moves(table, place(after))) / sum(table.copies()[old] for old in gone)
+    return len(moves(table, place(after))) / sum(table.replicas()[old] for old in gone)
 
 
 @pytest.mark.slow
@@ -80,11 +80,11 @@ def test_joins_and_leaves_move_little_more_than_the_minimum(small, mean_max, eac
         assert max(factors) <= each_max
 
 
-def test_a_leaver_of_four_makes_only_the_missing_copies_move():
+def test_a_leaver_of_four_makes_only_the_missing_replicas_move():
     members = ids(1, 4)
     before, after = place(members), place(members[:3])
     moved = moves(before, after)
-    assert len(moved) == before.copies()[members[3].id]
+    assert len(moved) == before.replicas()[members[3].id]
     for move in moved:
         assert members[3].id in before.rows[move.partition]
         assert move.to in after.rows[move.partition]
@@ -137,20 +137,20 @@ def test_groups_share_the_set_of_owners():
     assert len(place(ids(2, 3)).group_sets) == 1
 
 
-def test_copies_and_primaries_are_counted():
+def test_replicas_and_primaries_are_counted():
     table = place([Member("b"), Member("a")], 256)
     assert table.partitions == 256
-    assert table.copies() == {"a": 256, "b": 256}
+    assert table.replicas() == {"a": 256, "b": 256}
     assert sum(table.primaries().values()) == 256
     assert table.primaries() == dict(Counter(row[0] for row in sorted(table.rows)))
 
 
 def test_a_heavy_member_gets_its_part():
     members = [*ids(3, 8), Member("heavy", weight=2.0)]
-    copies = place(members).copies()
+    replicas = place(members).replicas()
     fair = 1024 * 3 / 10
-    assert copies.pop("heavy") == pytest.approx(2 * fair, rel=0.06)
-    assert all(load == pytest.approx(fair, rel=0.06) for load in copies.values())
+    assert replicas.pop("heavy") == pytest.approx(2 * fair, rel=0.06)
+    assert all(load == pytest.approx(fair, rel=0.06) for load in replicas.values())
 
 
 def test_replicas_stand_in_distinct_zones():
@@ -200,10 +200,10 @@ def test_every_table_keeps_all_rules(members, partitions, replication_factor):
         assert max(Counter(zone_of[owner] for owner in owners).values()) <= limit
     shares = fair_shares([member.weight for member in members], zones, count, limit)
     assert sum(shares) == pytest.approx(count)
-    copies, primaries = table.copies(), table.primaries()
+    replicas, primaries = table.replicas(), table.primaries()
     for member, share in zip(members, shares, strict=True):
         fair = share * partitions
-        load = copies.get(member.id, 0)
+        load = replicas.get(member.id, 0)
         assert floor(fair * (1 - EPSILON) + 1e-6) <= load <= ceil(fair * (1 + EPSILON) - 1e-6)
         first = primaries.get(member.id, 0)
         most = max(load, fair) / count
@@ -211,7 +211,7 @@ def test_every_table_keeps_all_rules(members, partitions, replication_factor):
 
 
 @pytest.mark.parametrize(
-    ("zones", "copies", "limit"),
+    ("zones", "replicas", "limit"),
     [
         ([0], 1, 1),
         ([0, 0, 0], 3, 3),
@@ -221,8 +221,8 @@ def test_every_table_keeps_all_rules(members, partitions, replication_factor):
         ([0, 1, 1, 1, 1, 1], 5, 4),
     ],
 )
-def test_a_zone_holds_no_more_copies_than_it_must(zones, copies, limit):
-    assert zone_limit(zones, copies) == limit
+def test_a_zone_holds_no_more_replicas_than_it_must(zones, replicas, limit):
+    assert zone_limit(zones, replicas) == limit
 
 
 def test_shares_fill_the_heavy_to_the_brim():

@@ -241,7 +241,7 @@ def test_a_replica_that_sends_an_evicted_record_is_made_to_evict_it_too():
     away, others = evicted_but_for(cluster, "n3")
     evictors = {
         name: node.coordinator.evictor(
-            node.coordinator.copies.memory_limit, node.table.popularity, cluster.rng
+            node.coordinator.replicas.memory_limit, node.table.popularity, cluster.rng
         )
         for name, node in cluster.nodes.items()
     }
@@ -288,11 +288,16 @@ def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(
     limited(cluster, LIMIT)
     coordinator = cluster.nodes["n1"].coordinator
     coordinator.time.wall_ms = NOW_MS
-    coordinator.copies.table.apply(b"k", ended(9 << 16))
-    forget(coordinator.copies.table, b"k")
+    coordinator.replicas.table.apply(b"k", ended(9 << 16))
+    forget(coordinator.replicas.table, b"k")
     held = {"n2": ended(3 << 16), "n3": record(5 << 16)}
     round_ = ReadRound(
-        1, ("n1", "n2", "n3"), 3, 2, keys=[b"k"], copies=coordinator.copies.table.read_many([b"k"])
+        1,
+        ("n1", "n2", "n3"),
+        3,
+        2,
+        keys=[b"k"],
+        replicas=coordinator.replicas.table.read_many([b"k"]),
     )
     round_.answer_own("n1", 1, 0, ())
     for name in order:

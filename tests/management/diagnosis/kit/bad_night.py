@@ -117,7 +117,7 @@ class BadNight:
     async def holders(self):
         """Return the nodes that still have each acknowledged write, in memory or on a disk.
 
-        The copies of void and fenced nodes are given up by the cluster's own rules.
+        The replicas of void and fenced nodes are given up by the cluster's own rules.
         """
         given_up = set()
         held = dict(self._on_disk)
@@ -228,7 +228,7 @@ class BadNight:
         await self.crash(name)
 
     async def stay_away_for_long(self, name):
-        """Delete so much without a node that its copies become void."""
+        """Delete so much without a node that its replicas become void."""
         await self.rng.choice((self.crash, self.cut_off, self.freeze))(name)
         others = [each for each in self.awake if each != name]
         await trio.sleep(NOTICED_S)

@@ -7,7 +7,7 @@ _NAME = re.compile(r"\b[nx]\d\b")
 CLAUSES = {
     r"mend the network (between .*): check firewalls.*": "mend_network",
     r"do not restart (.*): mend the network from here.*": "unhide",
-    r"do not stop .*, which may hold the last copies of writes": None,
+    r"do not stop .*, which may hold the last replicas of writes": None,
     r"(?:if none answers, )?look for (.*): if the process runs.*": "look_for",
     r"if it has exited, start it (.*)": "start_if_exited",
     r"(?:then |if none answers, )?start (.*) again, (with the same .*)": "start_again",

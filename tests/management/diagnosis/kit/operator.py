@@ -96,7 +96,7 @@ class Operator:
         alone = {nodes[0] for nodes in (await self._night.holders()).values() if len(nodes) == 1}
         seen = set(self._night.awake).difference(self._night.hidden)
         if unwarned := sorted(alone.intersection(seen).difference(warned)):
-            self.mistakes.append(f"no warning names {unwarned}, which hold last copies")
+            self.mistakes.append(f"no warning names {unwarned}, which hold last replicas")
 
     # ------------------------------------------------------------------ what the words say
 

@@ -124,7 +124,7 @@ def test_a_node_leads_after_a_power_cut_though_no_command_comes():
         async with world.transactions(sleepers=0, mix={"push": 1}):
             await world.sleep(0.5)
         await world.outage()
-        await world.sleep(13)  # the copies vote again after 5 s
+        await world.sleep(13)  # the replicas vote again after 5 s
         assert len(leaders(world.cluster)) == 1
 
     play(scenario)

@@ -61,7 +61,7 @@ async def test_a_node_that_cannot_coordinate_passes_requests_to_another_one():
         local = services_of(cluster).store.local
         say = await talker(cluster)
         assert await say("SET k 1") == "OK"
-        settings = cluster["n1"].node._replicator.copy_reader._coordinator.settings
+        settings = cluster["n1"].node._replicator.replica_reader._coordinator.settings
         object.__setattr__(settings, "clock_doubt", lambda: "its clock is wrong")
         assert await read(local, [b"k"]).wait() == [ELSEWHERE]
         assert [await say("GET k"), await say("SET k 2"), await say("GET k")] == [b"1", "OK", b"2"]

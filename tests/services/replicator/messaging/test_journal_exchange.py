@@ -4,7 +4,7 @@ from actors import TraceLog
 from cluster.core.journal.flushes import BeginTurn, ChangesSaved, VoidJournal
 from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
-from cluster.core.journal.saved_state import SavedCopies
+from cluster.core.journal.saved_state import SavedReplicas
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
@@ -18,8 +18,8 @@ class Journal:
 
     def __init__(self):
         self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
-        copies = SimpleNamespace(
-            saved_copies=SavedCopies,
+        replicas = SimpleNamespace(
+            saved_replicas=SavedReplicas,
             void_journal=lambda: VoidJournal.KEEP,
             next_ceiling=lambda _: 77,
         )
@@ -28,7 +28,7 @@ class Journal:
         self.mail = []
         self.events = []
         self.exchange = JournalExchange(
-            FlushAnswers(self.ledger, copies),
+            FlushAnswers(self.ledger, replicas),
             self,
             self.held,
             self.time,

@@ -3,7 +3,7 @@ from types import SimpleNamespace
 from cluster.services.replicator.messaging.readiness import Readiness
 
 
-def test_a_node_reports_once_that_it_has_quorums_and_copies():
+def test_a_node_reports_once_that_it_has_quorums_and_replicas():
     settings = SimpleNamespace(node_id="n1")
     coordinator = SimpleNamespace(settings=settings)
     voting = SimpleNamespace()

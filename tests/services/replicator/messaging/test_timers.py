@@ -11,8 +11,8 @@ class World:
         self.waits = []
         self.due = {}
         time = SimpleNamespace(now=0.0, wall_ms=0)
-        copies = SimpleNamespace(table=self)
-        self.coordinator = SimpleNamespace(time=time, copies=copies, wake_at=None)
+        replicas = SimpleNamespace(table=self)
+        self.coordinator = SimpleNamespace(time=time, replicas=replicas, wake_at=None)
         self.clock = SimpleNamespace(is_trusted=False)
         node = SimpleNamespace(environment=SimpleNamespace(buggify=lambda _: False))
         memory = SimpleNamespace(evictor=None, expired=lambda _: None)

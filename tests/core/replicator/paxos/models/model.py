@@ -1,11 +1,11 @@
 """A model of two proposals, three acceptors and a crash, which visits every reachable state.
 
 The decisions are made by the product's `Acceptor` and `Proposal`, created again from tuples for
-each step. Every message may be lost, repeated or late; copies may be merged from owner to owner at
-any time, as repair does; one owner may lose its memory, and recovers it as described in
-`voting_copies`. The second proposer may be a coordinator that writes at level QUORUM, and continues
-as a proposer when an owner refuses that. Another client may then replace its write, at that level
-too, and there are readers all the time: see `Seen`.
+each step. Every message may be lost, repeated or late; replicas may be merged from owner to owner
+at any time, as repair does; one owner may lose its memory, and recovers it as described in
+`voting_replicas`. The second proposer may be a coordinator that writes at level QUORUM, and
+continues as a proposer when an owner refuses that. Another client may then replace its write, at
+that level too, and there are readers all the time: see `Seen`.
 
 Three things keep the model small. Owners are interchangeable, so a state has three sorted
 *columns*, each with the memory of an owner and what both proposers have heard from it. An answer
@@ -68,7 +68,7 @@ class Memory(NamedTuple):
     knows: bool = False
     """Whether this owner knows that an owner has restarted."""
     gave: bool = False
-    """Whether it has sent its copy to the restarted owner."""
+    """Whether it has sent its replica to the restarted owner."""
 
 
 class Heard(NamedTuple):
@@ -194,7 +194,7 @@ class World:
                 identify the write that it comes from.
             attempts: how often each of them asks for promises at most.
             crashes: whether an owner may lose its memory.
-            merges: whether copies are merged.
+            merges: whether replicas are merged.
             without: a rule that is left out.
         """
         assert not without or without in RULES
@@ -286,7 +286,7 @@ class World:
                         yield self._hears((changed, *others), cores, number, knows=knows)
                     else:
                         yield (*sorted((changed, *others)), *cores)
-            yield from self._copies(column, others, cores)
+            yield from self._replicas(column, others, cores)
             if self.replaces and self._has_begun(cores[1]):
                 replaced = self.replace(column)
                 if replaced != column:
@@ -298,8 +298,8 @@ class World:
         """Whether the write that replaces the second proposer's one may have begun."""
         return self.core(core).begun or boot_of(self.replaces) != boot_of(self.writes)
 
-    def _copies(self, column, others, cores):
-        """Yield the states after a copy was merged, and after an owner has restarted or
+    def _replicas(self, column, others, cores):
+        """Yield the states after a replica was merged, and after an owner has restarted or
         recovered.
         """
         memory = self.columns.things[column].memory
@@ -403,11 +403,11 @@ class World:
         return acceptor, table
 
     def merge(self, column: int, other: int) -> int:
-        """Merge the copy of another owner into this one."""
-        memory, copy = self.columns.things[column].memory, self.columns.things[other].memory.held
-        if not self.merges or copy <= memory.held:
+        """Merge the replica of another owner into this one."""
+        memory, replica = self.columns.things[column].memory, self.columns.things[other].memory.held
+        if not self.merges or replica <= memory.held:
             return column
-        return self._column(column, memory=memory._replace(held=copy))
+        return self._column(column, memory=memory._replace(held=replica))
 
     def replace(self, column: int) -> int:
         """Deliver the write of the other client to an owner."""

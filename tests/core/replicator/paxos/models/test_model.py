@@ -124,9 +124,9 @@ DUEL_AND_CRASH = {"steps": (ONE, TEN), "attempts": (1, 1), "crashes": True, "mer
 
 LARGE_CASES = {
     "a duel and a crash": DUEL_AND_CRASH,
-    "copies and a crash": {"steps": (ONE, GET), "attempts": (1, 1), "crashes": True},
-    "no prepare, and copies": {"steps": (ONE, TEN), **SUCCESSOR},
-    "a reader and copies": {"steps": (ONE, GET), **SUCCESSOR},
+    "replicas and a crash": {"steps": (ONE, GET), "attempts": (1, 1), "crashes": True},
+    "no prepare, and replicas": {"steps": (ONE, TEN), **SUCCESSOR},
+    "a reader and replicas": {"steps": (ONE, GET), **SUCCESSOR},
 }
 
 VAST_CASES = {
@@ -164,7 +164,7 @@ def test_there_is_one_history_in_worlds_of_a_million_states(case):
 
 
 SET_CASES = {
-    "copies": {"attempts": (1, 1)},
+    "replicas": {"attempts": (1, 1)},
     "a retry": {"attempts": (2, 1), "merges": False},
     "no prepare": {**SUCCESSOR, "merges": False},
 }
@@ -194,7 +194,7 @@ def test_an_ordinary_write_is_a_part_of_it_though_an_owner_restarts():
 )
 def test_an_ordinary_write_needs_these_rules(case):
     with pytest.raises(UnsoundError):
-        explore_set(**SET_CASES["copies"], **case)
+        explore_set(**SET_CASES["replicas"], **case)
 
 
 REPLACEMENTS = {

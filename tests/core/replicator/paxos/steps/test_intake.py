@@ -35,7 +35,7 @@ class Entrance:
         parts.routes.set_view(ring_of("n1", "n2", "n3"))
         for peer in peers:
             parts.routes.peer_up(peer, 1)
-        self.copies, self.counters = parts.copies, parts.counters
+        self.replicas, self.counters = parts.replicas, parts.counters
         self.queues, self.open = parts.key_queues, parts.open_steps
         self.intake, self.upkeep = parts.intake, parts.upkeep
         self.rounds = parts.rounds
@@ -67,7 +67,7 @@ def test_a_write_that_an_owner_may_hold_is_not_refused_as_not_done(tried, outcom
 
 def test_a_key_without_room_waits_for_it_while_the_others_go_on():
     entrance = Entrance()
-    entrance.copies.memory_limit = SimpleNamespace(
+    entrance.replicas.memory_limit = SimpleNamespace(
         evicts=False, has_room_for=lambda keys, *_: keys == [b"fits"]
     )
     request = entrance.write(b"fits", b"waits")

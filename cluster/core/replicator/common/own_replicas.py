@@ -1,4 +1,4 @@
-"""The copies that a node holds itself: their records and promises, their room, and their votes."""
+"""The replicas that a node holds itself: their records, promises, room and votes."""
 
 from collections.abc import Callable, Iterable, Sequence
 from typing import Final, TypeAlias
@@ -23,8 +23,8 @@ KeepReplaced: TypeAlias = Callable[[bytes, bytes, bytes], None]
 """Takes a key, its ordinary record, and the record of a register that is about to replace that."""
 
 
-class OwnCopies:
-    """The local copies of one node."""
+class OwnReplicas:
+    """The local replicas of one node."""
 
     def __init__(
         self,
@@ -42,8 +42,8 @@ class OwnCopies:
         """The ceiling on this node's disk: a clock reading that the tokens of locks must stay
         below. None if the disk needs none, or there is no disk."""
         self.is_disk_stuck = False
-        """Whether the disk fails or hangs. Then no local copy of a reserved key votes in the rounds
-        of this node, whose replies thus need not wait for that disk."""
+        """Whether the disk fails or hangs. Then no local replica of a reserved key votes in the
+        rounds of this node, whose replies thus need not wait for that disk."""
         self._routes: Final = routes
         self._counters: Final = counters
         self._keep_replaced: Final = keep_replaced
@@ -87,17 +87,17 @@ class OwnCopies:
         return self.table.apply_many(keys, records)
 
     def route_for(self, key: bytes, route: Route) -> Route:
-        """The route of a key, without the vote of the local copy if that abstains."""
+        """The route of a key, without the vote of the local replica if that abstains."""
         if self.is_disk_stuck and key.startswith(PREFIX):
             return attrs.evolve(route, votes=False, is_stable=False)
         return route
 
     def votes_on(self, key: bytes) -> bool:
-        """Whether the local copy of a key votes, if this node is an owner."""
+        """Whether the local replica of a key votes, if this node is an owner."""
         return self.route_for(key, self._routes.of_key(key)).votes
 
     def non_voting_in(self, keys: Sequence[bytes]) -> int:
-        """Where an answer of the local copies would not count now: a set of `NonVoting`."""
+        """Where an answer of the local replicas would not count now: a set of `NonVoting`."""
         routes = self._routes
         own = routes.node_id
         if routes.confirmed and not (routes.recovering_of(own) or self.is_disk_stuck):
@@ -122,7 +122,7 @@ class OwnCopies:
         """Report the ordinary records that registers among these are about to replace here."""
         if not records or not is_ballot(max(records)):
             return
-        copies = self.table.peek_many(keys)
-        for key, record, held in zip(keys, records, copies, strict=True):
+        replicas = self.table.peek_many(keys)
+        for key, record, held in zip(keys, records, replicas, strict=True):
             if held is not None and is_ballot(record) and not is_ballot(held):
                 self._keep_replaced(key, held, record)

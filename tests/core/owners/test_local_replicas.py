@@ -1,11 +1,11 @@
-"""Which copies a node keeps from one ring to the next, by the numbers of their tables."""
+"""Which replicas a node keeps from one ring to the next, by the numbers of their tables."""
 
 import random
 
 import attrs
 import pytest
 
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule, bits_of
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule, bits_of
 from cluster.core.ring import decisions
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
@@ -42,8 +42,8 @@ def owned(view, node, *, target=False):
 
 
 def in_ring(node, view, *, warm=True):
-    """Return the copies of a node at the bootstrap, all of which vote."""
-    made = VotingCopies(node, PARTITIONS)
+    """Return the replicas of a node at the bootstrap, all of which vote."""
+    made = VotingReplicas(node, PARTITIONS)
     made.enter_ring(view, 1, {each.id: 1 for each in view.members})
     if warm:
         pull(made, view)
@@ -57,7 +57,7 @@ def pull(made, view, partitions=range(PARTITIONS), **options):
         made.try_complete(each, heard, current, **options)
 
 
-def test_copies_of_a_joining_node_do_not_vote_until_they_are_pulled():
+def test_replicas_of_a_joining_node_do_not_vote_until_they_are_pulled():
     founded = view_of(3)
     made = in_ring("n4", founded)
     changing = begun(founded, 1, 2, 3, 4)
@@ -96,7 +96,7 @@ def test_nodes_drop_the_partitions_they_no_longer_own_after_a_change():
         assert made.recovering_bits == 0
 
 
-def test_a_copy_that_was_made_for_a_cancelled_target_is_no_copy_for_the_next_one():
+def test_a_replica_that_was_made_for_a_cancelled_target_is_no_replica_for_the_next_one():
     founded = view_of(3)
     made = in_ring("n4", founded)
     first = begun(founded, 1, 2, 3, 4)
@@ -116,7 +116,7 @@ def test_a_cancel_and_another_begin_leave_the_table_in_force_as_it_is():
         assert made.recovering_bits == 0
 
 
-def test_a_node_that_missed_a_whole_change_drops_and_recovers_all_copies():
+def test_a_node_that_missed_a_whole_change_drops_and_recovers_all_replicas():
     founded = view_of(3)
     made = in_ring("n1", founded)
     later = finished(begun(founded, 1, 2, 3, 4))
@@ -148,7 +148,7 @@ def test_the_same_ring_once_more_changes_nothing():
         ({"n1": VOTING, "n2": VOTING, "n4": VOTING}, None),
     ],
 )
-def test_a_copy_for_the_target_takes_every_owner_and_each_of_them_warm(heard, how):
+def test_a_replica_for_the_target_takes_every_owner_and_each_of_them_warm(heard, how):
     founded = view_of(3)
     made = in_ring("n4", founded)
     changing = begun(founded, 1, 2, 3, 4)
@@ -209,9 +209,9 @@ def test_a_new_owner_takes_writes_once_an_owner_of_the_partition_was_heard():
     assert made.refusing_bits == 0
 
 
-def test_copies_do_not_vote_until_the_node_has_confirmed_the_ring():
+def test_replicas_do_not_vote_until_the_node_has_confirmed_the_ring():
     changing = begun(view_of(3), 1, 2, 3, 4)
-    made = VotingCopies("n1", PARTITIONS)
+    made = VotingReplicas("n1", PARTITIONS)
     made.enter_ring(changing, 1, {}, confirmed=False)
     pull(made, changing)
     assert (made.recovering_bits, made.non_voting_in([b"k"]), made.answers([b"k"])) == (
@@ -231,13 +231,13 @@ def test_copies_do_not_vote_until_the_node_has_confirmed_the_ring():
 
 
 @pytest.mark.parametrize("seed", range(30))
-def test_a_copy_counts_only_for_the_table_that_it_was_made_for(seed):
-    """Rings follow each other; the node adopts some of them, and pulls some of the copies."""
+def test_a_replica_counts_only_for_the_table_that_it_was_made_for(seed):
+    """Rings follow each other; the node adopts some of them, and pulls some of the replicas."""
     rng = random.Random(seed)
     ring = view_of(rng.randint(1, 5))
     made, known = in_ring("n1", ring), ring
     whole = {(1, each) for each in owned(ring, "n1")}
-    """Table and partition of copies that this node has pulled, or had from the start."""
+    """Table and partition of replicas that this node has pulled, or had from the start."""
     for _ in range(40):
         if ring.is_changing:
             ring = rng.choice((finished, cancelled))(ring)

@@ -15,8 +15,8 @@ from cluster.core.values import KEY_BYTES_MAX
 from cluster.services.replicator.metrics import ReplicatorMetrics
 
 
-class CopyReader:
-    """Reads the copies of this node."""
+class ReplicaReader:
+    """Reads the replicas of this node."""
 
     def __init__(
         self, coordinator: Coordinator, metrics: ReplicatorMetrics, journal: JournalLedger | None
@@ -27,14 +27,14 @@ class CopyReader:
 
     def may_fill(self) -> bool:
         """Whether this node refuses writes when its memory is full."""
-        limit = self._coordinator.copies.memory_limit
+        limit = self._coordinator.replicas.memory_limit
         return limit is not None and not limit.evicts
 
     def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
         """Return the local records of keys for a client; None: it needs an ordinary request.
 
         Like a reply, this reveals nothing that a strict disk (`--fsync-interval 0`) does not have
-        yet. It also needs a trusted clock, and a copy here that votes for each key.
+        yet. It also needs a trusted clock, and a replica here that votes for each key.
         """
         if not self._coordinator.is_clock_sure:
             return None
@@ -48,7 +48,7 @@ class CopyReader:
             route = route.current_only or route  # during a ring change, without the target owners
             if not (route.local and route.votes and 0 < len(key) <= KEY_BYTES_MAX):
                 return None
-        return self._coordinator.copies.table.get_many(keys)
+        return self._coordinator.replicas.table.get_many(keys)
 
     def count(self, records: Sequence[bytes | None], wall_ms: int) -> None:
         """Count records that a client has got as hits and misses."""
@@ -56,7 +56,7 @@ class CopyReader:
 
     def peek(self, key: bytes) -> bytes | None:
         """Return the record of a key; that counts as no use of it."""
-        return self._coordinator.copies.table.get(key)
+        return self._coordinator.replicas.table.get(key)
 
     def may_own(self, key: bytes) -> bool:
         """Whether this node is a current or target owner of a key, or has no ring to tell."""

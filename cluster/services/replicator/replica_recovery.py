@@ -1,11 +1,12 @@
-"""Recovers copies: the part of the replicator's shell around `core.replicator.recovery.recovery`.
+"""Recovers replicas: the part of the replicator's shell around `core.replicator.recovery.recovery`.
 
 The rebalancer requests merges of pages, and verdicts on pulled partitions. Other nodes request
-pages, and report which of their copies are recovering. Reports to peers are sent when they are due.
-The ring keeper is told how many partitions each node still lacks for the target ring. The records
-of dropped copies are removed in slices. The journal is asked to save whatever peers wait for.
+pages, and report which of their replicas are recovering. Reports to peers are sent when they are
+due. The ring keeper is told how many partitions each node still lacks for the target ring. The
+records of dropped replicas are removed in slices. The journal is asked to save whatever peers wait
+for.
 
-A copy is *recovering* from a restart until it is pulled again, and does not *vote* in quorums
+A replica is *recovering* from a restart until it is pulled again, and does not *vote* in quorums
 meanwhile. It is *unsynced* if this node will own it after a ring change, and still has to pull it.
 The *ceiling* is a clock reading that is saved ahead of time; the tokens of locks stay below it.
 *Buggify* makes unusual but legal choices, in simulations only.
@@ -22,7 +23,7 @@ from cluster.core.journal.saved_state import SavedState
 from cluster.core.messages.transfer import TransferRead, WarmBits
 from cluster.core.owners.availability import partitions_without_quorum
 from cluster.core.replicator.dispatch import Dispatcher
-from cluster.core.replicator.recovery.loaded_copies import MAJORITY_WAIT_S
+from cluster.core.replicator.recovery.loaded_replicas import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
 from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
@@ -53,7 +54,7 @@ BUGGIFIED_LATE_S: Final = 0.3
 
 
 FREED_SLICE: Final = 500
-"""Records of dropped copies that are removed between two messages: less than 1 ms of work."""
+"""Records of dropped replicas that are removed between two messages: less than 1 ms of work."""
 
 FREE_PAUSE_IDLE_S: Final = 0.001
 FREE_PAUSE_BUSY_S: Final = 0.01
@@ -87,7 +88,7 @@ class _News:
 
 @attrs.frozen
 class _FreeDropped:
-    """Time to remove some records of dropped copies."""
+    """Time to remove some records of dropped replicas."""
 
 
 @attrs.frozen
@@ -103,8 +104,8 @@ class _WaitOver:
 RecoveryTimer: TypeAlias = _News | _FreeDropped | _PassOnStrays | _WaitOver | SumsDue
 
 
-class CopyRecovery:
-    """Recovers the copies of one node; see the module."""
+class ReplicaRecovery:
+    """Recovers the replicas of one node; see the module."""
 
     def __init__(
         self,
@@ -118,11 +119,11 @@ class CopyRecovery:
         """Start without a ring.
 
         Args:
-            node: the node whose copies these are.
+            node: the node whose replicas these are.
             dispatcher: has the cores of the node.
             mail: sends messages to peers.
             on_change: called when the partitions that may vote have changed, here or at a peer.
-            journal: saves the states of the copies; None: there is none.
+            journal: saves the states of the replicas; None: there is none.
         """
         self._journal: Final = journal
         coordinator = dispatcher.coordinator
@@ -134,7 +135,7 @@ class CopyRecovery:
         self._environment: Final = node.environment
         self._mail: Final = mail
         self._on_change: Final = on_change
-        self._show_copies()
+        self._show_replicas()
         self._lost: Final = node.registry.counter(
             "hypercache_dist_possible_data_loss_total",
             "Partitions of this node that count towards quorums again although writes may be lost: "
@@ -149,7 +150,7 @@ class CopyRecovery:
         self._keeper: Final = node.refs.ring_keeper
         self._progress: Final[dict[str, TargetProgress]] = {}
         """The last report of each node about how many partitions it lacks for a target ring."""
-        self._table: Final = coordinator.copies.table
+        self._table: Final = coordinator.replicas.table
         self._free_timer: Final = Timer(_FreeDropped())
         self._stray_timer: Final = Timer(_PassOnStrays())
         self._wait_timer: Final = Timer(_WaitOver())
@@ -159,8 +160,8 @@ class CopyRecovery:
         """Whether buggify is delaying reports to peers, once."""
         self.decisions: Final = DecisionSums(node.trace)
 
-    def _show_copies(self) -> None:
-        """Register the metrics about the states of copies."""
+    def _show_replicas(self) -> None:
+        """Register the metrics about the states of replicas."""
         registry = self._node.registry
         registry.gauge(
             "hypercache_dist_partitions_recovering",
@@ -198,7 +199,7 @@ class CopyRecovery:
     # ------------------------------------------------------------------ the disk
 
     def on_saved(self) -> None:
-        """Use the saved ceiling, and report the states of copies if the disk has new ones."""
+        """Use the saved ceiling, and report the states of replicas if the disk has new ones."""
         journal = self._journal
         assert journal is not None, "else nothing is saved"
         assert self.recovery.disk is not None, "it has the same journal"
@@ -216,7 +217,7 @@ class CopyRecovery:
     def end_wait_for_owners(self) -> None:
         """Note that the other owners have had their time to start."""
         assert self.recovery.disk is not None, "only a node with a disk waits"
-        self.recovery.disk.copies.end_wait()
+        self.recovery.disk.replicas.end_wait()
 
     def _log_fences(self, ctx: Context[RecoveryTimer]) -> None:
         """Report the absent owners that a majority has just fenced: it goes on without them."""
@@ -225,7 +226,7 @@ class CopyRecovery:
             node = disk.fenced.pop()
             text = (
                 f"{node} has not started again with the others: a majority of the owners goes on "
-                "without it, and it pulls its copies from them when it returns"
+                "without it, and it pulls its replicas from them when it returns"
             )
             decision = Decision("goes on without the disk of", [node])
             self._node.announce(ctx, "warning", text, decision, kind="loss", peer=node)
@@ -240,15 +241,15 @@ class CopyRecovery:
         *,
         confirmed: bool,
     ) -> None:
-        """Work by this ring: drop the copies that have moved away, and have missing ones pulled.
+        """Work by this ring: drop the replicas that have moved away, and have missing ones pulled.
 
         Args:
             ctx: context of the replicator.
             view: the ring.
             founding: by member, its boot when the cluster was bootstrapped, as far as known. A node
-                that is still in that boot has no copies to recover.
+                that is still in that boot has no replicas to recover.
             confirmed: whether it is certain that no earlier boot of this node used a later ring.
-                Until then, the node pulls nothing and its copies do not vote.
+                Until then, the node pulls nothing and its replicas do not vote.
         """
         dropped_before = self.recovery.counters.copies_dropped
         aside_before = len(self.recovery.stray_writes.aside)
@@ -338,7 +339,7 @@ class CopyRecovery:
             self._free_timer.set_after(ctx, pause_s)
 
     def free_dropped(self, ctx: Context[RecoveryTimer]) -> None:
-        """Remove one slice of the records of dropped copies, and plan the next one."""
+        """Remove one slice of the records of dropped replicas, and plan the next one."""
         self._free_timer.fired()
         self._table.free_dropped(FREED_SLICE)
         self._plan_freeing(ctx)
@@ -349,7 +350,7 @@ class CopyRecovery:
         if view is None or not view.is_changing or not self.voting.confirmed:
             return
         settings = self._coordinator.settings
-        # The announcer also counts copies that are complete in memory, but not on the disk.
+        # The announcer also counts replicas that are complete in memory, but not on the disk.
         unsynced = self.recovery.announcer.unsynced.bit_count()
         waits_for_disk = unsynced > 0 and not self.voting.unsynced
         self._pass_on_progress(
@@ -392,20 +393,20 @@ class CopyRecovery:
         message.reply_to.tell_control(merged)
 
     def look_up_roots(self, message: LookUpRoots) -> None:
-        """Tell the rebalancer the digests of local copies, so that equal ones are not sent."""
+        """Tell the rebalancer the digests of local replicas, so that equal ones are not sent."""
         assert self._view is not None, "nothing is pulled without a ring"
         found = tuple(self.recovery.receiver.roots(message.partitions))
         answer = RootsFound(self._view.epoch, found, tuple(self.recovery.receiver.sums(found)))
         message.reply_to.tell_control(answer)
 
     def judge_pulled(self, ctx: Context[RecoveryTimer], message: PartitionsPulled) -> None:
-        """Decide which of the pulled copies may vote, and tell the rebalancer."""
+        """Decide which of the pulled replicas may vote, and tell the rebalancer."""
         if self._is_outdated(message):
             return  # the rebalancer has been told which partitions to pull now
         pulled = [(each.partition, each.heard) for each in message.pulled]
-        copies_before = self.voting.copies
+        replicas_before = self.voting.replicas
         verdict = self.recovery.try_complete(pulled)
-        if self._journal is not None and self.voting.copies != copies_before:
+        if self._journal is not None and self.voting.replicas != replicas_before:
             self._journal.note_completed(ctx.now())
         self._record_verdict(ctx, verdict)
         answer = PartitionsJudged(
@@ -419,13 +420,13 @@ class CopyRecovery:
         self._on_change()
 
     def _is_outdated(self, message: PartitionsPulled) -> bool:
-        """Whether the ring has changed, or copies were discarded, since these were pulled."""
+        """Whether the ring has changed, or replicas were discarded, since these were pulled."""
         if self._view is None:
             return True
         return message.epoch != self._view.epoch or message.attempt != self.recovery.attempt
 
     def _record_verdict(self, ctx: Context[RecoveryTimer], verdict: PullVerdict) -> None:
-        """Write a verdict on pulled copies into log, trace and metrics."""
+        """Write a verdict on pulled replicas into log, trace and metrics."""
         self._log_fences(ctx)
         add = self.decisions.add
         add(ctx, "accepts pulled partitions as complete", peer="", amount=len(verdict.whole))
@@ -438,7 +439,7 @@ class CopyRecovery:
     def status(self) -> RecoveryStatus:
         """Return how many partitions are recovering, here and at peers."""
         voting = self.voting
-        limit = self._coordinator.copies.memory_limit
+        limit = self._coordinator.replicas.memory_limit
         return RecoveryStatus(
             recovering=voting.recovering_count,
             owned=voting.owned,
@@ -487,7 +488,7 @@ class CopyRecovery:
         if isinstance(message, WarmBits):
             if same_ring:
                 self._tell_peer_has_ring(sender)
-            if self.recovery.attempt != attempt_before:  # it rises when copies are discarded
+            if self.recovery.attempt != attempt_before:  # it rises when replicas are discarded
                 if self.recovery.counters.copies_superseded != superseded_before:
                     self._report_superseded(ctx, sender)
                 else:
@@ -515,9 +516,9 @@ class CopyRecovery:
             )
 
     def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
-        """Report that local copies were discarded for those of a peer."""
+        """Report that local replicas were discarded for those of a peer."""
         text = (
-            f"{peer} has gone on without the last writes of this node: its copies of these "
+            f"{peer} has gone on without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
         )
         decision = Decision("discards copies in favour of those of", [peer])
@@ -525,8 +526,8 @@ class CopyRecovery:
 
     def _report_too_large(self, ctx: Context[RecoveryTimer]) -> None:
         text = (
-            "the copies on the disk do not fit, and are set aside; the other owners have room and "
-            "keep all values: give this node their --memory-max"
+            "the replicas on the disk do not fit, and are set aside; the other owners have room "
+            "and keep all values: give this node their --memory-max"
         )
         decision = Decision("discards copies that do not fit into its memory")
         self._node.announce(ctx, "warning", text, decision, kind="memory")

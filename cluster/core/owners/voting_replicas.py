@@ -1,13 +1,13 @@
-"""Decides which copies of this node may vote, and when a recovering copy gets its vote.
+"""Decides which replicas of this node may vote, and when a recovering replica gets its vote.
 
 A node loses its memory when it exits. In its next boot every partition that it owns is
-*recovering*. Such a copy takes writes but has no vote, neither with its acks nor with its answers,
-until it certainly holds again everything that was acknowledged. The argument, with n owners, W =
-quorum(n) and R = n - W + 1:
+*recovering*. Such a replica takes writes but has no vote, neither with its acks nor with its
+answers, until it certainly holds again everything that was acknowledged. The argument, with n
+owners, W = quorum(n) and R = n - W + 1:
 
 * A write is done when W voting owners have acked it, none of them known to have restarted since.
   Call these owners Q. All n - W others may lack the write.
-* **Rule A**: a copy gets its vote once it was pulled from R voting owners besides this node.
+* **Rule A**: a replica gets its vote once it was pulled from R voting owners besides this node.
   Suppose that this node is in Q and has lost the write. The R owners and the other W - 1 members of
   Q overlap, as there are only n - 1 owners besides this node. An owner in both sets may have had
   the write when it was pulled from: then this node has the write again. Or it acked the write
@@ -20,7 +20,7 @@ quorum(n) and R = n - W + 1:
 * **Rule B**: pulling from *all* other owners is never worse than pulling from R of them. It is the
   last resort when fewer than R of them vote. Then at least W owners have lost their memory at once,
   and what only they held is lost: a **possible loss of data**, which is counted. Until then the
-  copy cannot vote.
+  replica cannot vote.
 * When a ring is **bootstrapped**, nothing was acknowledged before, and nothing is lost. The node
   that bootstraps it names the boot of each member. An owner that is still recovering in that boot
   has never voted, and has forgotten nothing. So a loss is possible only if W owners are recovering
@@ -34,18 +34,18 @@ quorum(n) and R = n - W + 1:
 Sources: Michael et al., "Recovering Shared Objects Without Stable Storage" (DISC 2017), whose crash
 vectors are the boots that travel with pulls and answers here.
 
-**While the ring is changing** a node may also hold a copy for the target table. It has to be
-*synced* before that table becomes current. Where the set of owners stays the same, a copy that
+**While the ring is changing** a node may also hold a replica for the target table. It has to be
+*synced* before that table becomes current. Where the set of owners stays the same, a replica that
 votes is synced. Elsewhere:
 
-* A copy is synced once it was pulled from **every** current owner, each with a vote, **at this
+* A replica is synced once it was pulled from **every** current owner, each with a vote, **at this
   epoch**. They all had left the epoch before, in which writes needed only current owners, so that
   no such write can be missed. Later writes need a majority of the target owners, too. R current
   owners would be enough for writes that a majority has. All of them are asked, since a write at
   level ONE may be only at an owner that leaves.
-* Together with the local copy, if it votes, these are at least R owners. Members that are taken for
-  dead are not waited for. If that leaves fewer than R, the loss was accepted when the change began,
-  and is counted.
+* Together with the local replica, if it votes, these are at least R owners. Members that are taken
+  for dead are not waited for. If that leaves fewer than R, the loss was accepted when the change
+  began, and is counted.
 * An owner in both tables has to be synced, too: it may lack writes that the majority without it
   has.
 
@@ -53,12 +53,12 @@ A **new owner takes writes only after a message of a current owner at this epoch
 could take a write that is older than a delete which the current owners, still at the epoch before,
 have yet to receive and to purge. From then on nothing is purged, since a purge needs all owners.
 A returning member is such a new owner, and after a restart it cannot tell that it is. So in all but
-the first table, every recovering copy waits, for messages of n - W other owners: no more than
+the first table, every recovering replica waits, for messages of n - W other owners: no more than
 n - W - 1 of them can be returning themselves.
 
-This module keeps the states of the copies as bitmaps, and decides whether a pull is enough. `pulls`
-decides what to request from which owner, `source` sends the records, and `local_copies` decides
-which copies are kept when the ring changes.
+This module keeps the states of the replicas as bitmaps, and decides whether a pull is enough.
+`pulls` decides what to request from which owner, `source` sends the records, and `local_replicas`
+decides which replicas are kept when the ring changes.
 """
 
 import enum
@@ -68,9 +68,9 @@ from typing import Final
 
 import attrs
 
-from cluster.core.messages.copies import CopyState, DiskReport
 from cluster.core.messages.operations import NonVoting
-from cluster.core.owners.local_copies import Copies, begin, bitmap, carry_over
+from cluster.core.messages.replicas import DiskReport, ReplicaState
+from cluster.core.owners.local_replicas import Replicas, begin, bitmap, carry_over
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import FIRST_EPOCH
 from cluster.core.values import BootId, NodeId, hash_of, partition_shift, quorum
@@ -79,14 +79,14 @@ _BITS_OF_BYTE: Final = [tuple(bit for bit in range(8) if byte >> bit & 1) for by
 
 
 class VotingRule(enum.Enum):
-    """The rule by which a copy got its vote, or was synced."""
+    """The rule by which a replica got its vote, or was synced."""
 
     QUORUM = "quorum"
     """Rule A, or synced from enough owners."""
     EVERYONE = "everyone"
     """Rule B without a loss: after the ring was bootstrapped."""
     LOSS = "loss"
-    """Rule B, or synced from fewer than R owners: records that no other copy has are lost."""
+    """Rule B, or synced from fewer than R owners: records that no other replica has are lost."""
 
 
 @attrs.frozen
@@ -95,16 +95,16 @@ class PulledFrom:
 
     Attributes:
         boot: the boot in which it answered.
-        recovering: whether its copy was recovering at any moment of the pull.
-        remembers: whether it recovers its copy though it has forgotten nothing.
-        copy: where the records of its copy come from; None if it has no journal.
+        recovering: whether its replica was recovering at any moment of the pull.
+        remembers: whether it recovers its replica though it has forgotten nothing.
+        replica: where the records of its replica come from; None if it has no journal.
         disk: the state of its journal when the pull began; None if it has none.
     """
 
     boot: BootId
     recovering: bool
     remembers: bool = False
-    copy: CopyState | None = None
+    replica: ReplicaState | None = None
     disk: DiskReport | None = None
 
 
@@ -114,7 +114,7 @@ def sources_needed(owners: int) -> int:
 
 
 def is_enough(others: int, heard: Iterable[PulledFrom], gone: int = 0) -> bool:
-    """Whether a copy may vote after it was pulled from these owners, by either rule.
+    """Whether a replica may vote after it was pulled from these owners, by either rule.
 
     Args:
         others: number of other owners in the current table.
@@ -133,34 +133,34 @@ def bits_of(bits: int) -> Iterator[int]:
             yield 8 * at + bit
 
 
-class VotingCopies:
-    """The state of the local copies: which are recovering, not synced, or closed for writes."""
+class VotingReplicas:
+    """The state of the local replicas: which are recovering, not synced, or closed for writes."""
 
     def __init__(self, node_id: NodeId, partitions: int) -> None:
         self._node_id: Final = node_id
         self._shift: Final = partition_shift(partitions)
-        self._copies = Copies()
+        self._replicas = Replicas()
         self.recovering_bits = (1 << partitions) - 1
         """The recovering partitions, as a bitmap; all of them while this node has no ring."""
         self.recovering_count = partitions
         """How many partitions are recovering."""
         self.unsynced = 0
-        """The partitions owned in the target table whose copies are not synced, as a bitmap."""
+        """The partitions owned in the target table whose replicas are not synced, as a bitmap."""
         self.incomplete = self.recovering_bits
-        """The owned partitions whose copies neither vote nor are synced, as a bitmap."""
+        """The owned partitions whose replicas neither vote nor are synced, as a bitmap."""
         self.non_voting_bits = self.recovering_bits
-        """The owned partitions whose copies do not vote in the current table, as a bitmap."""
+        """The owned partitions whose replicas do not vote in the current table, as a bitmap."""
         self.refusing_bits = 0
         """The owned partitions that take no writes yet, as a bitmap; see `accept_writes`."""
         self.confirmed = True
-        """Whether this node has confirmed the ring since it started; until then none of its copies
-        votes."""
+        """Whether this node has confirmed the ring since it started; until then none of its
+        replicas votes."""
         self.remembered = 0
-        """The copies from a disk that lack no write that they have acknowledged, as a bitmap."""
+        """The replicas from a disk that lack no write that they have acknowledged, as a bitmap."""
         self.returning = 0
-        """The recovering copies that have acknowledged nothing, since this node was void."""
+        """The recovering replicas that have acknowledged nothing, since this node was void."""
         self.lost = 0
-        """How many copies were completed although some of their records may be lost."""
+        """How many replicas were completed although some of their records may be lost."""
         self._view: RingView | None = None
         self._heard: Final[set[NodeId]] = set()
         """The nodes that have sent a message at this epoch."""
@@ -170,12 +170,12 @@ class VotingCopies:
     @property
     def owned(self) -> int:
         """How many partitions this node owns."""
-        return self._copies.current.bit_count()
+        return self._replicas.current.bit_count()
 
     @property
-    def copies(self) -> Copies:
+    def replicas(self) -> Replicas:
         """The partitions that this node holds, and which of them are incomplete."""
-        return self._copies
+        return self._replicas
 
     @property
     def unsynced_count(self) -> int:
@@ -190,7 +190,7 @@ class VotingCopies:
         *,
         confirmed: bool = True,
     ) -> list[int]:
-        """Adopt a ring; copies that are new to this node begin as recovering, or not synced.
+        """Adopt a ring; replicas that are new to this node begin as recovering, or not synced.
 
         Args:
             view: the current ring.
@@ -200,31 +200,31 @@ class VotingCopies:
             confirmed: whether this node has confirmed that there is no later ring.
 
         Returns:
-            The partitions whose copies have to be dropped.
+            The partitions whose replicas have to be dropped.
         """
         before, was_confirmed = self._view, self.confirmed
         self._view, self.confirmed = view, confirmed
         dropped = 0
         if before is None:
             self._boot, self._founding = boot, dict(founding)
-            copies = begin(self._node_id, view)
+            replicas = begin(self._node_id, view)
         elif view.epoch == before.epoch:
             return []
         else:
-            copies, dropped = carry_over(self._node_id, view, before, self._copies)
-            # Within one table only a return adds copies.
+            replicas, dropped = carry_over(self._node_id, view, before, self._replicas)
+            # Within one table only a return adds replicas.
             if was_confirmed and view.table_number == before.table_number:
-                self.returning |= copies.current & ~self._copies.current
+                self.returning |= replicas.current & ~self._replicas.current
         self.returning &= ~dropped
         self.remembered = self.remembered & ~dropped | self.returning
-        self._set(copies)
+        self._set(replicas)
         self._heard.clear()
-        may_be_new = copies.recovering if view.table_number > FIRST_EPOCH else 0
-        self.refusing_bits = self._still_closed(copies.target & ~copies.current | may_be_new)
+        may_be_new = replicas.recovering if view.table_number > FIRST_EPOCH else 0
+        self.refusing_bits = self._still_closed(replicas.target & ~replicas.current | may_be_new)
         return list(bits_of(dropped))
 
     def accept_writes(self, node: NodeId) -> bool:
-        """Note that a node has sent a message at this epoch, for which closed copies wait.
+        """Note that a node has sent a message at this epoch, for which closed replicas wait.
 
         Returns:
             Whether this opened any partition.
@@ -253,10 +253,10 @@ class VotingCopies:
 
     def is_own(self, partition: int) -> bool:
         """Whether this node owns the partition, now or in the target."""
-        return bool(self._copies.held >> partition & 1)
+        return bool(self._replicas.held >> partition & 1)
 
     def is_non_voting(self, partition: int) -> bool:
-        """Whether the local copy of the partition has no vote in the current table."""
+        """Whether the local replica of the partition has no vote in the current table."""
         return bool(self.non_voting_bits >> partition & 1)
 
     def any_of(self, bits: int, keys: Iterable[bytes]) -> bool:
@@ -273,7 +273,7 @@ class VotingCopies:
     def answers(self, keys: Iterable[bytes]) -> bool:
         """Whether this node's answers about these keys count in the current or the target table."""
         lacking = (
-            self.non_voting_bits & ~self._copies.target if self.confirmed else self._copies.held
+            self.non_voting_bits & ~self._replicas.target if self.confirmed else self._replicas.held
         )
         return not self.any_of(lacking, keys)
 
@@ -285,7 +285,7 @@ class VotingCopies:
         heard: Mapping[NodeId, PulledFrom],
         is_current: Callable[[NodeId, BootId], bool],
     ) -> VotingRule | None:
-        """Give a copy its vote, or mark it as synced, if it was pulled from enough owners by now.
+        """Give a replica its vote, or mark it as synced, once it was pulled from enough owners.
 
         Args:
             partition: an owned partition.
@@ -293,36 +293,36 @@ class VotingCopies:
             is_current: whether no newer boot of a node is known.
 
         Returns:
-            The rule that applied. None if nothing has changed: the copy is complete already, or has
-            to be pulled again from owners that restarted, or from more owners.
+            The rule that applied. None if nothing has changed: the replica is complete already, or
+            has to be pulled again from owners that restarted, or from more owners.
         """
         if self._view is None or not self.confirmed:
             return None
         row = self._view.holders[partition]
         others = [node for node in row if node != self._node_id]
         valid = {n: heard[n] for n in others if n in heard and is_current(n, heard[n].boot)}
-        how = self._complete_copy(partition, others, valid)
-        if self._copies.unpulled >> partition & 1:
+        how = self._complete_replica(partition, others, valid)
+        if self._replicas.unpulled >> partition & 1:
             how = self._sync(partition, len(row), valid) or how
         self.lost += how is VotingRule.LOSS
         return how
 
     def set_votes(self, partitions: int, *, votes: bool) -> None:
-        """Let the copies in a bitmap vote, or keep them recovering."""
-        recovering = self._copies.recovering & ~partitions | (0 if votes else partitions)
-        self._set(attrs.evolve(self._copies, recovering=recovering))
+        """Let the replicas in a bitmap vote, or keep them recovering."""
+        recovering = self._replicas.recovering & ~partitions | (0 if votes else partitions)
+        self._set(attrs.evolve(self._replicas, recovering=recovering))
 
     def pull_again(self, partitions: int) -> None:
-        """Note that records of these copies, which do not vote, were removed."""
-        copies = self._copies
+        """Note that records of these replicas, which do not vote, were removed."""
+        replicas = self._replicas
         self.remembered &= ~partitions
         self.returning &= ~partitions
-        self._set(attrs.evolve(copies, unpulled=copies.unpulled | partitions & copies.moving))
+        self._set(attrs.evolve(replicas, unpulled=replicas.unpulled | partitions & replicas.moving))
 
-    def _complete_copy(
+    def _complete_replica(
         self, partition: int, others: list[NodeId], valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
-        if not self._copies.recovering >> partition & 1:
+        if not self._replicas.recovering >> partition & 1:
             return None
         gone = self.lost_sources.intersection(others) - valid.keys()
         needed = 1 if self.returning >> partition & 1 else sources_needed(len(others) + 1)
@@ -348,18 +348,18 @@ class VotingCopies:
         self, partition: int, owners: int, valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
         assert self._view is not None, "there is a target"
-        copies, sources = self._copies, self._sources(partition)
+        replicas, sources = self._replicas, self._sources(partition)
         if not all(node in valid and not valid[node].recovering for node in sources):
             return None
-        votes = len(sources) + ((copies.current & ~copies.recovering) >> partition & 1)
+        votes = len(sources) + ((replicas.current & ~replicas.recovering) >> partition & 1)
         is_lost = votes <= owners - self._view.quorum_size  # then a majority may be among the rest
         if is_lost and not self._view.loss:
             return None
-        self._set(attrs.evolve(copies, unpulled=copies.unpulled & ~(1 << partition)))
+        self._set(attrs.evolve(replicas, unpulled=replicas.unpulled & ~(1 << partition)))
         return VotingRule.LOSS if is_lost else VotingRule.QUORUM
 
     def _sources(self, partition: int) -> list[NodeId]:
-        """The current owners from which a copy for the target table is pulled."""
+        """The current owners from which a replica for the target table is pulled."""
         assert self._view is not None, "only then there are owners"
         without = (self._node_id, *self._view.removed)
         return [node for node in self._view.holders[partition] if node not in without]
@@ -370,12 +370,12 @@ class VotingCopies:
         view = self._view
         return frozenset(view.removed) if view is not None and view.loss else frozenset()
 
-    def _set(self, copies: Copies) -> None:
-        self._copies = copies
-        self.returning &= copies.recovering
+    def _set(self, replicas: Replicas) -> None:
+        self._replicas = replicas
+        self.returning &= replicas.recovering
         self.recovering_bits, self.recovering_count = (
-            copies.recovering,
-            copies.recovering.bit_count(),
+            replicas.recovering,
+            replicas.recovering.bit_count(),
         )
-        self.unsynced, self.incomplete = copies.unsynced, copies.incomplete
-        self.non_voting_bits = copies.held & ~(copies.current & ~copies.recovering)
+        self.unsynced, self.incomplete = replicas.unsynced, replicas.incomplete
+        self.non_voting_bits = replicas.held & ~(replicas.current & ~replicas.recovering)

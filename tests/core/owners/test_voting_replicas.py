@@ -1,12 +1,12 @@
-"""When a recovering copy may vote: after enough pulls, after a bootstrap, or after a loss."""
+"""When a recovering replica may vote: after enough pulls, after a bootstrap, or after a loss."""
 
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.core.owners.voting_copies import (
+from cluster.core.owners.voting_replicas import (
     PulledFrom,
-    VotingCopies,
+    VotingReplicas,
     VotingRule,
     bits_of,
     is_enough,
@@ -24,9 +24,9 @@ def current(_node, _boot):
     return True
 
 
-def voting(nodes=3, founding=(), boot=1, copies=3):
-    made = VotingCopies("n1", 256)
-    made.enter_ring(view_of(nodes, copies), boot, dict(founding))
+def voting(nodes=3, founding=(), boot=1, replicas=3):
+    made = VotingReplicas("n1", 256)
+    made.enter_ring(view_of(nodes, replicas), boot, dict(founding))
     return made
 
 
@@ -68,7 +68,7 @@ def test_bits_are_told_in_ascending_order(numbers):
 
 
 def test_before_a_ring_is_known_nothing_votes():
-    made = VotingCopies("n1", 256)
+    made = VotingReplicas("n1", 256)
     assert made.recovering_count == 256
     assert made.any_of(made.recovering_bits, [b"key"])
 
@@ -136,7 +136,7 @@ def test_a_founder_alone_has_nothing_to_lose_and_one_that_comes_back_has():
 
 
 def after_return(void, *, was_confirmed=True):
-    made = VotingCopies("n1", 256)
+    made = VotingReplicas("n1", 256)
     made.enter_ring(void, 1, {}, confirmed=was_confirmed)
     made.enter_ring(returned(void, "n1"), 1, {})
     return made
@@ -155,13 +155,13 @@ def after_return(void, *, was_confirmed=True):
 def test_a_member_that_returns_has_forgotten_nothing_unless_an_earlier_boot_may_have_voted(
     was_confirmed, heard, rule
 ):
-    copies = after_return(voided(view_of(3), "n1"), was_confirmed=was_confirmed)
-    assert copies.try_complete(0, heard, current) is rule
+    replicas = after_return(voided(view_of(3), "n1"), was_confirmed=was_confirmed)
+    assert replicas.try_complete(0, heard, current) is rule
 
 
 def test_a_member_that_returns_takes_no_write_until_an_owner_that_could_purge_has_the_ring():
-    copies = after_return(returned(voided(view_of(5, 5), "n1", "n2"), "n2"))
-    assert not copies.accept_writes("n2")
-    assert copies.refusing_bits == copies.recovering_bits != 0
-    assert copies.accept_writes("n3")
-    assert not copies.refusing_bits
+    replicas = after_return(returned(voided(view_of(5, 5), "n1", "n2"), "n2"))
+    assert not replicas.accept_writes("n2")
+    assert replicas.refusing_bits == replicas.recovering_bits != 0
+    assert replicas.accept_writes("n3")
+    assert not replicas.refusing_bits

@@ -1,4 +1,4 @@
-"""READONLY clients read the copy of their node, and still see their own writes."""
+"""READONLY clients read the replica of their node, and still see their own writes."""
 
 import pytest
 import trio
@@ -7,8 +7,8 @@ from actors.testing import virtual
 from cluster.core.storage.clock import is_ballot
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import Level
-from cluster.redis.port.records import own_copy
-from cluster.redis.port.records.own_copy import OWN_READS_TOTAL
+from cluster.redis.port.records import own_replica
+from cluster.redis.port.records.own_replica import OWN_READS_TOTAL
 from tests.redis.port.ports import key_with, ports, requests_at, say
 
 
@@ -17,16 +17,16 @@ def own_reads(cluster, outcome="answered", name="n1"):
 
 
 async def is_own(cluster, link, line="GET k"):
-    """Whether the own copy of n1 answers a command."""
+    """Whether the own replica of n1 answers a command."""
     before = own_reads(cluster)
     await say(link, line)
     return own_reads(cluster) > before
 
 
 def miss_writes(cluster, monkeypatch):
-    """Let the copy of n1 keep its records, whatever it acknowledges to others."""
+    """Let the replica of n1 keep its records, whatever it acknowledges to others."""
     own, merge = (
-        cluster["n1"].node._replicator.copy_reader._coordinator.copies.table,
+        cluster["n1"].node._replicator.replica_reader._coordinator.replicas.table,
         RecordTable._merge_many,
     )
     monkeypatch.setattr(
@@ -83,7 +83,7 @@ async def test_own_reads_need_no_request_and_no_other_node():
     ],
 )
 @virtual()
-async def test_a_write_that_the_own_copy_has_missed_is_seen(monkeypatch, before, write, after):
+async def test_a_write_that_the_own_replica_has_missed_is_seen(monkeypatch, before, write, after):
     """The last two find nothing to write, since another client was first."""
     async with ports() as (cluster, connect):
         link, other = await connect("n1"), await connect("n2")
@@ -98,12 +98,12 @@ async def test_a_write_that_the_own_copy_has_missed_is_seen(monkeypatch, before,
                 await trio.sleep(1)
             assert not own_reads(cluster)
         await trio.sleep(40)
-        assert await is_own(cluster, link), "the copy was repaired"
+        assert await is_own(cluster, link), "the replica was repaired"
         assert await say(link, "GET k") == after
 
 
 @virtual()
-async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
+async def test_a_node_without_a_replica_that_votes_asks_a_quorum():
     async with ports(5) as (cluster, connect):
         far = await key_with(cluster, lambda owners: "n1" not in owners)
         near = await key_with(cluster, lambda owners: "n1" in owners)
@@ -111,7 +111,7 @@ async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
         await say(link, f"MSET {far} 1 {near} 2", "READONLY")
         assert [await say(link, f"GET {far}"), await say(link, f"GET {near}")] == ["1", "2"]
         assert (own_reads(cluster, "no_copy"), own_reads(cluster)) == (1, 1)
-        routes = cluster["n1"].node._replicator.copy_reader._coordinator.routes
+        routes = cluster["n1"].node._replicator.replica_reader._coordinator.routes
         routes.set_recovering("n1", (1 << len(routes.view.table.rows)) - 1)
         assert await say(link, f"GET {near}") == "2"
         assert own_reads(cluster, "no_copy") == 2
@@ -119,7 +119,7 @@ async def test_a_node_without_a_copy_that_votes_asks_a_quorum():
 
 @virtual()
 async def test_reads_at_level_one_see_what_the_first_owner_has_executed():
-    """The own copy lacks one of the keys, so other owners may be asked for both."""
+    """The own replica lacks one of the keys, so other owners may be asked for both."""
     options = {"read_consistency": Level.ONE, "write_consistency": Level.ONE}
     async with ports(5, **options) as (cluster, connect):
         far = await key_with(cluster, lambda owners: "n1" not in owners)
@@ -140,14 +140,14 @@ async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
         cluster.network.faults.partition("n1", ["n2", "n3"])
         await other.send(["INCR", key])
         await trio.sleep(0.1)
-        record = cluster["n1"].node._replicator.copy_reader.peek(key.encode())
+        record = cluster["n1"].node._replicator.replica_reader.peek(key.encode())
         assert (is_ballot(record), record[-1]) == (True, 2)
         assert not await is_own(cluster, link, f"GET {key}")
 
 
 @virtual()
 async def test_connections_from_before_too_many_missed_writes_wait_for_a_check(monkeypatch):
-    monkeypatch.setattr(own_copy, "UNSURE_MAX", 5)
+    monkeypatch.setattr(own_replica, "UNSURE_MAX", 5)
     async with ports() as (cluster, connect):
         link = await connect("n1")
         await say(link, "SET k old", "READONLY")

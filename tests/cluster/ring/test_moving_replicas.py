@@ -1,4 +1,4 @@
-"""Copies that move because the ring changes: which nodes get them, and which drop them."""
+"""Replicas that move because the ring changes: which nodes get them, and which drop them."""
 
 import pytest
 import trio
@@ -19,7 +19,7 @@ WARMING = "hypercache_dist_partitions_warming"
 
 
 async def synced(cluster, *names):
-    """Wait until these nodes, or all, have complete copies for the current and the target ring."""
+    """Wait until these nodes, or all, have complete replicas for the current and target ring."""
     with trio.fail_after(PATIENCE_S):
         while any(  # noqa: ASYNC110 - virtual
             cluster[name].counter(UNSYNCED) or cluster[name].counter(WARMING)
@@ -29,7 +29,7 @@ async def synced(cluster, *names):
 
 
 async def holders(cluster):
-    """Return the nodes that hold a copy, for each key."""
+    """Return the nodes that hold a replica, for each key."""
     found = {key: [] for key in KEYS}
     for name in cluster.names:
         body = await cluster.ask(name, "keys", limit=1000)
@@ -45,7 +45,7 @@ def owners(view, key):
 @pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("leaver", ["", "n2"])
-async def test_new_owners_get_their_copies_and_old_ones_let_go_of_theirs(leaver):
+async def test_new_owners_get_their_replicas_and_old_ones_let_go_of_theirs(leaver):
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         await ring_changes.add_guest(cluster, "n4")
@@ -60,7 +60,7 @@ async def test_new_owners_get_their_copies_and_old_ones_let_go_of_theirs(leaver)
 
 @pytest.mark.slow
 @virtual()
-async def test_a_cancelled_change_leaves_no_copies_behind():
+async def test_a_cancelled_change_leaves_no_replicas_behind():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         await ring_changes.add_guest(cluster, "n4")
@@ -77,7 +77,7 @@ async def test_a_cancelled_change_leaves_no_copies_behind():
 
 @pytest.mark.slow
 @virtual()
-async def test_copies_come_no_faster_than_they_may_and_clients_are_answered_meanwhile():
+async def test_replicas_come_no_faster_than_they_may_and_clients_are_answered_meanwhile():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         await cache.set_many(dict.fromkeys(KEYS, "v" * 1000), consistency=ALL)
         await ring_changes.add_guest(cluster, "n4", rebalance_rate=100_000)

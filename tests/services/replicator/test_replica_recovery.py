@@ -1,4 +1,4 @@
-"""What a node reports of the copies of a cluster."""
+"""What a node reports of the replicas of a cluster."""
 
 import pytest
 import trio

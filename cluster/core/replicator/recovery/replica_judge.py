@@ -1,6 +1,6 @@
-"""Judges pulled copies: lets them vote or count as synced, and notes which writes may be lost.
+"""Judges pulled replicas: lets them vote or count as synced, and notes which writes may be lost.
 
-`voting_copies` has the rules for all nodes, and `disk_recovery` those for nodes with a journal.
+`voting_replicas` has the rules for all nodes, and `disk_recovery` those for nodes with a journal.
 This module applies both. It runs next to the record table, where all boots are known.
 """
 
@@ -9,8 +9,8 @@ from typing import Final
 
 import attrs
 
-from cluster.core.messages.copies import NO_COPY, DiskReport
-from cluster.core.owners.voting_copies import PulledFrom, VotingCopies, VotingRule
+from cluster.core.messages.replicas import NO_REPLICA, DiskReport
+from cluster.core.owners.voting_replicas import PulledFrom, VotingReplicas, VotingRule
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery, present_owner
 from cluster.core.replicator.recovery.majority import (
@@ -28,13 +28,13 @@ from cluster.core.values import (
 
 
 @attrs.frozen
-class CopyVerdict:
-    """The result for one pulled copy.
+class ReplicaVerdict:
+    """The result for one pulled replica.
 
     Attributes:
-        partition: the partition of the copy.
-        rule: the rule by which the copy has become complete; None if nothing has changed.
-        is_put_off: whether the copy waits for the clock or the disk, and has to be judged again.
+        partition: the partition of the replica.
+        rule: the rule by which the replica has become complete; None if nothing has changed.
+        is_put_off: whether the replica waits for the clock or the disk, and has to be judged again.
     """
 
     partition: int
@@ -42,8 +42,8 @@ class CopyVerdict:
     is_put_off: bool = False
 
 
-class CopyJudge:
-    """The judge of the copies that one node has pulled.
+class ReplicaJudge:
+    """The judge of the replicas that one node has pulled.
 
     Attributes:
         loss: the writes that may be lost, until that is acknowledged; None if there are none.
@@ -51,7 +51,7 @@ class CopyJudge:
 
     def __init__(
         self,
-        voting: VotingCopies,
+        voting: VotingReplicas,
         coordinator: Coordinator,
         disk: DiskRecovery | None,
         counters: RecoveryCounters,
@@ -78,15 +78,15 @@ class CopyJudge:
 
     def decide(
         self, view: RingView, pulled: Sequence[tuple[int, Mapping[NodeId, PulledFrom]]]
-    ) -> list[CopyVerdict]:
-        """Complete each copy for which the answers of its sources are enough.
+    ) -> list[ReplicaVerdict]:
+        """Complete each replica for which the answers of its sources are enough.
 
         Answers of a node that has restarted since do not count.
         """
-        assert self._voting.confirmed, "no copy votes in a ring that may be outdated"
+        assert self._voting.confirmed, "no replica votes in a ring that may be outdated"
         is_current = self._routes.is_current
         report = DiskReport() if self._disk is None else self._disk.report()
-        verdicts: list[CopyVerdict] = []
+        verdicts: list[ReplicaVerdict] = []
         for partition, heard in pulled:
             valid = {node: each for node, each in heard.items() if is_current(node, each.boot)}
             if self._disk is None:
@@ -98,25 +98,25 @@ class CopyJudge:
 
     def _decide_in_memory(
         self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom]
-    ) -> CopyVerdict:
-        """Judge one copy of a node without a journal."""
+    ) -> ReplicaVerdict:
+        """Judge one replica of a node without a journal."""
         rule = self._voting.try_complete(partition, heard, self._routes.is_current)
         if rule is VotingRule.LOSS:
-            this_node = PresentOwner(votes=False, copy=NO_COPY, disk=DiskReport())
+            this_node = PresentOwner(votes=False, replica=NO_REPLICA, disk=DiskReport())
             self._note_loss(view, partition, [*map(present_owner, heard.values()), this_node])
-        return CopyVerdict(partition, rule)
+        return ReplicaVerdict(partition, rule)
 
     def _decide_with_disk(
         self, view: RingView, partition: int, heard: Mapping[NodeId, PulledFrom], report: DiskReport
-    ) -> CopyVerdict:
-        """Judge one copy of a node with a journal, whose own state is in `report`."""
+    ) -> ReplicaVerdict:
+        """Judge one replica of a node with a journal, whose own state is in `report`."""
         disk = self._disk
         assert disk is not None, "the node has a journal"
         present = disk.present(partition, heard, report)
         if _has(disk.unsaved_votes, partition):
-            return CopyVerdict(partition, None, is_put_off=True)
+            return ReplicaVerdict(partition, None, is_put_off=True)
         if _has(self._voting.recovering_bits, partition) and not disk.may_vote(partition, present):
-            return CopyVerdict(partition, None, is_put_off=True)
+            return ReplicaVerdict(partition, None, is_put_off=True)
         rule = self._complete_on_disk(disk, partition, heard, present)
         ceiling = max(each.disk.ceiling for each in present.values())
         if rule is VotingRule.LOSS:
@@ -128,7 +128,7 @@ class CopyJudge:
         has_records_from_disk = self._was_restored or ceiling != 0
         if lacked_voting_quorum and has_records_from_disk:
             self._refuse_earlier_ballots(partition)
-        return CopyVerdict(partition, rule, is_put_off=_has(disk.unsaved_votes, partition))
+        return ReplicaVerdict(partition, rule, is_put_off=_has(disk.unsaved_votes, partition))
 
     def _complete_on_disk(
         self,
@@ -137,14 +137,14 @@ class CopyJudge:
         heard: Mapping[NodeId, PulledFrom],
         present: Mapping[NodeId, PresentOwner],
     ) -> VotingRule | None:
-        """Complete a copy by the usual rules or else by a majority, and have its new state saved.
+        """Complete a replica by the usual rules or by a majority, and have its new state saved.
 
         Returns:
             The rule that applied; None if none did.
         """
         voting = self._voting
         was_recovering = _has(voting.recovering_bits, partition)
-        was_unpulled = _has(voting.copies.unpulled, partition)
+        was_unpulled = _has(voting.replicas.unpulled, partition)
         rule = voting.try_complete(partition, heard, self._routes.is_current)
         supersedes = [*superseded_by(present.values()).items()]
         if _has(voting.recovering_bits, partition):
@@ -156,8 +156,8 @@ class CopyJudge:
                 self._counters.copies_without_all_owners += 1
         if was_recovering and not _has(voting.recovering_bits, partition):
             disk.note_vote(partition, supersedes)  # this may suspend the vote until it is saved
-        if was_unpulled and not _has(voting.copies.unpulled, partition):
-            disk.copies.sync(partition)
+        if was_unpulled and not _has(voting.replicas.unpulled, partition):
+            disk.replicas.sync(partition)
         return rule
 
     def _note_loss(self, view: RingView, partition: int, present: Sequence[PresentOwner]) -> None:

@@ -1,18 +1,19 @@
-"""Decides which of its copies a node keeps when another ring becomes current.
+"""Decides which of its replicas a node keeps when another ring becomes current.
 
-**A copy belongs to a table**, not to a node. A node that owned a partition once, and owns it again,
-may have missed writes in between, so it begins with an empty copy. The number of a table is the
-epoch that began it. The number of the new current table is compared with those of the two tables
-before:
+**A replica belongs to a table**, not to a node. A node that owned a partition once, and owns it
+again, may have missed writes in between, so it begins with an empty replica. The number of a table
+is the epoch that began it. The number of the new current table is compared with those of the two
+tables before:
 
-* It is the previous current table. Its copies are kept, whether they vote or not.
-* It is the previous target table. The copies that were made for it are kept, and those that were
+* It is the previous current table. Its replicas are kept, whether they vote or not.
+* It is the previous target table. The replicas that were made for it are kept, and those that were
   complete vote.
-* It is neither. No copy is kept: all begin again, recovering.
+* It is neither. No replica is kept: all begin again, recovering.
 
-A copy for a target table consists only of what is kept from the current table and what is pulled.
-So a node that slept through several rings needs no history. No copy that votes is dropped: an owner
-in a new table has reported before that its copies are complete, or has restarted since.
+A replica for a target table consists only of what is kept from the current table and what is
+pulled. So a node that slept through several rings needs no history. No replica that votes is
+dropped: an owner in a new table has reported before that its replicas are complete, or has
+restarted since.
 """
 
 from collections.abc import Iterable
@@ -24,14 +25,14 @@ from cluster.core.values import NodeId
 
 
 @attrs.frozen
-class Copies:
-    """The copies of one node under one ring, as bitmaps of partitions.
+class Replicas:
+    """The replicas of one node under one ring, as bitmaps of partitions.
 
     Attributes:
         current: partitions owned in the current table.
         target: partitions owned in the target table.
         moving: partitions of `target` whose set of owners is different there.
-        recovering: partitions of `current` whose copy does not vote.
+        recovering: partitions of `current` whose replica does not vote.
         unpulled: partitions of `moving` that are not synced yet.
     """
 
@@ -48,12 +49,12 @@ class Copies:
 
     @property
     def unsynced(self) -> int:
-        """Partitions of the target whose copy would not vote if the target were current now."""
+        """Partitions of the target whose replica would not vote if the target were current now."""
         return self.unpulled | self.recovering & self.target & ~self.moving
 
     @property
     def incomplete(self) -> int:
-        """Partitions whose copy may lack writes from before it began."""
+        """Partitions whose replica may lack writes from before it began."""
         return self.held & ~(self.current & ~self.recovering) & ~(self.target & ~self.unsynced)
 
 
@@ -65,8 +66,8 @@ def bitmap(partitions: Iterable[int], size: int) -> int:
     return int.from_bytes(found, "little")
 
 
-def begin(node: NodeId, view: RingView) -> Copies:
-    """The copies of a node that holds no records yet."""
+def begin(node: NodeId, view: RingView) -> Replicas:
+    """The replicas of a node that holds no records yet."""
     size, target = len(view.rows), 0
     current = bitmap((p for p, row in enumerate(view.table.rows) if node in row), size)
     if view.target_table is not None:
@@ -74,20 +75,22 @@ def begin(node: NodeId, view: RingView) -> Copies:
         target = bitmap((p for p, row in enumerate(rows) if node in row), size)
     moves = [current_set != target_set for current_set, target_set in view.owner_sets]
     moving = target and target & bitmap((p for p, g in enumerate(view.groups) if moves[g]), size)
-    return Copies(current, target, moving, recovering=current, unpulled=moving)
+    return Replicas(current, target, moving, recovering=current, unpulled=moving)
 
 
-def carry_over(node: NodeId, view: RingView, old_view: RingView, old: Copies) -> tuple[Copies, int]:
-    """Decide which copies a node keeps when it takes over a later ring.
+def carry_over(
+    node: NodeId, view: RingView, old_view: RingView, old: Replicas
+) -> tuple[Replicas, int]:
+    """Decide which replicas a node keeps when it takes over a later ring.
 
     Args:
         node: the node.
         view: the later ring.
         old_view: the ring before.
-        old: the copies of the node under the ring before.
+        old: the replicas of the node under the ring before.
 
     Returns:
-        The copies from now on, and a bitmap of the partitions to drop.
+        The replicas from now on, and a bitmap of the partitions to drop.
     """
     new = begin(node, view)
     if view.table_number == old_view.table_number:

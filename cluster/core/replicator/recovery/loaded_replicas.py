@@ -1,17 +1,17 @@
-"""The copies of a node with a journal: where their records come from, and which are superseded.
+"""The replicas of a node with a journal: where their records come from, and which are superseded.
 
-`voting_copies` knows which copies vote in this boot. This module knows what outlasts a boot: which
-copies are whole, in which boot they voted last, and which absent owners they supersede. It also
-holds a loaded copy back until the node has heard whether others have gone on without it.
+`voting_replicas` knows which replicas vote in this boot. This module knows what outlasts a boot:
+which replicas are whole, in which boot they voted last, and which absent owners they supersede. It
+also holds a loaded replica back until the node has heard whether others have gone on without it.
 docs/protocol/full-stop.md has the rules.
 """
 
 from collections.abc import Collection, Iterable
 from typing import Final
 
-from cluster.core.journal.saved_state import SavedCopies
-from cluster.core.messages.copies import NO_COPY, CopyState, DiskNews, highest_fences
-from cluster.core.owners.local_copies import Copies, begin
+from cluster.core.journal.saved_state import SavedReplicas
+from cluster.core.messages.replicas import NO_REPLICA, DiskNews, ReplicaState, highest_fences
+from cluster.core.owners.local_replicas import Replicas, begin
 from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, NodeId, quorum
 
@@ -19,11 +19,11 @@ MAJORITY_WAIT_S: Final = 4.0
 """How long a confirmed node waits for all other owners before a majority is enough."""
 
 
-class LoadedCopies:
-    """The lasting states of the copies of one node. Sets of partitions are bitmaps.
+class LoadedReplicas:
+    """The lasting states of the replicas of one node. Sets of partitions are bitmaps.
 
     Attributes:
-        loaded: copies from the disk that have not been completed in this boot.
+        loaded: replicas from the disk that have not been completed in this boot.
         doubt_ms: since when these may lack writes, by the wall clock; 0: they lack none.
         has_waited: whether the other owners have had their time to start.
     """
@@ -32,19 +32,19 @@ class LoadedCopies:
         self._node_id: Final = node_id
         self._boot: Final = boot
         self._view: RingView | None = None
-        self._owned = Copies()
-        self._states: dict[CopyState, int] = {}
+        self._owned = Replicas()
+        self._states: dict[ReplicaState, int] = {}
         self._synced = 0
         self._synced_in = boot
         self._lacking_at: Final[dict[NodeId, int]] = {}
-        """By peer that was heard in this boot: its copies that have never been complete."""
+        """By peer that was heard in this boot: its replicas that have never been complete."""
         self._announced: Final[dict[BootId, int]] = {}
         """By fence of this node: the partitions in which peers have said they supersede it."""
         self.loaded = 0
         self.doubt_ms = 0
         self.has_waited = False
 
-    def load(self, saved: SavedCopies, doubt_ms: int) -> None:
+    def load(self, saved: SavedReplicas, doubt_ms: int) -> None:
         """Take over the states from the disk; they belong to the current ring."""
         self._states = {state: bits & self._owned.current for state, bits in saved.states}
         self._synced = saved.synced & self._owned.moving
@@ -53,10 +53,10 @@ class LoadedCopies:
         self.doubt_ms = doubt_ms
         self._forget(0)
 
-    def saved(self) -> SavedCopies:
+    def saved(self) -> SavedReplicas:
         """Return the states as the journal saves them."""
         owned = self._owned
-        return SavedCopies(
+        return SavedReplicas(
             tuple(self._states.items()),
             self._synced,
             self._synced_in,
@@ -65,24 +65,26 @@ class LoadedCopies:
             owned.moving & ~self._synced | owned.target & ~owned.moving & ~self.whole,
         )
 
-    def state_of(self, partition: int) -> CopyState:
-        """Return where the records of a copy in the current table come from."""
-        return next((each for each, bits in self._states.items() if bits >> partition & 1), NO_COPY)
+    def state_of(self, partition: int) -> ReplicaState:
+        """Return where the records of a replica in the current table come from."""
+        return next(
+            (each for each, bits in self._states.items() if bits >> partition & 1), NO_REPLICA
+        )
 
     @property
     def whole(self) -> int:
-        """The whole copies in the current table."""
+        """The whole replicas in the current table."""
         return sum(bits for state, bits in self._states.items() if state.is_whole)
 
     @property
     def lacking(self) -> int:
-        """The copies in the current table that have never been complete."""
+        """The replicas in the current table that have never been complete."""
         return self._owned.current & ~sum(self._states.values())
 
     # ------------------------------------------------------------------ changes
 
     def enter_ring(self, view: RingView) -> None:
-        """Keep the states of the copies that `local_copies.carry_over` keeps."""
+        """Keep the states of the replicas that `local_replicas.carry_over` keeps."""
         before, owned = self._view, self._owned
         if before is not None and before.epoch == view.epoch:
             return
@@ -91,12 +93,12 @@ class LoadedCopies:
             kept = owned.current
         elif before.is_changing and view.table_number == before.epoch:
             kept = owned.target & ~owned.moving | self._synced
-            self._set(self._synced & ~self.whole, CopyState(self._synced_in, is_whole=True))
+            self._set(self._synced & ~self.whole, ReplicaState(self._synced_in, is_whole=True))
             for state, bits in list(self._states.items()):
                 if state.is_whole:  # synced in this boot, so these vote now
                     self._set(
                         bits & ~self.loaded,
-                        CopyState(self._boot, is_whole=True, supersedes=state.supersedes),
+                        ReplicaState(self._boot, is_whole=True, supersedes=state.supersedes),
                     )
         else:
             kept = 0
@@ -104,11 +106,11 @@ class LoadedCopies:
         self._forget(~kept)
 
     def note_returning(self, partitions: int) -> None:
-        """Note copies that have acknowledged nothing: they are whole, however little they have."""
-        self._set(partitions, CopyState(self._boot, is_whole=True))
+        """Note replicas that have acknowledged nothing: they are whole even if they are empty."""
+        self._set(partitions, ReplicaState(self._boot, is_whole=True))
 
     def vote(self, partition: int, supersedes: Iterable[tuple[NodeId, BootId]]) -> bool:
-        """Note that a copy has got its vote, and which nodes it supersedes by its sources.
+        """Note that a replica has got its vote, and which nodes it supersedes by its sources.
 
         Returns:
             Whether its state on the disk is a superseded one. After a crash, `majority` would
@@ -122,23 +124,23 @@ class LoadedCopies:
             for node, fence in fences.items()
             if node in owners and node != self._node_id
         )
-        self._set(1 << partition, CopyState(self._boot, is_whole=True, supersedes=others))
+        self._set(1 << partition, ReplicaState(self._boot, is_whole=True, supersedes=others))
         self._settle(1 << partition)
         return 0 < before.voted_in < fences.get(self._node_id, 0)
 
     def sync(self, partition: int) -> None:
-        """Note that a copy was pulled for the target table."""
+        """Note that a replica was pulled for the target table."""
         self._synced |= 1 << partition
         self._settle(1 << partition)
 
     def discard(self, partitions: int) -> None:
-        """Note that the records of these copies were removed, to be pulled again."""
+        """Note that the records of these replicas were removed, to be pulled again."""
         for state, bits in list(self._states.items()):
-            self._set(bits & partitions, CopyState(state.voted_in))
+            self._set(bits & partitions, ReplicaState(state.voted_in))
         self._synced &= ~partitions
         self._settle(partitions)
 
-    def _set(self, partitions: int, state: CopyState) -> None:
+    def _set(self, partitions: int, state: ReplicaState) -> None:
         if partitions:
             states = ((each, bits & ~partitions) for each, bits in self._states.items())
             self._states = {each: bits for each, bits in states if bits}
@@ -150,7 +152,7 @@ class LoadedCopies:
         self._settle(partitions)
 
     def _settle(self, partitions: int) -> None:
-        """Note that these copies are no longer as they were loaded."""
+        """Note that these replicas are no longer as they were loaded."""
         self.loaded &= ~partitions
         if not self.loaded:
             self.doubt_ms = 0
@@ -172,17 +174,17 @@ class LoadedCopies:
 
     @property
     def superseded(self) -> int:
-        """The loaded copies that copies of peers supersede, as far as these were heard."""
+        """The loaded replicas that replicas of peers supersede, as far as these were heard."""
         superseded = 0
         for fence, bits in self._announced.items():
             superseded |= bits & self.superseded_at(fence)
         return superseded
 
     def superseded_at(self, fence: BootId) -> int:
-        """Return the loaded copies that a fence of this node would supersede.
+        """Return the loaded replicas that a fence of this node would supersede.
 
-        Only whole copies that have voted since are spared. Others have taken writes without a vote,
-        in boots that no journal names.
+        Only whole replicas that have voted since are spared. Others have taken writes without a
+        vote, in boots that no journal names.
         """
         since = (
             bits for each, bits in self._states.items() if each.is_whole and each.voted_in > fence
@@ -194,7 +196,7 @@ class LoadedCopies:
         self._lacking_at.pop(node, None)
 
     def is_held_back(self, partition: int, gone: Collection[NodeId] = ()) -> bool:
-        """Whether a loaded copy may be superseded, or out of date, for all that this node knows.
+        """Whether a loaded replica may be superseded, or out of date, for all that this node knows.
 
         Args:
             partition: an owned partition.

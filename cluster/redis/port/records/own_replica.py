@@ -1,14 +1,14 @@
-"""Answers reads from this node's own copy, for clients that ask for it (READONLY).
+"""Answers reads from this node's own replica, for clients that ask for it (READONLY).
 
 Such a client may miss what others have just written, but never its own writes. So after each write
-through this port, the own copy is compared with the outcome. If it does not hold exactly that
+through this port, the own replica is compared with the outcome. If it does not hold exactly that
 write, the key is **unsure**, and is read in the ordinary way. That happens if another node has
 coordinated the write, if this one has missed it, and if a command such as DEL found nothing to
-change. The copy of a register may hold a proposal that has lost, so a register is unsure, too,
+change. The replica of a register may hold a proposal that has lost, so a register is unsure, too,
 until its record is known to be chosen.
 
-An unsure key is read again in the background, and is sure again once the copy equals the result.
-Keys of other owners are not noted: a copy that this node gets later is pulled from enough owners
+An unsure key is read again in the background, and is sure again once the replica equals the result.
+Keys of other owners are not noted: a replica that this node gets later is pulled from enough owners
 to have every acknowledged write.
 
 If too many keys are unsure, all are forgotten. For the connections that were open then, every key
@@ -26,11 +26,11 @@ from cluster.core.storage.clock import STAMP_BYTES, is_ballot
 from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.storage.record import as_seen
 from cluster.core.telemetry.metrics import Registry
-from cluster.services.replicator.copy_reader import CopyReader
+from cluster.services.replicator.replica_reader import ReplicaReader
 
 OWN_READS_TOTAL: Final = "hypercache_dist_resp_own_reads_total"
 UNSURE_MAX: Final = 50_000
-"""Most unsure keys: the writes of some seconds, if the copy misses all of them."""
+"""Most unsure keys: the writes of some seconds, if the replica misses all of them."""
 CHOSEN_MAX: Final = 50_000
 """Registers whose chosen record is remembered at least; there are never more than twice as many."""
 CHECK_EVERY_S: Final = 0.2
@@ -42,7 +42,7 @@ CHECKED_AT_ONCE: Final = 128
 
 
 class LocalReads:
-    """The own copy, as one incarnation of the port may use it; see the module.
+    """The own replica, as one incarnation of the port may use it; see the module.
 
     Args:
         reader: of this node's records.
@@ -50,7 +50,9 @@ class LocalReads:
         wall_ms: returns the wall clock.
     """
 
-    def __init__(self, reader: CopyReader, registry: Registry, wall_ms: Callable[[], int]) -> None:
+    def __init__(
+        self, reader: ReplicaReader, registry: Registry, wall_ms: Callable[[], int]
+    ) -> None:
         self.reader: Final = reader
         self._wall_ms: Final = wall_ms
         self._unsure: Final[dict[bytes, bool]] = {}
@@ -69,10 +71,10 @@ class LocalReads:
             ("outcome",),
         )
         self._answered, self._behind = reads.labels("answered"), reads.labels("unsure")
-        self._no_copy, self._too_old = reads.labels("no_copy"), reads.labels("forgotten")
+        self._no_replica, self._too_old = reads.labels("no_copy"), reads.labels("forgotten")
 
     def expect(self) -> None:
-        """Check unsure keys from now on. That is not worth it until a client wants the own copy."""
+        """Check unsure keys from now on. That pays only once a client wants the own replica."""
         self._is_used = True
         self._has_work.set()
 
@@ -90,7 +92,7 @@ class LocalReads:
         elif self._unsure and not self._unsure.keys().isdisjoint(keys):
             outcome = self._behind
         elif (records := self.reader.read(keys)) is None:
-            outcome = self._no_copy
+            outcome = self._no_replica
         elif not self._are_chosen(keys, records):
             outcome = self._behind
         else:
@@ -139,7 +141,7 @@ class LocalReads:
                 self._doubt(key)
 
     def _holds(self, key: bytes, outcome: Any) -> bool:
-        """Whether the own copy is what an ordinary read has returned."""
+        """Whether the own replica is what an ordinary read has returned."""
         record = self.reader.peek(key)
         if record is None or record is outcome:
             return record is outcome
