@@ -33,7 +33,7 @@ class Serializer(Protocol):
     """Turns values that are neither `bytes` nor `str` into bytes and back, in place of msgpack."""
 
     def dumps(self, value: Any, /) -> bytes | str:
-        """Encode a value; a text is stored as UTF-8. Exceptions become `InvalidValue`."""
+        """Encode a value; a string is stored as UTF-8. Exceptions become `InvalidValue`."""
 
     def loads(self, data: bytes, /) -> Any:
         """Decode bytes that `dumps` returned."""

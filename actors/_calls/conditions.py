@@ -68,7 +68,7 @@ class PlaceConditions:
         return _covered_s(notes, begin_s, end_s) > ALL * (end_s - begin_s)
 
     def unseen_s(self, place: str, begin_s: float, end_s: float) -> float:
-        """Return for how long a watched node may have stood still without noticing it."""
+        """Return for how long a watched node may have stalled without noticing it."""
         notes = self._during(place, "Watched", begin_s, end_s)
         return max((each.record.bytes for each in notes), default=0) / 1000
 

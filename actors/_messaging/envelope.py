@@ -14,7 +14,7 @@ import attrs
 
 from actors._messaging.reply import Reply
 
-# (message, message id, cause id, chain id, sent at, reply slot of an ask, weight)
+# (message, message id, cause id, trace id, sent at, reply slot of an ask, weight)
 Envelope: TypeAlias = tuple[object, int, int, int, float, Reply[Any] | None, int]
 
 

@@ -36,7 +36,7 @@ class Recorder:
         history: receives the operations.
         now_s: returns the seconds since the start of the run.
         transactions: of the clients of ordered databases, in order of invocation.
-        sessions: the upper half of the chain ids of each client that has sent something.
+        sessions: the upper half of the trace ids of each client that has sent something.
         published: the messages of Redis clients, by their text.
         proofs: by the text of a message, what records the writes that came before it.
         subscriptions: of Redis clients.
@@ -78,7 +78,7 @@ class RecordingClient:
         self._values = 0
 
     def _last_chain(self) -> int:
-        """Return the chain id of the last request; 0: unknown."""
+        """Return the trace id of the last request; 0: unknown."""
         return 0
 
     def _connection(self) -> int:

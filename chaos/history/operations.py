@@ -92,7 +92,7 @@ class Operation:
         found: whether a successful touch or expire found the key; None: unknown.
         existed: whether a successful delete without a condition removed a value; None: unknown.
         error: class name and message of the exception.
-        chain: chain id in the trace; 0: unknown.
+        chain: trace id in the trace; 0: unknown.
         batch: number of the batch call that it was part of; 0: it was a single call.
         final: whether it is a read made after the faults ended and the cluster had time to settle.
         near_s: how long the client keeps values in its own memory, in seconds, if this read may

@@ -87,7 +87,7 @@ class Flow:
         types: class names of its messages.
         size_bytes: size of the frame.
         lost: why it did not arrive; empty if it did.
-        chains: chain ids of the client requests that it belongs to; see the trace.
+        chains: trace ids of the client requests that it belongs to; see the trace.
     """
 
     at_s: float
@@ -182,7 +182,7 @@ class Run:
         return "hypercache trace" if self.command.startswith("hypercache ") else "python -m actors"
 
     def as_json(self) -> dict[str, Any]:
-        """Return everything as plain data, chain ids in hexadecimal as in `python -m actors`."""
+        """Return everything as plain data, trace ids in hexadecimal as in `python -m actors`."""
         plain: dict[str, Any] = {
             field.name: getattr(self, field.name)
             for field in attrs.fields(type(self))

@@ -1,7 +1,7 @@
 """A broken promise: which one, how, and the few operations that show it.
 
 `timeline` draws these operations for a terminal, one line each, on a common axis of time, with the
-chain ids to look for in the trace.
+trace ids to look for in the trace.
 """
 
 import builtins
@@ -175,7 +175,7 @@ class Violation:
 
     @builtins.property  # the plain name is a field here
     def chains(self) -> tuple[int, ...]:
-        """The known chain ids of the operations, each once."""
+        """The known trace ids of the operations, each once."""
         chains = (operation.chain for operation in self.operations)
         return tuple(dict.fromkeys(chain for chain in chains if chain))
 
@@ -188,7 +188,7 @@ class Violation:
 
         Returns:
             A line with the two ends of the axis, then a line for each operation: client and action,
-            a bar that ends in `|` (ok), `x` (failed) or `>` (unknown), and the chain id in
+            a bar that ends in `|` (ok), `x` (failed) or `>` (unknown), and the trace id in
             hexadecimal. Without operations, a line for each transaction.
         """
         if not self.operations:

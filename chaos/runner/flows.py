@@ -43,7 +43,7 @@ def flows_of(
         frames: all frames, in order of time.
         violations: the violations, with the operations that contradict each other.
         history: the history of the same run.
-        sessions: the upper half of the chain ids of each client.
+        sessions: the upper half of the trace ids of each client.
     """
     if not frames:
         return ()
@@ -88,7 +88,7 @@ class _Reader:
         )
 
     def _chains(self, message: Any, source: str, target: str) -> list[int]:
-        """Return the chain ids of the client requests that a message belongs to."""
+        """Return the trace ids of the client requests that a message belongs to."""
         if isinstance(message, ReplicaWrite | ReplicaRead | RegisterRequest):
             self._rounds[source, message.round_id] = message.chains
             return message.chains

@@ -269,7 +269,7 @@ def _ordered(scene: Scene) -> list[PlanStep]:
         return [PlanStep(method=way, subjects=ends, options=options | message, for_s=scene.span())]
     method = rng.choice(("freeze_actor", "fill_mailbox")) if way == "actor" else way
     span_s = scene.span(0.5, 8.0)
-    # A port that stands still for so long misses roll calls, and the time for the receipt of a pop.
+    # A port that stalls for so long misses roll calls, and the time for the receipt of a pop.
     actor = (rng.choice(("ordered", "resp")),) if way == "actor" else ()
     return [
         PlanStep(method=method, subjects=(node, *actor), at_s=at * span_s * 0.8, for_s=span_s)

@@ -166,7 +166,7 @@ class WorldBase(abc.ABC):
 
     @property
     def sessions(self) -> dict[str, int]:
-        """The upper half of the chain ids of each client that has sent something."""
+        """The upper half of the trace ids of each client that has sent something."""
         return self._recorder.sessions
 
     def up(self) -> list[str]:

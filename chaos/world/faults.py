@@ -272,7 +272,7 @@ class Faults(WorldBase):
         return self._halting(f"slow {node}/{path} by {ms:g} ms", stop, node, path)
 
     def _halting(self, text: str, end: Stop, node: str, path: str) -> FaultHandle:
-        """Saving takes two actors: while one of them stands still, it is as in a `pause`."""
+        """Saving takes two actors: while one of them stalls, it is as in a `pause`."""
         saves = path.rpartition("/")[2] in {"replicator", "journal"}
         handle = self._stalling(text, end, node) if saves else self._handle(text, end, node)
         return self._traced(handle, f"/{node}/{path.removeprefix(f'/{node}/')}", "frozen")

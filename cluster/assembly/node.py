@@ -296,7 +296,7 @@ class Node:
         requests, finish pending ones, close the connections of other clients, replay hints to
         peers, make sure that other nodes know if this one has left the ring, announce the exit, and
         stop the tree. Each step has a timeout, after which the next one begins. Time in which the
-        process stands still does not count. Further calls return at once.
+        process stalls does not count. Further calls return at once.
         """
         if self._told_to_stop:
             return

@@ -66,7 +66,7 @@ class Command:
     """Why the command takes no `--consistency`; empty: it does."""
     instead: str = ""
     """Advice for people who add too many operands; empty: no special advice."""
-    after_dashes: str = "a text that begins with a minus"
+    after_dashes: str = "a string that begins with a minus"
     """What may stand after `--`."""
     arguments: list[tuple[tuple[str, ...], dict[str, Any]]] = attrs.field(factory=list)
 

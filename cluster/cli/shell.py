@@ -57,7 +57,7 @@ def _token(text: str) -> str:
     """Check a token; the error message does not show the text."""
     bare = text.removeprefix("Bearer ")
     if not bare.isprintable() or " " in bare or not bare:
-        raise ValueError("holds no token: a text without blanks and line breaks")
+        raise ValueError("holds no token: a string without blanks and line breaks")
     return text
 
 

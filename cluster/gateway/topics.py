@@ -84,7 +84,7 @@ _CHANGE: Final = (
 )
 
 ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
-    "ring": _key("show the nodes that hold this key"),
+    "ring": _key("show the owners of this key"),
     "plan": _CHANGE,
     "change": (
         *_CHANGE,

@@ -1,4 +1,4 @@
-"""Notes in the trace when this process stood still or was busy, and when it was neither.
+"""Notes in the trace when this process stalled or was busy, and when it was neither.
 
 A request that lies in a socket leaves no record. So without these notes, a slow node could not be
 told from a slow network. The detector runs only while there are requests: an idle node is not

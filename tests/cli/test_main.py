@@ -43,7 +43,7 @@ def no_variables(monkeypatch):
         (["status", "n1"], "status: takes options only, not 'n1'"),
         (
             ["get", "-k"],
-            "there is no option -k; write a text that begins with a minus after --",
+            "there is no option -k; write a string that begins with a minus after --",
         ),
         (["get"], "KEY"),
         (["get", "k", "--fast"], "--fast"),

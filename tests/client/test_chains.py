@@ -1,4 +1,4 @@
-"""The chain id by which a caller finds its last request in the traces of the nodes."""
+"""The trace id by which a caller finds its last request in the traces of the nodes."""
 
 import pytest
 

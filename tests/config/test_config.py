@@ -337,7 +337,10 @@ def test_an_unknown_variable_is_refused():
         ("tls_ca = {a = 1}", "tls_ca: takes text or a number, not a table"),
         ("zone = ", "no TOML"),
         ("zone = 1\nzone = '\x80'", "line 2 is not in UTF-8; save"),
-        ("\nzone = n1", "line 2 is no TOML: 'zone = n1': Invalid value; write texts as in node_id"),
+        (
+            "\nzone = n1",
+            "line 2 is no TOML: 'zone = n1': Invalid value; write strings as in node_id",
+        ),
         ("zone = 1\n[a]\nzone = 2", "[a]: zone: is set twice, also as"),
         ("node-id = 1\nnode_id = 1", "node_id: is set twice"),
         ("zone = true", "not true"),

@@ -256,7 +256,7 @@ async def measure_restart(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
         return left_out(f"it was not ready within {READY_S:g} s", name)
     if status["records"] < plan.restart_records:
         held = f"{status['records']:,} of {plan.restart_records:,}"
-        return left_out(f"no warming: it says that it is ready with {held} records", name)
+        return left_out(f"no recovery: it says that it is ready with {held} records", name)
     return [Figure(name=name, value=took_s, unit="s"), steps, stale(stage)]
 
 

@@ -54,7 +54,7 @@ def add_commands(commands: Commands) -> None:
         type=unquoted,
         metavar="KEY",
         nargs="?",
-        help="also show the nodes that hold this key",
+        help="also show the owners of this key",
     )
 
     keys = commands.add(

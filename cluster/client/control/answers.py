@@ -25,4 +25,4 @@ def bytes_of(shown: Any) -> bytes:
         return shown.encode()
     if isinstance(shown, dict) and list(shown) == ["b64"] and isinstance(shown["b64"], str):
         return base64.b64decode(shown["b64"], validate=True)
-    raise ValueError("neither a text nor an object with b64")
+    raise ValueError("neither a string nor an object with b64")

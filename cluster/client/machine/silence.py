@@ -38,7 +38,7 @@ BUSY_CLOSE_AFTER_S: Final = 20.0
 """Takes the place of `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as
 ten requests, so it would never catch up with hundreds of clients that dial again and again."""
 
-FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stood still"
+FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stalled"
 
 
 class SilenceVerdict(NamedTuple):

@@ -57,7 +57,7 @@ def locate(
     for seed in seeds:
         if not isinstance(seed, str):
             raise ConfigError(
-                f"a seed is a text like '127.0.0.1:7946', not a {type(seed).__name__}: give each "
+                f"a seed is a string like '127.0.0.1:7946', not a {type(seed).__name__}: give each "
                 "one as an argument of its own, connect(*seeds)"
             )
     text = ",".join(seeds)  # also mends a URL that a framework has split at its commas

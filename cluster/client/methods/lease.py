@@ -75,7 +75,7 @@ _RESERVED: Final = lease_body(0)
 
 _CLOSED: Final = "its client was closed"
 _DELETED: Final = "somebody deleted it"
-_OVER: Final = "its time was over, as this client stood still"
+_OVER: Final = "its time was over, as this client stalled"
 
 Decide: TypeAlias = Callable[..., Awaitable[tuple[bytes, bytes | None]]]
 HasWaiter: TypeAlias = Callable[[float], Awaitable[bool]]
@@ -311,7 +311,7 @@ class Lease:
     async def _renew_in_time(self, over: "OneShotEvent") -> str:
         """Renew the lease; returns why it is lost, or an empty text if it is not."""
         delays = AttemptDelays(self._driver.rng)
-        why = "this client stood still"
+        why = "this client stalled"
         while self._now() < self._ends_at:
             limit_s = max(RENEWAL_ANSWER_S, (self._ends_at - self._now()) / 2)
             try:

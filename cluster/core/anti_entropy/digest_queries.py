@@ -194,7 +194,7 @@ def _check_roots(answer: DigestReply, geometry: Geometry) -> None:
     if answer.items or len(answer.sums) not in {0, DIGEST_BYTES * len(geometry.shared)}:
         raise InvalidAnswerError(f"{len(answer.sums)} bytes for {len(geometry.shared)} roots")
     if len(answer.warming) > bytes_for_bits(len(geometry.shared)):
-        raise InvalidAnswerError("more partitions are warming than are shared")
+        raise InvalidAnswerError("more partitions are recovering than are shared")
 
 
 def _check_pairs(answer: DigestReply, leaf_shift: int) -> None:

@@ -225,7 +225,7 @@ def _seconds(value: Any, _: Any) -> int:
 def _prefix(value: Any, _: Any) -> bytes:
     prefix = exact(value, str).encode()
     if not 1 <= len(prefix) <= KEY_BYTES_MAX:
-        raise FieldError(f"expected a text of 1 to {KEY_BYTES_MAX} bytes")
+        raise FieldError(f"expected a string of 1 to {KEY_BYTES_MAX} bytes")
     return prefix
 
 

@@ -118,12 +118,10 @@ ENDPOINTS: Final = (
     _question("/cluster/members", "Every member as this node sees it.", "members"),
     _question(
         "/cluster/ring",
-        "Each node's share of the ring; with a key, also its partition and the nodes that hold it.",
+        "Each node's share of the ring; with a key, also its partition and its owners.",
         "ring",
     ),
-    _question(
-        "/cluster/partitions", "The ring, with the nodes that hold each partition.", "partitions"
-    ),
+    _question("/cluster/partitions", "The ring, with the owners of each partition.", "partitions"),
     _question(
         "/cluster/overview",
         "The whole cluster: what is wrong and what to do, the members, the last ten minutes.",

@@ -526,7 +526,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 parsed = left or Parsed([])
             is_late = self._lone.has_stalled(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():
-                self._note_end(client, "given_up", "it has left while this node stood still")
+                self._note_end(client, "given_up", "it has left while this node stalled")
                 await self._note_dropped(
                     connection, pipeline, [*connection.unexecuted(), *parsed.commands]
                 )

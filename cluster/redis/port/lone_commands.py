@@ -81,7 +81,7 @@ LONG_COMMANDS: Final = 32
 """So many commands in one read may be the start of a long pipeline, whose rest is worth a look."""
 TICK_S: Final = 1.0
 STILL_S: Final = 2.0
-"""If a tick is so late, the node has stood still, and clients may have given up their commands."""
+"""If a tick is so late, the node has stalled, and clients may have given up their commands."""
 
 _BOTH: Final = READS | WRITES
 _GETS: Final = frozenset((b"GET", b"get"))

@@ -146,7 +146,7 @@ def _answer_of(source: SeedSource, own: str) -> SeedsFound | _Failure:
     del addresses[MEMBERS_MAX:]
     for each in addresses:
         if not isinstance(each, str):
-            return _Failure(f"returned {type(each).__name__} as an address, not a text host:port")
+            return _Failure(f"returned {type(each).__name__} as an address, not a string host:port")
         try:
             host_fixed_port(each)
         except ValueError as error:

@@ -50,10 +50,10 @@ def test_passwords_are_hidden_and_the_rest_is_said(text, said):
         "cannot read certs/Node-1-of-Berlin-2030.pem",
         "--seed: 'ip-10-0-0-12.eu-central-1.compute.internal:7946' is no address",
         "HYPERCACHE_TLS_CLIENT_AUTH: '' is none of none, optional, required",
-        "line 2 is no TOML: 'zone = n1': Invalid value; write texts as in node_id = \"n1\"",
+        "line 2 is no TOML: 'zone = n1': Invalid value; write strings as in node_id = \"n1\"",
         "[peer] secret_file: a secret is shorter than 32 characters; by: openssl rand -hex 32",
         "tls: make it with ssl.create_default_context(cafile=...) and no purpose",
-        "--token: holds no token: a text without blanks and line breaks",
+        "--token: holds no token: a string without blanks and line breaks",
         "connect needs the address of a node, like 127.0.0.1:7946",
     ],
 )

@@ -67,7 +67,7 @@ def test_a_whole_file():
         ),
         (
             PEER + TOKEN + 'scopes = ["read"]\nkey_prefixes = [""]\n',
-            "key_prefixes[0]: expected a text of 1 to",
+            "key_prefixes[0]: expected a string of 1 to",
         ),
         (
             PEER + TOKEN + 'scopes = ["read"]\nexpires = "soon"\n',

@@ -17,7 +17,7 @@ const TERMS = [
   ["Primary", "The first owner of a partition. It coordinates atomic operations on its keys."],
   ["Zone", "A place that may fail as a whole. The replicas of a partition are spread over the zones."],
   ["Weight", "A node with weight 2 owns twice as much as a node with weight 1."],
-  ["Synced", "During a change: how much of the partitions that move the node has fetched, or compared with the other owners."],
+  ["Synced", "During a change: how much of the partitions that move the node has pulled, or compared with the other owners."],
   ["Epoch", "The number of the ring. Each decision about a change raises it by one."],
 ];
 

@@ -187,7 +187,7 @@ class Bridge:
         raise self._wrong(arguments, at, "number")
 
     def text(self, arguments: Sequence[Any], at: int) -> bytes:
-        """An argument that is a text or a number; raises `ArgumentError` if not."""
+        """An argument that is a string or a number; raises `ArgumentError` if not."""
         value = arguments[at] if at < len(arguments) else None
         if type(value) in (int, float):
             return b"%.14g" % arguments[at]

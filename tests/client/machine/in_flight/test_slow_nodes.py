@@ -105,7 +105,7 @@ def test_where_all_were_late_those_are_asked_that_answer_again():
 def test_a_client_that_was_busy_itself_takes_nobody_for_late():
     world, key = late_world()
     read = world.get(key)
-    world.now += 0.5  # its loop stood still: the answer waits to be read
+    world.now += 0.5  # its loop stalled: the answer waits to be read
     world.core.tick(world.now)
     assert not world.core._links.up["n1"].is_late
     world.release()

@@ -122,7 +122,7 @@ def test_a_node_that_was_busy_itself_accuses_nobody():
     cluster = prepared()
     node = cluster.nodes["n1"]
     request_id = cluster.read("n1", [KEY])
-    cluster.now += 0.1  # its loop stood still: the answers wait in its mailbox
+    cluster.now += 0.1  # its loop stalled: the answers wait in its mailbox
     cluster.tick(node)
     assert counters(cluster).read_hedges == 0
     cluster.run(0.1)
