@@ -170,6 +170,14 @@ async def test_a_dial_that_fails_says_why(world: World):
         assert cause_of(caught.value) is cause
 
 
+@pytest.fixture
+def impatient_closing(monkeypatch):
+    """Wait only briefly for the farewell of a server that never reads."""
+    for module in ("connection", "link_connection"):
+        monkeypatch.setattr(f"cluster.net.websocket.{module}.CLOSE_TIMEOUT_S", 0.05)
+
+
+@pytest.mark.usefixtures("impatient_closing")
 @contract
 async def test_the_error_of_the_dialler_comes_through_unchanged(world: World):
     async with serving(world, never) as address:

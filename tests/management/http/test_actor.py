@@ -30,7 +30,8 @@ from tests.gateway.kit.identities import known
 
 STAMP = stamp(WALL_MS << 16, 9)
 VALUE_MAX = 1000
-NOWHERE = "127.0.0.1:9"
+NO_CLUSTER_S = 0.02
+"""The timeout of data requests where no cluster can answer them: each waits it out."""
 
 
 @attrs.frozen
@@ -64,7 +65,7 @@ async def send(address, data):
 async def served(
     bind="127.0.0.1:0",
     listener=None,
-    cluster=NOWHERE,
+    cluster=None,
     levels=(),
     timeout_s=30.0,
     identities=None,
@@ -78,12 +79,18 @@ async def served(
     with contextlib.ExitStack() as stack:
         listener = listener or stack.enter_context((await open_http(bind))[0])
         address = bound_address(listener)
+        data_timeout_s = timeout_s
+        if cluster is None:
+            not_listening = stack.enter_context(trio.socket.socket())
+            await not_listening.bind(("127.0.0.1", 0))
+            cluster = f"127.0.0.1:{not_listening.getsockname()[1]}"
+            data_timeout_s = NO_CLUSTER_S
 
         def children(made):
             def control():
                 node = made[0]
                 node.control.timeout_s = timeout_s
-                client = HttpDataClient(lambda: cluster, 0.5 if cluster is NOWHERE else timeout_s)
+                client = HttpDataClient(lambda: cluster, data_timeout_s)
                 data = DataEndpoints(client.cache, VALUE_MAX, *levels)
                 return HttpActor(
                     make_app(node.control, data),
