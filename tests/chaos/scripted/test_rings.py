@@ -76,13 +76,15 @@ async def test_writes_come_between_a_cancelled_change_and_its_repetition(world):
 
 
 @shows({bugs.any_epoch_is_answered: REGULAR_READS}, **ONE_REPLICA)
-async def test_a_coordinator_writes_by_the_ring_before(world):
-    new, deaf = await world.add_node(), await world.add_node()
-    await world.sleep(2)
-    with during(lose(world, "RingState", "n*", deaf)):
-        await world.change("join", new, leave="n1")
-        await world.changed("n1", new)
-        await write(world, deaf)
+async def test_no_write_is_lost_through_a_coordinator_with_an_outdated_ring(world):
+    """The former owner n1 has to refuse the writes. With the bug it takes them: reads miss them."""
+    new_owner = await world.add_node()
+    coordinator = await world.add_node()
+    await world.sleep(2)  # both learn the ring in which n1 owns all keys
+    with during(lose(world, "RingState", targets=coordinator)):
+        await world.change("join", new_owner, leave="n1")
+        await world.changed("n1", new_owner)
+        await write(world, coordinator)
     await read_after_the_change(world)
 
 

@@ -64,7 +64,7 @@ def test_absent_keys_keep_no_value_of_their_batch_out():
 
 
 def play(seeds, **options):
-    """Return how many reads the near cache has served in all runs."""
+    """Take random steps, each checked by the model; return how many reads the cache has served."""
     served = 0
     for seed in range(seeds):
         town = Town(**options)
@@ -75,13 +75,16 @@ def play(seeds, **options):
 
 
 @pytest.mark.slow
-def test_much_is_served_all_the_same():
-    assert play(SEEDS) > SEEDS / 2
+def test_the_near_cache_serves_reads_while_it_keeps_its_guarantees():
+    """A cache that served nothing would keep them, too."""
+    hits_per_run = play(SEEDS) / SEEDS
+    assert hits_per_run > 0.5
 
 
 @pytest.mark.slow
-def test_the_same_where_entries_have_to_go():
-    assert play(SEEDS, entries=1) > SEEDS / 4
+def test_a_near_cache_with_room_for_one_entry_still_serves_reads():
+    hits_per_run = play(SEEDS, entries=1) / SEEDS
+    assert hits_per_run > 0.25
 
 
 def served_after(*steps, **options):

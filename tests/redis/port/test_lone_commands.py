@@ -1,6 +1,7 @@
 """One task serves the commands that arrive alone, and gives all else back to the connection."""
 
 import socket
+from contextlib import contextmanager
 from functools import partial
 
 import pytest
@@ -45,6 +46,16 @@ async def opened(connect, count, node="n1"):
     for link in links:
         await say(link, "PING")
     return links
+
+
+@contextmanager
+def refusing_all_requests(life):
+    """Let the coordinator of a node act as if it were overloaded. No option sets this limit."""
+    settings = life.node._replicator.replica_reader._coordinator.settings
+    usual = settings.requests_max
+    object.__setattr__(settings, "requests_max", 0)
+    yield
+    object.__setattr__(settings, "requests_max", usual)
 
 
 async def at_once(links, lines):
@@ -203,10 +214,12 @@ async def test_writes_still_share_requests_where_all_are_a_little_slow():
 async def test_a_write_that_this_node_cannot_coordinate_goes_to_another_one(taken):
     async with ports() as (cluster, connect):
         (link,) = await opened(connect, 1)
-        settings = cluster["n1"].node._replicator.replica_reader._coordinator.settings
-        object.__setattr__(settings, "requests_max", 0)  # it refuses all requests
-        assert [await say(link, "SET k v"), await say(link, "GET k")] == ["OK", "v"]
-        assert taken[1:] == ["GET k"]
+        taken.clear()
+        with refusing_all_requests(cluster["n1"]):
+            assert await say(link, "SET k v") == "OK"
+            assert taken == [], "the write is passed on without the task of the connection"
+            assert await say(link, "GET k") == "v"
+            assert taken == ["GET k"], "a refused read is left to that task"
 
 
 @virtual()
@@ -233,10 +246,8 @@ async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
     async with ports() as (cluster, connect):
         key = await key_with(cluster, lambda owners: owners[0] == "n1")
         (link,) = await opened(connect, 1)
-        settings = cluster["n1"].node._replicator.replica_reader._coordinator.settings
-        object.__setattr__(settings, "requests_max", 0)  # it refuses all requests
-        assert await say(link, f"INCR {key}") == 1
-        object.__setattr__(settings, "requests_max", 100)
+        with refusing_all_requests(cluster["n1"]):
+            assert await say(link, f"INCR {key}") == 1
         with monkeypatch.context() as patch:
             patch.setattr(local_requests, "_outcomes", lambda *_: [Timeout("perhaps")])
             assert (await say(link, f"INCR {key}")).text == f"ERR perhaps (chain {link.chain:x})"

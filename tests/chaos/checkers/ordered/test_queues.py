@@ -90,10 +90,20 @@ def test_an_element_has_to_come_back_if_the_node_of_its_pop_could_not_confirm_it
 
 
 def test_a_task_that_its_worker_could_not_record_has_to_come_back():
-    _, pop, record = calls = history("0 1 ok q<a", "2 3 ok q>a redelivers", "3 4 unknown")
+    push, pop, record = history(
+        "0 1 ok q<a",  # from second 0 to 1, the task a is pushed to the queue q
+        "2 3 ok q>a redelivers",  # a worker pops it at n1, which may still undo that
+        "3 4 unknown",  # the worker tries to record the task, and gets no answer
+    )
     pop.receipt = record
-    assert not_put_back(calls, [(3.5, "n1")])
-    assert not not_put_back(calls, [(3.5, "n1")], recorded=["a"])
+    calls = [push, pop, record]
+    crash_during_record = (3.5, "n1")
+
+    violations = not_put_back(calls, crashes=[crash_during_record], recorded=[])
+    assert violations, "the task is lost: it was neither recorded nor popped again"
+
+    violations = not_put_back(calls, crashes=[crash_during_record], recorded=["a"])
+    assert not violations, "the record has taken effect, so the task need not come back"
 
 
 @pytest.mark.slow
