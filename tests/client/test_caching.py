@@ -137,6 +137,7 @@ async def test_a_slow_function_is_called_once_if_its_timeout_covers_it(town):
         assert trio.current_time() < 102
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_same_process", [True, False])
 def test_one_caller_takes_over_from_a_call_that_hangs(is_same_process):
     calls = []

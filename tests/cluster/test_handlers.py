@@ -66,6 +66,7 @@ async def without_n3(cluster):
     await trio.sleep(4)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_set_has_all_its_handlers_and_none_of_the_calls_beside_it(traces):
     async with (
@@ -99,6 +100,7 @@ async def test_a_refusal_is_shown_with_its_reason(traces, monkeypatch, direct):
     assert {(request, "refused"), (answer, "ReplicaWriteReply (refused: FULL)")} <= said
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_direct_write_passes_the_journal_of_each_owner(traces):
     async with (
@@ -115,6 +117,7 @@ async def test_a_direct_write_passes_the_journal_of_each_owner(traces):
     assert traces.ways(chain) == dict.fromkeys(("n1", "n2", "n3"), way)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("direct", "level"), [(False, "QUORUM"), (True, "QUORUM"), (False, "LINEARIZABLE")]
 )
@@ -138,6 +141,7 @@ async def test_a_write_leads_to_its_hint_and_the_replay(traces, direct, level):
     assert traces.ways(chain)["n3"][-3:] == REPLICA
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("node", "mending"), [("n2", "Deliver"), ("n3", "MergeRecords")])
 @virtual()
 async def test_a_write_leads_to_the_comparison_that_repairs_it(traces, node, mending):

@@ -24,6 +24,7 @@ async def counted(cluster):
     return frames, [[each[name] for name in FLAT] for each in stats]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nothing_is_sent_in_ten_minutes_without_requests_and_comparisons():
     async with memory_cluster(3, **QUIET) as cluster, cluster.client() as cache:

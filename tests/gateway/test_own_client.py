@@ -53,6 +53,7 @@ async def at_once(call, *arguments, **options):
         return await call(*arguments, **options)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_connected", [True, False])
 @virtual()
 async def test_no_redis_command_waits_for_a_silent_owner(was_connected):
@@ -68,6 +69,7 @@ async def test_no_redis_command_waits_for_a_silent_owner(was_connected):
             assert await at_once(say, link, f"del {' '.join(KEYS)}") == len(KEYS)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_a_majority_commands_are_refused_at_once_until_it_is_back():
     async with ports() as (cluster, connect):
@@ -83,6 +85,7 @@ async def test_without_a_majority_commands_are_refused_at_once_until_it_is_back(
         assert await say(link, "dbsize") == len(KEYS)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("restarts_port", [False, True])
 @virtual()
 async def test_the_client_of_the_http_port_waits_for_no_silent_owner(restarts_port):

@@ -249,6 +249,7 @@ trio.run(main)
 """
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "pidfd_open"), reason="the test waits on Linux's pidfd")
 async def test_nodes_do_not_outlive_a_launcher_that_was_killed(command):
     launcher = [sys.executable, "-c", KILLED_LAUNCHER, *command]

@@ -97,6 +97,7 @@ def test_options_come_from_arguments_then_from_their_file(tmp_path):
             _ = node.redis_url
 
 
+@pytest.mark.slow
 def test_a_node_starts_again_at_its_address_with_its_disk(tmp_path):
     with local.node(data_dir=tmp_path) as node, connect(node.address) as cache:
         cache.set("k", 1)

@@ -16,6 +16,7 @@ def test_the_script_of_the_report():
     assert faults_in({"report": script}) == []
 
 
+@pytest.mark.slow
 def test_the_modules_of_the_console():
     modules = {path.name: path.read_text() for path in FOLDER.glob("*.js")}
     assert "app.js" in modules

@@ -76,6 +76,7 @@ def test_live_objects_are_frozen_and_no_garbage_remains(registry):
         assert gc.collect() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="there, no collection is a full one")
 def test_the_next_full_collection_does_not_wait_for_a_part_of_what_is_left_alone(registry):
     frozen = [[] for _ in range(400_000)]

@@ -52,6 +52,7 @@ async def test_messages_reach_clients_of_all_nodes():
         assert await near("PUBLISH news d") == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_is_gone_holds_nobody_up_for_long():
     async with redis_cluster(3) as cluster:
@@ -184,6 +185,7 @@ async def test_many_publishers_at_once_lose_nothing():
         assert by_publisher == [b"%d:%d" % (each, turn) for each in range(50) for turn in range(3)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("then", ["another message", "silence", "its publisher dies"])
 @virtual()
 async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
@@ -202,6 +204,7 @@ async def test_a_listener_that_has_missed_a_message_is_cut_off(then):
         assert (own.why_cut_off, await heard(listener)) == (channels.MISSED, [])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_has_restarted_is_no_witness_that_nothing_was_missed():
     async with listening_at_n3() as (cluster, _, listener):
@@ -246,6 +249,7 @@ async def test_without_a_majority_listeners_are_cut_off_and_publishers_are_told(
         assert (await listener("PUBLISH other b")).startswith("-CLUSTERDOWN")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_of_release_0_1_gets_single_messages(monkeypatch):
     as_release_0_2(monkeypatch, "n3")
@@ -320,6 +324,7 @@ async def test_messages_that_leave_together_fit_the_smallest_frame():
         assert await publish_together(links, "m" * 10_000) == [0] * 8
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("old", [(), ("n3",)])
 @virtual()
 async def test_a_pipeline_shares_round_trips_and_keeps_its_order(monkeypatch, old):
@@ -338,6 +343,7 @@ async def test_a_pipeline_shares_round_trips_and_keeps_its_order(monkeypatch, ol
         assert [message for _, _, message in await heard(listener)] == texts
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", ["Published", "PublishedReply"])
 @virtual()
 async def test_a_batch_is_sent_again_and_heard_once(lost):
@@ -362,6 +368,7 @@ async def test_a_late_reply_confirms_no_later_message():
         assert "may or may not" in str(await say("PUBLISH news b"))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_without_a_redis_port_count_for_the_majority():
     async with redis_cluster(2) as cluster:

@@ -76,6 +76,7 @@ def test_names_that_may_carry_events(name, as_channel, as_pattern):
     assert may_carry_events(name, is_pattern=True) is as_pattern
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_setting_reaches_old_and_new_databases_and_each_port_has_its_numbers():
     async with redis_cluster(3, **ORDERED_PORT) as cluster:

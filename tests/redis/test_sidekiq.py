@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -88,6 +89,7 @@ async def test_heartbeats_add_up_the_metrics_of_a_minute():
         ) == [[65535, 0, 0, 14, *[0] * (BUCKETS - 4)], [0] * BUCKETS, [b"80014", None]]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_job_is_scheduled_runs_and_ends_among_the_dead():
     async with worker_and_web() as (worker, web):

@@ -276,6 +276,7 @@ def test_random_bytes(frame):
     survives(frame, CODECS["json"])
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(PLAIN)
 def test_random_content(content):

@@ -69,6 +69,7 @@ def test_every_operation_is_recorded_with_its_outcome():
     assert not run.violations
 
 
+@pytest.mark.slow
 def test_atomic_operations_are_recorded_with_what_they_came_to():
     async def scenario(world):
         async with world.client() as client, world.client() as other:

@@ -153,6 +153,7 @@ def test_exactly_the_plans_with_a_redis_port_count():
         assert (plan.loads[-1].options == COUNTING) == ("resp" in plan.options)
 
 
+@pytest.mark.slow
 def test_in_most_plans_clients_duel_for_registers_and_counters():
     duels = [
         load.options

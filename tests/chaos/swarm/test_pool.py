@@ -51,6 +51,7 @@ def test_a_process_that_hangs_or_dies_is_replaced_and_its_task_reported(monkeypa
     assert [done[name][0] for name in "abc"] == ["a", "b", "c"]
 
 
+@pytest.mark.slow
 def test_the_pool_runs_tasks_added_after_a_result():
     waiting = deque([1])
     pool = Pool(work, jobs=2, limit_s=lambda _: 60.0)
@@ -62,6 +63,7 @@ def test_the_pool_runs_tasks_added_after_a_result():
     assert seen == [1, 2, 3]
 
 
+@pytest.mark.slow
 def test_a_batch_that_is_given_up_leaves_no_process():
     pool = Pool(work, jobs=2, limit_s=lambda _: 60.0)
     running = pool.run(next_of(["x", "hang", "y"]))

@@ -23,6 +23,7 @@ def test_a_burst_takes_the_given_way_to_a_key_of_the_given_owner(way):
     assert {bool(one.connection) for one in run.history.operations} == {way == "redis"}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("is_steady", "broken"), [(True, [LIVENESS]), (False, [])])
 def test_only_a_steady_burst_has_to_succeed(is_steady, broken):
     async def scenario(world):
@@ -32,6 +33,7 @@ def test_only_a_steady_burst_has_to_succeed(is_steady, broken):
     assert [each.property for each in play(scenario).violations] == broken
 
 
+@pytest.mark.slow
 def test_owners_that_are_apart_stamp_even_the_writes_of_one_caller_too_low():
     async def scenario(world):
         await world.burst(callers=1, calls=20, mix={"set": 1}, ways=("redis",), apart_ms=30)

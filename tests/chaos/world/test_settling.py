@@ -58,6 +58,7 @@ def test_nodes_that_are_gone_for_good_are_not_waited_for():
     assert any(each.final for each in run.history.operations)
 
 
+@pytest.mark.slow
 def test_hints_that_do_not_drain_are_told():
     took = []
 
@@ -159,6 +160,7 @@ async def write(world, keys):
             await client.set(f"k{number}", client.new_value(), level="ALL")
 
 
+@pytest.mark.slow
 def test_a_cluster_of_which_nothing_can_be_looked_at_does_not_hold():
     async def scenario(world):
         await write(world, 20)

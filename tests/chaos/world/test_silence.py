@@ -132,6 +132,7 @@ async def abandon_promise(world):
     return lost
 
 
+@pytest.mark.slow
 def test_the_silence_is_judged_after_an_abandoned_promise_is_cleared():
     async def scenario(world):
         (await abandon_promise(world)).stop()

@@ -137,6 +137,7 @@ def test_a_bridge_is_reached_by_both_sides_that_do_not_reach_each_other():
 # --------------------------------------------------------------------------- faults of nodes
 
 
+@pytest.mark.slow
 def test_a_paused_node_answers_nothing_and_afterwards_what_was_held():
     async def scenario(world):
         async with world.client(timeout_s=10) as client:
@@ -165,6 +166,7 @@ def test_a_paused_node_answers_nothing_and_afterwards_what_was_held():
     assert [state for _, node, state in run.members if node == "n1"] == ["up", "paused", "up"]
 
 
+@pytest.mark.slow
 def test_resume_ends_every_pause_and_a_crash_leaves_nothing_of_it():
     async def scenario(world):
         world.pause("n1")

@@ -102,6 +102,7 @@ async def test_values_of_every_kind_come_back_byte_for_byte(tmp_path):
             assert await cache.get("gone") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_values_expire_when_they_would_have_expired(tmp_path):
     file = tmp_path / "backup"

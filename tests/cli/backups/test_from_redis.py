@@ -76,6 +76,7 @@ class Redis:
         }[name]  # fmt: skip
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(
     "answers", [{}, {"INFO": "NOPERM no permissions"}], ids=["info", "no-info"]

@@ -158,6 +158,7 @@ def test_keys_cannot_control_the_terminal():
     assert "and 6 more" in text
 
 
+@pytest.mark.slow
 @virtual()
 async def test_in_a_pipe_it_prints_a_row_for_each_node():
     async with memory_cluster(3) as cluster:

@@ -35,6 +35,7 @@ async def copies(cluster, **options):
         yield caches
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("direct", [False, True])
 async def test_copies_without_connections_have_their_own_sessions_and_locks(direct):

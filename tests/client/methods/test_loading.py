@@ -75,6 +75,7 @@ async def test_of_all_callers_in_the_cluster_one_loads(town):
         assert len(town.requests(Atomic)) < 20, "one caller of each client asks for the lease"
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_slow_loader_keeps_its_lease(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -93,6 +94,7 @@ async def test_an_exception_reaches_its_caller_and_the_others_get_the_next_value
         assert source.calls <= 3, "one more attempt for each process"
 
 
+@pytest.mark.slow
 @in_time
 async def test_while_a_source_fails_slowly_nobody_waits_for_more_than_two_others(town):
     async with AsyncExitStack() as stack:
@@ -167,6 +169,7 @@ async def test_an_invalidation_during_a_load_costs_one_more_load(town):
         assert await clients[0].get("report") == {"load": 2}
 
 
+@pytest.mark.slow
 @in_time
 async def test_waiting_callers_get_the_value_of_an_overdue_loader(town):
     async with town.client("a") as cache, trio.open_nursery() as nursery:

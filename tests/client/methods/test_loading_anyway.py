@@ -108,6 +108,7 @@ async def test_nodes_that_fall_silent_cost_what_is_loaded_little_more_than_a_tim
         assert trio.current_time() - loaded_at[0] < 1.6
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_cluster_that_is_only_slow_is_used_again(town):
     async with town.client("a", timeout=2.0) as cache:

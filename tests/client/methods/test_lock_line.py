@@ -394,6 +394,7 @@ async def test_slow_nodes_get_the_release_of_a_short_lock_once_and_with_enough_t
     assert kinds(town) == {"ADD": 1, "DELETE": 1}
 
 
+@pytest.mark.slow
 @in_time
 async def test_releases_that_are_refused_are_repeated_within_the_retry_budget(town):
     async def hold(name):

@@ -27,6 +27,7 @@ async def why_later(cluster, cache):
     return (await cluster.ask("n1", "sequence", chain=str(chain)))["why"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [True, False])
 @virtual()
 async def test_a_slow_disk_and_a_large_value_are_named_later(direct):
@@ -43,6 +44,7 @@ async def test_a_slow_disk_and_a_large_value_are_named_later(direct):
             assert re.match(rf"{begin} \d+ ms for the disk of n3", await why_later(cluster, cache))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_listed_request_has_its_explanation_and_its_client():
     async with memory_cluster(**QUIET) as cluster:

@@ -114,6 +114,7 @@ async def test_a_lossy_way_between_client_and_node_leads_to_an_answer_or_a_timeo
                 assert await other.get(key) in values
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_node_killed_of_three():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

@@ -103,6 +103,7 @@ async def test_bad_warm_bits_and_boots_from_a_peer_are_refused():
             assert await cache.get("key", timeout=1) == "n3"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_peer_that_comes_back_is_noticed_behind_a_full_mailbox():
     async with memory_cluster(3) as cluster:

@@ -58,6 +58,7 @@ def long_memory(monkeypatch):
     monkeypatch.setattr("cluster.assembly.node.TRACE_RECORDS", 50_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [True, False])
 @virtual()
 async def test_reasons_of_a_python_client(direct):

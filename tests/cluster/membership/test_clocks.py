@@ -72,6 +72,7 @@ async def test_a_clock_that_jumps_forth_and_back_is_noticed_at_once():
         )
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cluster_whose_clocks_are_all_set_right_follows_them():
     async with empty_cluster() as cluster:
@@ -134,6 +135,7 @@ async def test_nodes_whose_clocks_are_all_set_back_go_on_writing(count, membersh
             assert offset_s == pytest.approx(0, abs=0.1)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("count", [2, 3])
 async def test_a_node_that_starts_after_all_clocks_were_set_back_recovers_its_replicas(count):

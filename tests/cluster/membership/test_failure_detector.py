@@ -148,6 +148,7 @@ async def test_a_crash_of_peers_leaves_what_the_detector_knows():
         assert await cluster.reachable("n1") == ["n1", "n2"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_static_membership_probes_nobody_and_accuses_nobody():
     async with memory_cluster(3, membership="static") as cluster:

@@ -38,6 +38,7 @@ async def test_seeds_may_be_up_later_than_those_who_ask_for_them():
         await cluster.serving()
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("seed", range(6))
 async def test_founding_survives_lost_introductions(seed):
@@ -69,6 +70,7 @@ async def test_a_seed_list_may_name_the_node_itself():
         assert cluster.frames_but_heartbeats == before, "it stopped dialling itself"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_restarted_node_at_another_address_takes_its_place_again():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
@@ -93,6 +95,7 @@ async def test_a_restarted_node_at_another_address_takes_its_place_again():
             assert await one.get("key", consistency=QUORUM) == "after"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_restarted_at_its_address_without_seeds_is_found_by_the_others():
     async with memory_cluster(3) as cluster, cluster.client("n2") as cache:
@@ -108,6 +111,7 @@ async def test_a_node_restarted_at_its_address_without_seeds_is_found_by_the_oth
             assert await one.get("key") == "after"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_only_joins_learns_the_ring_and_coordinates():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -324,6 +328,7 @@ async def test_two_clusters_that_are_told_of_each_other_both_go_on():
         await cache.set("key", "value", consistency=ALL)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_founders_that_expect_different_numbers_and_one_that_is_missing_are_told_of():
     async with empty_cluster() as cluster:
@@ -360,6 +365,7 @@ async def test_a_link_that_flaps_is_told_of_a_few_times_and_how_it_ended():
         assert "n3 is alive" in states[-1] or "n3 can be reached" in states[-1]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_clusters_of_other_names_and_shapes_are_refused_on_both_sides():
     async with memory_cluster(3) as cluster:

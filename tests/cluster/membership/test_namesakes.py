@@ -43,6 +43,7 @@ async def test_a_node_with_the_id_of_one_that_runs_ends_and_the_data_stays(optio
         await cache.set("key", "new", consistency=ALL)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("order", ["n1 elsewhere n2 n3 n4", "elsewhere n4 n3 n2 n1"])
 async def test_of_two_founders_with_one_id_one_ends_and_the_others_found(order):

@@ -162,6 +162,7 @@ async def test_a_cancelled_drain_request_leaves_the_node_running():
         assert not (await cluster.ask("n1", "status"))["ending"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_stops_hands_over_the_hints_that_can_be_delivered():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:

@@ -126,6 +126,7 @@ async def test_a_client_that_takes_nothing_holds_up_the_end_for_a_stated_time_on
         assert trio.current_time() - began < ACTIVE_WAIT_MAX_S + CLOSE_MAX_S + 1.0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_with_hints_stops_without_a_crash():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:

@@ -132,6 +132,7 @@ async def test_a_sync_that_does_not_finish_in_time_is_reported_as_under_way():
         assert [(each["node"], each["outcome"]) for each in body["peers"]] == [("n2", "under way")]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_it_nothing_is_compared_and_questions_are_still_answered():
     async with memory_cluster(2, no_anti_entropy=True) as cluster, cluster.client() as cache:
@@ -204,6 +205,7 @@ async def test_a_rest_does_not_delay_purging(monkeypatch):
         assert [each["records"] for each in stats] == [0] * 5
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_actor_that_crashes_compares_again():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

@@ -159,6 +159,7 @@ async def test_after_a_burst_digests_are_as_if_there_had_been_none():
         ]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_more_questions_than_may_wait_are_refused():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:

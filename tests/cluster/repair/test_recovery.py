@@ -165,6 +165,7 @@ async def test_a_rebalancer_that_crashes_starts_over_and_finishes():
         assert await has_all_replicas(cluster, "n3")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_members_are_shown_with_what_they_recover():
     async with memory_cluster(3) as cluster:

@@ -52,6 +52,7 @@ def records(cluster, **wanted):
     return [each for name in NODES for each in cluster[name].node.system.trace.where(**wanted)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [True, False])
 @pytest.mark.parametrize("fault", ["none", "drop", "delay"])
 @virtual()
@@ -119,6 +120,7 @@ async def test_slow_calls_in_one_request_have_chains_of_their_own(direct):
         assert {each["chain"] for each in rows if each["took_s"] >= 0.03} == chains
 
 
+@pytest.mark.slow
 @virtual()
 async def test_errors_name_their_chains():
     async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:
@@ -147,6 +149,7 @@ async def test_errors_name_their_chains():
         assert f"{one.value.chain:x}" in "".join(traceback.format_exception(one.value))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_clients_and_nodes_limit_reports(monkeypatch):
     monkeypatch.setattr(call_reports, "PER_SECOND_MAX", 10)
@@ -161,6 +164,7 @@ async def test_clients_and_nodes_limit_reports(monkeypatch):
         assert 0 < cache.statistics().unreported_calls == OTHERS_MAX + 7 - 10 - dropped
 
 
+@pytest.mark.slow
 @virtual()
 async def test_waits_for_the_disk_and_for_a_key_are_noted():
     async with (

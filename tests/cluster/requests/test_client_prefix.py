@@ -69,6 +69,7 @@ async def test_every_method_stays_behind_the_prefix(near):
         assert await listed(plain) == ["k", PREFIX, "x"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_locks_loads_limits_and_the_near_cache_are_behind_the_prefix():
     async with (

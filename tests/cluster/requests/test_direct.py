@@ -69,6 +69,7 @@ async def test_reads_have_a_level_of_their_own_and_ask_one_owner():
         assert (await anext(cache.watch("k"))).level == Consistency.QUORUM
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_owner_that_a_client_does_not_reach_gets_what_it_has_missed():
     async with memory_cluster(3) as cluster, cluster.client(direct=True, host="far") as cache:

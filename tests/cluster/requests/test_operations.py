@@ -76,6 +76,7 @@ async def test_a_key_is_held_by_its_owners_and_nobody_else():
             assert held == {name: str(stamp) if name in owners else None for name in cluster.names}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_overwrite_delete_and_recreate_through_changing_coordinators():
     async with memory_cluster(3) as cluster:
@@ -115,6 +116,7 @@ async def test_expiry_is_the_same_on_all_nodes_and_reads_do_not_extend_it():
         assert len({size["bytes"] for size in sizes}) == 1, "the value is gone everywhere"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_touch_prolongs_on_all_owners_and_never_shortens():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -188,6 +190,7 @@ async def test_batches_span_owners():
         assert await cache.get_many(items) == {k: n for k, n in items.items() if n % 2}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_invalid_keys_and_values_raise_and_store_nothing():
     options = {"value_max_bytes": 1000, "frame_max_bytes": 1 << 16}
@@ -205,6 +208,7 @@ async def test_invalid_keys_and_values_raise_and_store_nothing():
         assert [(await cluster.ask(name, "status"))["records"] for name in cluster.names] == [1] * 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_equal_replicas_are_read_without_a_single_write():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

@@ -1,5 +1,6 @@
 """Requests that will get no answer no longer count against a client's limit."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -16,6 +17,7 @@ CODEC, NOBODY = Codec(), FrameHeader(0, 0, 0)
 FRAME = 1000
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_is_read_on_however_much_of_it_came_too_late_or_twice():
     async with memory_cluster(1) as cluster:

@@ -28,6 +28,7 @@ async def shown(states, within_s=0.1):
     return entry and entry.value
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"near": LONG}, {"near": Near(follow=False)}])
 @virtual()
 async def test_changes_show_at_once_and_silence_costs_nothing(options):
@@ -94,6 +95,7 @@ async def test_without_invalidations_it_reads_again_and_waits_through_an_outage(
             cache.watch("k", every=0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [True, False])
 @virtual()
 async def test_an_unchanged_value_is_not_sent_again(direct):

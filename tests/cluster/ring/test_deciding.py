@@ -45,6 +45,7 @@ async def ring_is(cluster, epoch, *names):
     assert {tuple(each.id for each in view.members) for view in views} == {names}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_change_is_decided_and_everybody_hears_of_it():
     async with memory_cluster(3) as cluster:
@@ -197,6 +198,7 @@ async def test_a_ring_is_changed_on_one_side_of_a_cut_only():
         await ring_is(cluster, 3, "n3", "n4", "n5")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_two_changes_at_once_become_one():
     async with memory_cluster(3) as cluster:
@@ -288,6 +290,7 @@ async def test_a_change_ends_though_its_driver_has_forgotten_that_it_was_asked(h
         await ring_is(cluster, 3, "n1", "n2", "n3", "n4")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_owners_of_a_large_ring_are_worked_out_beside_everything_else(monkeypatch):
     monkeypatch.setattr(ring_machine, "AT_ONCE_MAX", 0)

@@ -8,6 +8,7 @@ from tests.cluster.kit import ring_changes
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 
+@pytest.mark.slow
 @virtual()
 async def test_every_node_hears_of_a_change_and_of_its_end():
     async with memory_cluster(3) as cluster:
@@ -27,6 +28,7 @@ async def test_every_node_hears_of_a_change_and_of_its_end():
         assert [member.id for member in finished.members] == ["n1", "n2", "n3", "n4"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cancelled_change_leaves_the_table_as_it_was():
     async with memory_cluster(3) as cluster:

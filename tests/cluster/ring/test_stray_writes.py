@@ -15,6 +15,8 @@ from cluster.errors import Unavailable
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import empty_cluster
 
+pytestmark = pytest.mark.slow
+
 OTHERS = ("m1", "m2", "m3")
 NOTICED_S = 8
 STRAY = {f"stray:{number}": "paid" for number in range(40)}
@@ -107,7 +109,7 @@ async def test_all_writes_reach_their_owners(any_seed, founders, have_others_res
         assert await split.read() == STRAY
 
 
-@pytest.mark.parametrize("founders", [1, 2, 3, pytest.param(5, marks=pytest.mark.slow)])
+@pytest.mark.parametrize("founders", [1, 2, 3, 5])
 @virtual()
 async def test_they_reach_owners_whose_disks_lack_the_founding(any_seed, founders, monkeypatch):
     save_no_founding(monkeypatch)
@@ -116,7 +118,6 @@ async def test_they_reach_owners_whose_disks_lack_the_founding(any_seed, founder
         assert await split.read() == STRAY
 
 
-@pytest.mark.slow
 @virtual()
 async def test_they_are_set_aside_until_another_founder_gives_the_proof(any_seed, monkeypatch):
     save_no_founding(monkeypatch)
@@ -173,7 +174,6 @@ async def test_the_log_says_how_many_were_never_proven(any_seed, monkeypatch):
         assert split.cluster.logged("40 records that were set aside are not passed on")
 
 
-@pytest.mark.slow
 @pytest.mark.parametrize("is_full", [False, True])
 @virtual()
 async def test_unproven_ones_yield_only_to_a_full_cache(any_seed, is_full, monkeypatch):
@@ -196,7 +196,6 @@ async def test_unproven_ones_yield_only_to_a_full_cache(any_seed, is_full, monke
         assert (0 < aside_bytes(registry) <= limit // sizing.ASIDE_SHARE) is is_full
 
 
-@pytest.mark.slow
 @virtual()
 async def test_they_take_no_memory_once_they_are_passed_on(any_seed):
     async with with_stray_writes(any_seed, 1) as split:

@@ -249,6 +249,7 @@ async def test_with_an_interval_of_0_nothing_is_acknowledged_before_it_is_saved(
         assert [cluster[name].counter(LOSSES) for name in NAMES] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_with_an_interval_of_0_a_node_ends_when_its_disk_fails():
     async with running(fsync_interval_s=0.0) as cluster:

@@ -38,6 +38,7 @@ def test_it_may_end_if_and_only_if_a_majority_of_the_owners_is_left_everywhere(w
     assert (not obstacles("n1", view, reachable, recovering, {})) == safe
 
 
+@pytest.mark.slow
 @given(worlds(), st.data())
 def test_one_more_that_is_fit_never_stands_in_the_way(world, data):
     view, reachable, recovering = world
@@ -46,6 +47,7 @@ def test_one_more_that_is_fit_never_stands_in_the_way(world, data):
         assert not obstacles("n1", view, reachable | {one}, recovering - {one}, {})
 
 
+@pytest.mark.slow
 @given(worlds())
 def test_obstacles_name_only_nodes_that_a_quorum_needs(world):
     view, reachable, recovering = world

@@ -2,6 +2,7 @@
 
 from functools import lru_cache
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -22,6 +23,7 @@ def lacks(row, reachable, recovering=()):
     return len(there) < quorum(len(row))
 
 
+@pytest.mark.slow
 @given(st.integers(1, 7), st.integers(1, 5), NODES, NODES)
 def test_each_partition_needs_a_majority_of_its_owners(nodes, replicas, reachable, recovering):
     view = ring(nodes, replicas)

@@ -84,6 +84,7 @@ def test_two_answers_do_where_one_of_three_changes():
     assert joint.choose("cb", "d", ()) == ["b", "c"]
 
 
+@pytest.mark.slow
 @given(
     owners, owners, st.permutations(NODES), st.sampled_from(Level), st.sets(st.sampled_from(NODES))
 )

@@ -77,6 +77,7 @@ def test_the_replica_of_such_an_owner_does_not_count_for_young_records(age_ms, i
     assert outcome.write_back == ({("n1",): [0]} if is_written_back else {})
 
 
+@pytest.mark.slow
 def test_steady_reads_do_not_keep_an_owner_left_out():
     """Each write-back passed the report on, and renewed it by its own time under way."""
     cluster = Cluster(3, 1)

@@ -152,6 +152,7 @@ def test_with_all_rules_no_acknowledged_write_is_lost(crashes):
     assert states > 1000 * crashes, "the model has gone somewhere"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("left_out", "crashes"),
     [

@@ -138,6 +138,7 @@ def test_no_member_becomes_void_unless_the_others_can_do_without_it(view, state)
     assert Watcher(view).due_within(LONG_S, 10 * ROOM, **state) is None
 
 
+@pytest.mark.slow
 @given(st.floats(0, 1), st.floats(0.5, 1), st.integers(0, 2))
 def test_no_member_is_blamed_for_what_hinders_all_comparisons(share, ratio, later):
     watcher = Watcher(ring())
@@ -186,6 +187,7 @@ def test_a_member_that_stays_up_after_two_restarts_is_judged_by_its_comparisons(
     assert any(requests) == (not share)
 
 
+@pytest.mark.slow
 @given(st.integers(1, 40), st.integers(1, 40))
 def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up, down):
     watcher, requests = Watcher(ring(), limited=False), []

@@ -83,6 +83,7 @@ def test_a_remote_clock_at_the_offset_is_believed_and_beyond_it_refused():
     assert clock.refused == 1
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(WALLS, READINGS | st.none()), max_size=50))
 def test_ticks_rise_and_are_above_all_that_was_observed(events):
     clock = HybridClock()

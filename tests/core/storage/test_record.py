@@ -50,12 +50,14 @@ def rank(record):
     )
 
 
+@pytest.mark.slow
 @given(records, records)
 def test_bytes_order_like_the_fields_that_the_protocol_names(a, b):
     assert (a < b) == (rank(a) < rank(b))
     assert (a == b) == (rank(a) == rank(b))
 
 
+@pytest.mark.slow
 @given(records, records, records)
 def test_merge_is_a_semilattice(a, b, c):
     assert r.merge(a, b) == r.merge(b, a)

@@ -1,5 +1,7 @@
 """Repeated log lines: written once, then ever more rarely, with a count."""
 
+import pytest
+
 from cluster.core.telemetry.log_throttle import PERIOD, SUBJECTS_MAX, LogThrottle
 
 
@@ -34,6 +36,7 @@ def test_the_last_word_of_what_came_and_went_is_said_when_it_is_quiet():
     assert lines.held(200.0) == []
 
 
+@pytest.mark.slow
 def test_subjects_without_end_take_no_memory_and_no_lines():
     lines = LogThrottle()
     said = [lines.suffix(f"host-{number}", 1.0) for number in range(10 * SUBJECTS_MAX)]

@@ -60,6 +60,7 @@ def node_shown(secret):
     return NodeCredential(nonce, lambda: [key_of(secret)], lambda: False)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_may_do_what_its_scopes_say():
     async with (

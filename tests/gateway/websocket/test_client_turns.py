@@ -164,6 +164,7 @@ async def test_a_client_whose_token_ends_learns_that_its_waiting_requests_were_n
         assert await caller.receive() == [goodbye]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_coordinated_reads_of_many_connections_share_a_round():
     async def rounds():

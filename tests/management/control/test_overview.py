@@ -165,6 +165,7 @@ async def test_the_history_of_one_member_outlasts_it():
             await cluster.ask("n1", "overview", history_of="n9")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_dead_node_is_found_and_the_answer_is_shared_meanwhile():
     async with memory_cluster(3) as cluster:
@@ -179,6 +180,7 @@ async def test_a_dead_node_is_found_and_the_answer_is_shared_meanwhile():
         assert "keys" not in gone
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_node_answers_for_another():
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
@@ -198,6 +200,7 @@ async def test_options_are_described_with_their_defaults():
         assert (is_default["--node-id"], is_default["--read-consistency"]) == (False, True)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_read_is_followed_through_all_nodes():
     async with memory_cluster(3) as cluster, cluster.client(direct=False) as cache:
@@ -212,6 +215,7 @@ async def test_a_read_is_followed_through_all_nodes():
         assert (await cluster.ask("n1", "sequence", chain="abc"))["mermaid"] == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_diagram_has_the_answers_of_the_owners_and_that_to_the_client():
     async with memory_cluster(3) as cluster, cluster.client(direct=False) as cache:

@@ -91,6 +91,7 @@ async def test_a_list_has_the_keys_of_the_whole_cluster():
         assert sorted((await listed(ask, "match=user:?&limit=3"))[0]) == names[:10]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_list_names_silent_nodes_and_has_no_deleted_key():
     async with asked(4, **QUIET) as (cluster, cache, ask):
@@ -108,6 +109,7 @@ async def test_a_list_names_silent_nodes_and_has_no_deleted_key():
         assert "n4: " in refused["message"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_only_the_first_page_waits_for_an_owner_that_hangs():
     async with asked(4, **QUIET) as (cluster, cache, ask):
@@ -152,6 +154,7 @@ async def test_a_bad_argument_of_a_list_is_refused(query):
 # ------------------------------------------------------------------------ batches
 
 
+@pytest.mark.slow
 @virtual()
 async def test_rows_from_get_many_can_be_stored_with_set_many():
     stored = {"text": "é", "bytes": b"\x00\xff", "list": [1, None, "a"], "odd": {b"\xff": 1}}

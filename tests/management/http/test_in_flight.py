@@ -86,6 +86,7 @@ async def test_uploads_that_never_end_leave_places_for_others(monkeypatch):
         assert {(await client.answer(each))[0] for each in uploads} == {204}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_requests_of_an_identity_get_its_share_of_the_turns(monkeypatch):
     async def wait_until_idle():

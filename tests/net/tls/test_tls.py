@@ -404,6 +404,7 @@ def test_a_reload_refuses_certificates_that_other_nodes_would_reject(office, str
     assert certificates.current.names == ("127.0.0.1", "localhost")
 
 
+@pytest.mark.slow
 async def test_an_authority_is_replaced_step_by_step(office, stranger):
     """First both authorities in one file, then new certificates, then the new authority alone."""
     files = [office.files(name) for name in ("n1", "n2")]

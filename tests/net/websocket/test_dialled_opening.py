@@ -69,6 +69,7 @@ def test_messages_go_and_come_however_the_bytes_are_cut(sizes, seed, data):
     assert not client.ended
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 500), min_size=2, max_size=4))
 def test_a_message_in_pieces_is_one_and_pings_may_come_between(sizes):
     client, server = connected()

@@ -81,6 +81,7 @@ async def test_a_message_in_countless_pieces_arrives_and_holds_up_nobody():
     assert len(turns) >= 4 * pieces / FRAMES_AT_ONCE
 
 
+@pytest.mark.slow
 def test_empty_pieces_take_no_memory():
     websocket = ServerWebSocket(1 << 20, CONTROL_FRAMES_MAX)
     frames = frame(PIECE) + frame(MORE) * 30_000 + frame(MORE, b"x") * 3_000

@@ -98,6 +98,7 @@ def test_pings_beyond_the_allowance_end_it():
     assert "too many pings" in websocket.ended
 
 
+@pytest.mark.slow
 def test_a_frame_in_tiny_parts_takes_little_more_than_its_bytes():
     websocket, size = accepted(), 100_000
     frame = FrameProtocol(client=True, extensions=[]).send_data(bytes(size), fin=True)

@@ -16,6 +16,7 @@ from tests.redis.test_channels import heard
 IN_SCRIPT = "EVAL return(redis.call('spublish','news','d')) 0"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_stay_in_their_namespace():
     async with redis_cluster(2) as cluster:
@@ -88,6 +89,7 @@ async def test_they_are_refused_beside_an_earlier_release():
             assert taken_counts(cluster)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("n2_is_outdated")
 @virtual()
 async def test_long_keys_stay_refused_until_an_earlier_release_has_left_the_ring():

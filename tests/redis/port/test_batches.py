@@ -108,6 +108,7 @@ async def test_large_values_after_small_ones_are_not_read_one_by_one():
         assert await requests_at(cluster) - before <= 20
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_first_owner_of_a_key_executes_commands_without_its_client():
     async with ports() as (cluster, connect):

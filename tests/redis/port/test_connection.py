@@ -21,6 +21,7 @@ from tests.gateway.kit.identities import rules
 from tests.redis.port.talk import VALUE_MAX, redis_cluster, services_of, talker
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_store_for_both_kinds_of_clients():
     async with redis_cluster(3) as cluster, cluster.client() as cache:
@@ -63,6 +64,7 @@ async def test_a_command_that_needs_an_ordered_database_names_its_url():
         assert await say("COMMAND GETKEYS ZUNIONSTORE a 2 b c WEIGHTS 1 2") == [b"a", b"b", b"c"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pipeline_of_reads_answers_what_each_key_holds():
     async with redis_cluster(3) as cluster, cluster.client() as own:
@@ -104,6 +106,7 @@ async def test_counters_of_two_nodes_count_everything_once():
         assert await (await talker(cluster))("STRLEN t") == 80
 
 
+@pytest.mark.slow
 @virtual()
 async def test_only_one_of_many_sets_an_absent_key():
     async with redis_cluster(3) as cluster:
@@ -147,6 +150,7 @@ async def test_transactions():
         assert await say("GET a") == b"4"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_collections():
     async with redis_cluster(3) as cluster, cluster.client() as cache:
@@ -163,6 +167,7 @@ async def test_collections():
         assert sorted(keys) == [b"x", b"y"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pipeline_goes_on_where_a_step_has_ended(monkeypatch):
     async with redis_cluster(3) as cluster:
@@ -177,6 +182,7 @@ async def test_a_pipeline_goes_on_where_a_step_has_ended(monkeypatch):
         assert await say("LLEN l") == 7
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_command_with_very_many_keys(monkeypatch):
     monkeypatch.setattr(batches, "KEYS_AT_ONCE", 5)
@@ -423,6 +429,7 @@ async def test_messages_of_channels_stand_between_answers():
         assert len(found) == 26
 
 
+@pytest.mark.slow
 @virtual()
 async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
     monkeypatch.setattr(batches, "READS_AT_ONCE", 5)
@@ -497,6 +504,7 @@ async def test_databases_and_all_keys():
         assert [await say("FLUSHALL"), await say("DBSIZE")] == ["OK", 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
     asked, ask = Counter(), RecordStore.ask
@@ -563,6 +571,7 @@ class Verifier:
         return {"id": token, "scopes": ["read"]} if self.is_good and token == "ada" else None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_password_that_a_verifier_knows_is_checked_again_without_the_client():
     async with redis_cluster(1) as cluster:
@@ -628,6 +637,7 @@ async def test_scripts_take_effect_in_one_step():
         assert (sums, await say("GET n")) == (["OK"] * 40, b"40")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_lock_of_redis_py():
     """redis-py extends and releases a lock by scripts."""

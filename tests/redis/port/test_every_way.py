@@ -195,6 +195,7 @@ def test_the_table_has_every_command_on_a_key():
     assert {words[0].lower().encode() for words in WORDS} == FUNCTIONS.keys()
 
 
+@pytest.mark.slow
 @in_every_way
 @in_both_databases
 @virtual()
@@ -203,6 +204,7 @@ async def test_the_answers_are_the_same(way, database):
         assert await answers(way, link) == ANSWERS
 
 
+@pytest.mark.slow
 @in_every_way
 @in_both_databases
 @virtual()

@@ -199,6 +199,7 @@ async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated
         assert await count() - before <= 24, "they share requests again"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_writes_still_share_requests_where_all_are_a_little_slow():
     async with ports() as (cluster, connect):
@@ -222,6 +223,7 @@ async def test_a_write_that_this_node_cannot_coordinate_goes_to_another_one(take
             assert taken == ["GET k"], "a refused read is left to that task"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_step_is_executed_here_if_this_node_coordinates_its_key_and_has_no_other(taken):
     async with ports() as (cluster, connect):
@@ -241,6 +243,7 @@ async def test_a_step_is_executed_here_if_this_node_coordinates_its_key_and_has_
         assert (await say(links[0], f"INCR {own}"), taken) == (23, [])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
     async with ports() as (cluster, connect):
@@ -254,6 +257,7 @@ async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
         assert await say(link, f"INCR {key}") == 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_of_several_writes_only_those_that_never_began_are_sent_again(monkeypatch):
     """The node has no client either, which must not make it deny the write that it has done."""
@@ -279,6 +283,7 @@ async def test_of_several_writes_only_those_that_never_began_are_sent_again(monk
         assert await requests_at(cluster) - before == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_port_that_stops_answers_what_is_under_way():
     async with ports() as (cluster, connect):

@@ -42,6 +42,7 @@ class Heard(list):
         return 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_are_published_once_and_after_the_write():
     source = b"local n = redis.call('INCR', KEYS[1]) return {n, redis.call('PUBLISH', 'c', n)}"

@@ -156,6 +156,7 @@ async def test_a_long_watch_sees_a_value_that_has_expired_and_is_purged():
         assert await run(other, "SET untouched 2") == ["OK"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("others", [(), ("SET new 1", "DEL old")])
 @virtual()
 async def test_a_transaction_that_meets_a_limit_changes_nothing(others):
@@ -176,6 +177,7 @@ async def test_a_transaction_that_meets_a_limit_changes_nothing(others):
         assert (answers[-2], answers[-1][:9]) == (2, "WRONGTYPE"), "as in Redis"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_transaction_without_memory_changes_nothing():
     options = {"memory_max_bytes": 64 << 10, "value_max_bytes": 4096, "eviction": "none"}
@@ -236,6 +238,7 @@ async def test_a_failure_says_whether_keys_were_written():
         assert sum("uses several keys" in line for line in say.cluster.log) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_commands_on_all_keys_answer_as_of_their_place():
     async with two_clients() as (say, _):
@@ -248,6 +251,7 @@ async def test_commands_on_all_keys_answer_as_of_their_place():
         assert (answers[2], answers[5], say.client.database) == (0, [b"b"], 1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_keys():
     async with two_clients() as (say, _):
@@ -296,6 +300,7 @@ async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(f
         assert await say("GET n") == (b"3" if others else None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_watched", [False, True])
 @virtual()
 async def test_such_commands_lose_no_change_of_others(is_watched):
@@ -317,6 +322,7 @@ async def test_each_script_of_a_transaction_has_its_own_limit_of_members(monkeyp
         assert await run(say, *[script] * 4) == [6] * 4
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_script_may_complain_about_sizes_itself():
     async with two_clients() as (say, _):
@@ -324,6 +330,7 @@ async def test_a_script_may_complain_about_sizes_itself():
             assert await run(say, "SET k 1", f"EVAL \"return {{err='{text}'}}\" 0") == ["OK", text]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_memory_usage_answers_as_of_its_place():
     async with two_clients() as (say, _):
@@ -333,6 +340,7 @@ async def test_memory_usage_answers_as_of_its_place():
         assert answers == [size, 3, size + 2, 1, None, "ERR syntax error"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_answers_are_not_collected_beyond_their_room():
     async with two_clients() as (say, _):
@@ -350,6 +358,7 @@ async def test_answers_are_not_collected_beyond_their_room():
         assert (answer[:9], len(runs)) == ("EXECABORT", 3)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_key_without_its_value_fails_alone():
     async with two_clients() as (say, _):

@@ -40,6 +40,7 @@ async def test_no_error_within_an_executed_transaction_invites_to_repeat_it():
         assert failed.text.startswith("ERR the transaction was executed, but not this command")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_without_a_quorum_is_no_master():
     async with ports() as (cluster, connect):
@@ -57,6 +58,7 @@ async def test_a_refused_watch_lets_nothing_run():
         assert await say(await connect("n1"), too_large, "MULTI", "SET 0 v", "EXEC") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_message_that_was_overtaken_is_not_heard():
     async with ports() as (cluster, connect):
@@ -116,6 +118,7 @@ async def test_a_node_outside_the_ring_serves_subscribers_and_is_a_master():
             await trio.sleep(10)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_message_does_not_wait_for_the_list_of_members():
     async with ports() as (cluster, connect):
@@ -125,6 +128,7 @@ async def test_a_message_does_not_wait_for_the_list_of_members():
         assert answer == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_command_that_waited_past_its_deadline_may_be_tried_again():
     """Seed 5002 of the swarm: the error was none of those that the manual lists."""

@@ -2,6 +2,7 @@
 
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -35,6 +36,7 @@ async def verified(count=1):
         yield verifier, *links
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_large_value_may_be_the_first_command_afterwards():
     async with verified() as (_, link):
@@ -42,6 +44,7 @@ async def test_a_large_value_may_be_the_first_command_afterwards():
         assert await say(link, "SET k " + "v" * 200_000) == "OK"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_subscriber_stays():
     async with verified(2) as (_, listener, publisher):
@@ -52,6 +55,7 @@ async def test_a_subscriber_stays():
         assert await say(publisher, "PUBLISH news again") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_blocking_pop_goes_on():
     async with verified(2) as (_, worker, producer), trio.open_nursery() as nursery:
@@ -66,6 +70,7 @@ async def test_a_blocking_pop_goes_on():
         assert await say(worker, "BRPOP jobs 30") == ["jobs", "one"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_subscriber_whose_token_was_revoked_is_cut_off():
     async with verified(2) as (verifier, listener, publisher):

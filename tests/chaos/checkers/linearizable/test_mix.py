@@ -58,6 +58,7 @@ def test_agrees_with_trying_all_orders_of_what_is_set_and_counted():
     assert HISTORIES / 20 < bad < HISTORIES * 19 / 20
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mix", [MIX, TEXTS], ids=["numbers", "texts"])
 @pytest.mark.parametrize(("count", "histories"), [(8, 500), (60, 100), (1500, 3)])
 def test_histories_of_a_correct_store_pass(mix, count, histories):

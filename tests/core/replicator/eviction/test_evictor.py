@@ -196,6 +196,7 @@ def test_room_is_made_everywhere_alike_and_no_more_than_is_needed():
     assert {b"key %d" % number for number in range(172)} - replicas[0] == set(recent)
 
 
+@pytest.mark.slow
 def test_frequently_read_keys_survive_eviction():
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT)

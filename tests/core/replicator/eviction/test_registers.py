@@ -241,6 +241,7 @@ def test_a_step_ends_only_what_was_looked_at():
         assert execute_steps([step], other, at, wall_ms=7)[0] is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_an_increment_that_is_quicker_is_kept(full, seed):
     """Counters are incremented while the least popular ones are evicted."""
@@ -282,6 +283,7 @@ def test_few_are_under_way_at_a_time(full):
     assert not cluster.evictors["n1"]._registers.under_way
 
 
+@pytest.mark.slow
 def test_large_registers_are_evicted_when_the_room_for_markers_is_used_up():
     cluster = FullCluster()
     for number in range(120):

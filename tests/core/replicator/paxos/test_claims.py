@@ -1,5 +1,6 @@
 """A claim lets a value be stored just as long as nothing else has written its key."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -31,6 +32,7 @@ def can_store(held, reading, token):
     return after(held, reading, Act.REPLACE, b"\1loaded", b"\0" + token) is not held
 
 
+@pytest.mark.slow
 @given(st.lists(st.sampled_from([*WRITES, "claim", "claim", "rewrite", "a ms passes"]), min_size=9))
 def test_a_token_is_valid_until_the_next_write(events):
     held = None

@@ -118,6 +118,7 @@ def test_a_read_asks_the_other_owners_when_the_first_take_long():
     assert 0.003 < max(took) < 0.06, "one of them has asked the silent one first"
 
 
+@pytest.mark.slow
 def test_queued_operations_on_a_key_share_rounds():
     cluster = RegisterCluster()
     requests = [increment(cluster, "n1") for _ in range(600)]

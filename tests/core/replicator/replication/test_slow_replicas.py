@@ -138,6 +138,7 @@ def test_a_read_at_all_waits_for_the_slow_one():
     assert counters(cluster).read_hedges == 0
 
 
+@pytest.mark.slow
 def test_a_wider_quorum_hedges_one_by_one():
     cluster = Cluster(5, replication_factor=5)
     cluster.write("n1", {KEY: b"v"})

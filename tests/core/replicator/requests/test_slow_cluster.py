@@ -38,6 +38,7 @@ def test_slow_replicas_cause_few_resends(slow):
     assert play(busy) < 1.35 * play(quick)
 
 
+@pytest.mark.slow
 def test_a_lost_message_is_still_resent_soon():
     cluster = Cluster(3, seed=3)
     cluster.drop = 0.1

@@ -72,6 +72,7 @@ def test_without_evictions_there_is_none():
     assert marks.highest == marks.marker_for(b"any") == marks.of_partition(0) == b""
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.sampled_from(KEYS[:6]), st.integers(1, 9), st.sampled_from(["set", "end"])),

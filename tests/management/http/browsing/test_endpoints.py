@@ -30,6 +30,7 @@ async def stamp_of(ask, key, **options):
     return (await ask(f"/v1/browse/value?key={key}", **options))[1]["stamp"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_search_finds_keys_in_every_database():
     async with asked() as (_, cache, ask):
@@ -63,6 +64,7 @@ async def test_pages_tell_how_far_the_listing_has_come(monkeypatch):
         assert done[-1] == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_are_described_until_their_values_are_too_many_bytes():
     async with asked() as (_, cache, ask):
@@ -76,6 +78,7 @@ async def test_keys_are_described_until_their_values_are_too_many_bytes():
         assert len((await ask(DESCRIBE, {"keys": large}))[1]["results"]) == 8
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_edit_keeps_the_latest_expiry():
     async with asked() as (_, cache, ask):
@@ -92,6 +95,7 @@ async def test_an_edit_keeps_the_latest_expiry():
         assert (stays.value, stays.expires_at) == ({}, None)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("change", [{"source": "mine"}, {"delete": True}])
 @virtual()
 async def test_a_change_leaves_a_value_that_the_user_has_not_seen(change):
@@ -106,6 +110,7 @@ async def test_a_change_leaves_a_value_that_the_user_has_not_seen(change):
         assert await cache.get("k") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_edit_leaves_a_write_that_comes_in_the_last_moment(monkeypatch):
     async with asked() as (_, cache, ask):
@@ -122,6 +127,7 @@ async def test_an_edit_leaves_a_write_that_comes_in_the_last_moment(monkeypatch)
         assert await cache.get("k") == "theirs"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_expiry_and_delete_in_a_database():
     async with asked() as (_, cache, ask):

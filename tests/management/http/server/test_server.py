@@ -472,6 +472,7 @@ async def test_a_client_that_always_asks_more_is_told_to_begin_nothing_more(monk
         assert sum("END_STREAM" in each.flags for each in frames) == 2
 
 
+@pytest.mark.slow
 async def test_a_client_that_says_goaway_gets_what_it_has_asked_for():
     goaway = GoAwayFrame(0).serialize()
     async with serving() as served:
@@ -539,6 +540,7 @@ class PingsOnly:
         await trio.sleep_forever()
 
 
+@pytest.mark.slow
 async def test_the_server_stops_reading_from_a_client_that_reads_no_replies(monkeypatch):
     monkeypatch.setattr(http2, "AHEAD_BYTES_MAX", 100_000)
     client, settings = PingsOnly(), b"\0\0\0\x04\0\0\0\0\0"
@@ -608,6 +610,7 @@ async def dribble(stream):
             await trio.sleep(0.05)
 
 
+@pytest.mark.slow
 async def test_health_checks_are_answered_beside_a_flood_of_slow_uploads(monkeypatch):
     tenant = "flood"
     monkeypatch.setattr(server, "place_of", lambda _: tenant)
@@ -868,6 +871,7 @@ async def test_downloads_that_nobody_reads_keep_out_only_their_own_tenant(monkey
         assert len(await hear_all(second)) > len(VALUE) - 100
 
 
+@pytest.mark.slow
 async def test_uploads_that_wait_for_their_turn_do_not_stall_the_others_of_their_connection(
     monkeypatch,
 ):

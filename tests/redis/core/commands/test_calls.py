@@ -52,6 +52,7 @@ def test_calls_travel(calls, value_max):
     assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max, None)
 
 
+@pytest.mark.slow
 @given(CALLS, st.data())
 def test_a_body_that_is_cut_off_holds_no_calls(calls, data):
     body = body_of_calls(calls, 1)

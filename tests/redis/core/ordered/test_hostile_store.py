@@ -263,6 +263,7 @@ def sweep_without_commit(self, swept=leader._Term._swept):
     return []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("owner", "name", "bug"),
     [

@@ -18,6 +18,7 @@ async def store(link, *options, count=100):
     await link.ask([["SET", key, "x" * 1000, *options] for key in range(count)], 60)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_reads_write_nothing():
     def written():

@@ -105,6 +105,7 @@ async def test_a_failed_command_has_a_chain_which_its_error_names(database, monk
             assert f"(chain {end.chain_id:x})" in answer.text
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_chain_of_a_transaction_leads_to_the_disks(tmp_path):
     async with ordered(data_dir="data") as (cluster, connect):
@@ -129,6 +130,7 @@ async def test_waiting_for_an_element_is_not_slow():
         assert await say(link, "SLOWLOG LEN") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 16])
 @virtual()
 async def test_a_command_is_one_tree_of_spans(database):
@@ -193,6 +195,7 @@ async def test_info_counts_commands_and_hits_and_knows_what_is_never_evicted():
         assert "noeviction" in await say(link, "CONFIG GET maxmemory-policy")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_command_that_asks_other_nodes_names_them(tmp_path):
     async with ordered() as (cluster, connect):

@@ -22,6 +22,7 @@ async def got(link):
     return (await link.receive())[0][1][0][0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_group_serves_its_consumers_in_turn_and_wakes_no_crowd():
     async with ordered() as (cluster, connect):
@@ -35,6 +36,7 @@ async def test_each_group_serves_its_consumers_in_turn_and_wakes_no_crowd():
         assert counted(cluster, "commits_total") - before <= 6
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @virtual()
 async def test_polls_that_find_nothing_commit_nothing(node):
@@ -82,6 +84,7 @@ async def test_a_wrong_subcommand_discards_its_transaction():
         assert "XINFO GROUPS key" in await say(link, "XINFO HELP")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_consumer_that_has_left_passes_its_turn_on():
     async with ordered() as (_, connect):

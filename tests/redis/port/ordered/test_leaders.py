@@ -293,6 +293,7 @@ async def test_a_replaced_leader_that_is_idle_keeps_the_pages_of_a_running_backu
             assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_sweep_removes_a_page_that_only_one_owner_has():
     """Seed 1200102 of the swarm with `only_ordered`: such a page let every sweep fail."""
@@ -420,6 +421,7 @@ async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
         assert (await at(cluster, first, "ordered", ReadHead(16))).leader == owner
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("away_s", "takeovers"), [(0.3, 1), (1.3, 2)])
 @virtual()
 async def test_a_leader_outlasts_a_short_refusal_of_its_commits(monkeypatch, away_s, takeovers):

@@ -17,6 +17,7 @@ MOVE = "for i = 1, 1500 do redis.call('rpush', 'q', redis.call('zpopmin', 'z')[1
 SPIN = "redis.call('incr', 'n') for _ = 1, 10^6 do end "
 
 
+@pytest.mark.slow
 @virtual()
 async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
     monkeypatch.setattr(scheduler, "PAUSE_S", 0.2)  # in all, longer than a leader may be silent
@@ -34,6 +35,7 @@ async def test_only_its_own_database_waits_for_a_long_script(monkeypatch):
         assert counted(cluster, "takeovers_total") == 2  # one for each database
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leader(monkeypatch):
     monkeypatch.setattr(scheduler, "PAUSE_S", 0.5)
@@ -47,6 +49,7 @@ async def test_a_client_that_has_waited_long_gets_its_answer_from_the_next_leade
         cluster.kill("n1")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch):
     monkeypatch.setattr(scheduler, "PAUSE_S", 1.0)
@@ -56,6 +59,7 @@ async def test_a_node_waits_for_a_long_script_that_it_repeats_seldom(monkeypatch
         assert await ask(await connect("n2"), "EVAL", SPIN + "return 7", 0) == 7
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch):
     def load(store, *arguments, real=DatabaseStore.load):
@@ -80,6 +84,7 @@ async def test_a_long_script_loads_pages_as_it_goes_or_does_nothing(monkeypatch)
         assert await say(two, "LRANGE q 0 -1") == members
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_is_killed_in_a_long_script_leaves_no_thread(monkeypatch):
     monkeypatch.setattr(scheduler, "PAUSE_S", 0.2)

@@ -22,6 +22,7 @@ async def blocked(link, *words):
     return link
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pop", "push", "answer"),
     [
@@ -43,6 +44,7 @@ async def test_a_pop_wakes_at_once(pop, push, answer):
             assert await waiter.receive() == answer
 
 
+@pytest.mark.slow
 @virtual()
 async def test_pops_keep_their_order_when_another_node_takes_over():
     """Seed 2000653 of the swarm with `only_ordered`."""
@@ -74,6 +76,7 @@ async def test_pops_are_served_in_the_order_in_which_they_came(pushes):
             assert [await each.receive() for each in waiters] == [["q", str(n)] for n in range(6)]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pop_ends_with_its_timeout_and_the_commands_behind_it_follow():
     async with ordered() as (_, connect):
@@ -89,6 +92,7 @@ async def test_a_pop_ends_with_its_timeout_and_the_commands_behind_it_follow():
         assert (await say(link, "BLPOP q -1")).text == "ERR timeout is negative"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pop", ["BLPOP k 2", "BZPOPMIN k 2", "XREAD BLOCK 2000 STREAMS k $"])
 @virtual()
 async def test_a_pop_goes_on_waiting_when_its_key_gets_another_type(pop):
@@ -98,6 +102,7 @@ async def test_a_pop_goes_on_waiting_when_its_key_gets_another_type(pop):
         assert await waiter.receive() is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @virtual()
 async def test_a_client_that_has_left_gets_no_element(node):
@@ -210,6 +215,7 @@ async def test_no_pop_is_sent_until_the_port_answers_a_roll_call(monkeypatch):
             assert await waiter.receive() == ["q", "a"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_pops_of_a_silent_node_take_nothing_and_hold_up_others_only_briefly():
     async with ordered() as (cluster, connect):
@@ -225,6 +231,7 @@ async def test_the_pops_of_a_silent_node_take_nothing_and_hold_up_others_only_br
         assert await say(pusher, "LRANGE q 0 -1") == ["b"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pop_goes_on_waiting_when_the_leader_dies():
     async with ordered() as (cluster, connect):
@@ -236,6 +243,7 @@ async def test_a_pop_goes_on_waiting_when_the_leader_dies():
             assert await waiter.receive() == ["q", "a"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_stops_ends_the_connections_of_its_pops_at_once():
     async with ordered() as (cluster, connect):
@@ -260,6 +268,7 @@ async def test_a_node_that_stops_ends_busy_connections_without_an_error(lines):
             await work(link)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("which", "keys", "then", "left"),
     [
@@ -327,6 +336,7 @@ async def test_an_element_comes_back_if_its_client_leaves_soon_after_another_nod
         assert await say(other, "LLEN q") == left
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pop_wakes_at_once_though_its_leader_was_replaced_while_it_was_idle():
     """Seed 1301011 of the swarm with `only_ordered`."""

@@ -35,6 +35,7 @@ def play(scenario):
     assert run.verdict is Verdict.HELD, (run.error, run.violations)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cuts", [["n1 n2"], ["n2 n1"], ["n1 n2", "n2 n1"]], ids=str)
 @virtual()
 async def test_a_cut_link_leaves_one_leader(cuts):
@@ -62,6 +63,7 @@ async def test_a_cut_link_leaves_one_leader(cuts):
         assert counted(cluster, "takeovers_total") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_leader_that_stops_hands_over():
     async with ordered() as (cluster, connect), trio.open_nursery() as nursery:
@@ -71,6 +73,7 @@ async def test_a_leader_that_stops_hands_over():
         assert len(leaders(cluster, "n2", "n3")) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("senders", "was_slow", "leader"),
     [(["n2"], False, "n2"), (["n2"], True, "n1"), (["n2", "n3"], False, "n1")],
@@ -91,6 +94,7 @@ async def test_the_lead_follows_the_clients_if_all_are_at_one_node(senders, was_
         assert await say(links[0], "GET n") == str(1 + 10 * len(links))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_alone", [True, False])
 def test_a_leader_hands_over_if_its_disk_is_slower_than_the_others(is_alone):
     async def scenario(world):
@@ -105,6 +109,7 @@ def test_a_leader_hands_over_if_its_disk_is_slower_than_the_others(is_alone):
     play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("fault", ["kill", "partition"])
 @virtual()
 async def test_a_pop_is_undone_after_the_end_of_the_leader_though_no_command_comes(fault):
@@ -119,6 +124,7 @@ async def test_a_pop_is_undone_after_the_end_of_the_leader_though_no_command_com
         assert counted(cluster, "redelivered_total", nodes=["n2", "n3"]) == 1
 
 
+@pytest.mark.slow
 def test_a_node_leads_after_a_power_cut_though_no_command_comes():
     async def scenario(world):
         async with world.transactions(sleepers=0, mix={"push": 1}):
@@ -130,6 +136,7 @@ def test_a_node_leads_after_a_power_cut_though_no_command_comes():
     play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @virtual()
 async def test_each_command_is_answered_before_clients_repeat_it(node):
@@ -146,6 +153,7 @@ async def test_each_command_is_answered_before_clients_repeat_it(node):
             await trio.sleep(1.1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatch):
     def slowly(self, node, transaction, run=_Term._run):
@@ -171,6 +179,7 @@ async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatc
         assert counted(cluster, "takeovers_total") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_old", [False, True])
 @virtual()
 async def test_sleeping_pops_ask_again_only_at_a_leader_that_knows_no_probes(monkeypatch, is_old):
@@ -188,6 +197,7 @@ async def test_sleeping_pops_ask_again_only_at_a_leader_that_knows_no_probes(mon
         assert len(runs) == (5 if is_old else 1)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pop", "push"), [("BLPOP q 0", "RPUSH q a"), ("XREAD BLOCK 0 STREAMS q 0", "XADD q * f v")]
 )

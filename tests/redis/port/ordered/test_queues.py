@@ -24,6 +24,7 @@ async def listed(cluster, *fields):
     return [(row["key"].removeprefix("redis-db16:"), *map(row.get, fields)) for row in rows]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_top_shows_length_workers_of_all_nodes_and_leader():
     async with ordered() as (cluster, connect):
@@ -43,6 +44,7 @@ async def test_top_shows_length_workers_of_all_nodes_and_leader():
     assert "\x1b[2J" not in text
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_trend_is_known_at_the_first_look():
     async with ordered(1) as (cluster, connect):
@@ -62,6 +64,7 @@ async def test_the_trend_is_known_at_the_first_look():
         assert await listed(cluster, "length") == [("down", 0), ("up", 0)]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writes_nothing():
     async with ordered() as (cluster, connect):
@@ -104,6 +107,7 @@ async def test_series_are_few_and_name_only_keys_that_the_identity_may_read(monk
         assert await series(UNRESTRICTED) == [r'"own\"\n"} 2']
 
 
+@pytest.mark.slow
 @virtual()
 async def test_metrics_are_served_without_a_majority():
     async with ordered() as (cluster, connect):
@@ -115,6 +119,7 @@ async def test_metrics_are_served_without_a_majority():
     assert text.endswith("# no queues: Timeout\n")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_hot_and_large_keys_are_those_of_clients():
     async with ordered(1) as (cluster, connect):

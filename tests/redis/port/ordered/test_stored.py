@@ -2,6 +2,7 @@
 
 from pathlib import Path
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -24,6 +25,7 @@ ANSWERS = {
 }
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_stored_database_opens_whole():
     async with empty_cluster() as cluster, cluster.redis_link("c1", tuple) as link:

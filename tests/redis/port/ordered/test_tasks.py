@@ -43,6 +43,7 @@ def test_other_elements_are_no_tasks(element):
     assert not tag_of([b"rpush", b"q", element])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pop", POPS)
 @virtual()
 async def test_a_task_comes_back_until_its_slow_worker_records_it(pop):
@@ -55,6 +56,7 @@ async def test_a_task_comes_back_until_its_slow_worker_records_it(pop):
         assert await say(other, *RECORD, "LLEN q") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pop", POPS)
 @virtual()
 async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on(pop):
@@ -104,6 +106,7 @@ async def test_a_task_comes_back_if_its_record_is_too_large_but_not_for_other_co
         assert await returned(worker) == left
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.parametrize("case", ["elsewhere", "copies", "unrecorded"])
 @virtual()
@@ -121,6 +124,7 @@ async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
         assert await returned(other) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("closes", [False, True])
 @pytest.mark.parametrize("fault", ["none", "lost notice", "dead", "long away"])
 @pytest.mark.parametrize("is_new_list", [False, True])
@@ -146,6 +150,7 @@ async def test_an_unrecorded_first_task_comes_back_unless_all_nodes_are_well(
         assert await returned(await connect("n3")) == (fault != "none")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("records", "left"), [(1, 1), (2, 0)])
 @virtual()
 async def test_copies_of_a_task_in_two_queues_need_two_records(records, left):
@@ -158,6 +163,7 @@ async def test_copies_of_a_task_in_two_queues_need_two_records(records, left):
         assert (await returned(other), await say(other, "LLEN copy")) == (left, left)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n3"])
 @virtual()
 async def test_a_clean_restart_brings_back_no_task_of_a_program_that_records_none(node):
@@ -173,6 +179,7 @@ async def test_a_clean_restart_brings_back_no_task_of_a_program_that_records_non
         assert await returned(await connect("n2")) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("was_recorded", [False, True])
 @virtual()
 async def test_only_the_last_task_returns_if_its_worker_leaves_as_a_node_crashes(was_recorded):
@@ -197,6 +204,7 @@ async def test_pops_that_could_lose_a_task_are_counted(which, count):
         assert counted(cluster, "unprotected_pops_total") == count
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_member_comes_back_with_its_score():
     async with ordered(resp_redeliver="all") as (cluster, connect):

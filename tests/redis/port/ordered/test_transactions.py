@@ -11,6 +11,7 @@ from tests.redis.port.ordered.kit import ask, counted, ordered
 from tests.redis.port.ports import say
 
 
+@pytest.mark.slow
 @virtual()
 async def test_all_nodes_see_one_database_and_no_other_has_its_keys():
     async with ordered() as (cluster, connect):
@@ -77,6 +78,7 @@ async def test_a_transaction_stays_in_its_database(lines):
         assert [await say(link, f"SELECT {each}", "DBSIZE") for each in (0, 16, 17)] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pipeline_keeps_its_order_around_refused_commands_and_needs_few_commits():
     async with ordered() as (cluster, connect):
@@ -89,6 +91,7 @@ async def test_a_pipeline_keeps_its_order_around_refused_commands_and_needs_few_
         assert counted(cluster, "commits_total") - before < 40
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_script_uses_any_keys_and_publishes_once_after_its_commit():
     async with ordered() as (_, connect):
@@ -126,6 +129,7 @@ async def test_a_script_may_have_more_commands_than_one_on_a_single_key():
         assert await say(link, "GET n") == "4001"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_values_and_answers_may_be_larger_than_a_frame_and_the_register():
     async with ordered(value_max_bytes=30_000, frame_max_bytes=65_536) as (cluster, connect):
@@ -180,6 +184,7 @@ async def test_a_script_that_meets_a_limit_does_nothing(rest, limit):
         assert await say(link, "LLEN q") == 0  # as in Redis
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
 @pytest.mark.parametrize("selected", [0, 16])
 @virtual()

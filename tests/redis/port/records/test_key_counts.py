@@ -40,6 +40,7 @@ def change_counts(say, change):
     say.services.store.ask = changed
 
 
+@pytest.mark.slow
 @virtual()
 async def test_only_the_keys_that_a_client_sees_count_and_none_is_listed(monkeypatch):
     monkeypatch.setattr(counting, "COUNT_LOOKED_MAX", 400)
@@ -59,6 +60,7 @@ async def test_only_the_keys_that_a_client_sees_count_and_none_is_listed(monkeyp
         assert not listed
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_that_have_missed_writes_and_deletes_change_nothing():
     async with redis_cluster(3) as cluster:

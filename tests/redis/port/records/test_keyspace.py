@@ -21,6 +21,7 @@ def note_pages(say):
     return lengths
 
 
+@pytest.mark.slow
 @virtual()
 async def test_owners_send_only_keys_that_begin_like_the_pattern():
     async with redis_cluster(2) as cluster:
@@ -42,6 +43,7 @@ async def test_owners_send_only_keys_that_begin_like_the_pattern():
             assert await say("KEYS", pattern) == keys
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("limit", ["", "LONG_PAGE_KEYS_MAX", "LONG_PAGE_BYTES_MAX", "frames"])
 @virtual()
 async def test_pages_are_long_unless_a_limit_forbids_it(monkeypatch, limit):

@@ -177,6 +177,7 @@ async def test_a_reply_leaves_out_large_records_not_small_ones():
         assert await requests_at(cluster, "n2") == before, "this node reads the rest, too"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_only_the_values_without_room_are_refused():
     options = {"memory_max_bytes": 1_000_000, "value_max_bytes": 60_000, "eviction": "none"}

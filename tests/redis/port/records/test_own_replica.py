@@ -54,6 +54,7 @@ async def test_the_connection_or_the_option_chooses(level):
         assert " flags=r " in await say(link, "CLIENT INFO")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_own_reads_need_no_request_and_no_other_node():
     async with ports() as (cluster, connect):
@@ -102,6 +103,7 @@ async def test_a_write_that_the_own_replica_has_missed_is_seen(monkeypatch, befo
         assert await say(link, "GET k") == after
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_without_a_replica_that_votes_asks_a_quorum():
     async with ports(5) as (cluster, connect):
@@ -117,6 +119,7 @@ async def test_a_node_without_a_replica_that_votes_asks_a_quorum():
         assert own_reads(cluster, "no_copy") == 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_reads_at_level_one_see_what_the_first_owner_has_executed():
     """The own replica lacks one of the keys, so other owners may be asked for both."""
@@ -130,6 +133,7 @@ async def test_reads_at_level_one_see_what_the_first_owner_has_executed():
             assert await say(link, f"MGET {near} {far}") == [str(count), None]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
     async with ports() as (cluster, connect):
@@ -145,6 +149,7 @@ async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
         assert not await is_own(cluster, link, f"GET {key}")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_connections_from_before_too_many_missed_writes_wait_for_a_check(monkeypatch):
     monkeypatch.setattr(own_replica, "UNSURE_MAX", 5)

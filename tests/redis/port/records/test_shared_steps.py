@@ -1,5 +1,6 @@
 """Commands of several clients on one key share the steps of its coordinator."""
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -75,6 +76,7 @@ async def test_those_who_joined_a_client_that_is_interrupted(monkeypatch):
         assert not shared._next
 
 
+@pytest.mark.slow
 @virtual()
 async def test_many_clients_count_with_few_requests():
     async with redis_cluster(3) as cluster:

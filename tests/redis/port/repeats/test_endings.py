@@ -33,6 +33,7 @@ async def answers_to_the_end(client):
     return answers
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("database", "leader"), [(0, "n1"), (16, "n1"), (16, "n2")])
 @virtual()
 async def test_a_stop_answers_exactly_the_commands_of_a_shared_connection_that_it_executes(

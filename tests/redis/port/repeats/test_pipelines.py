@@ -2,6 +2,7 @@
 
 from unittest.mock import patch
 
+import pytest
 import trio
 
 from actors.testing import virtual
@@ -33,6 +34,7 @@ def codes_in(answers):
     return {each.code for each in answers if isinstance(each, Problem)}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_key_without_a_majority_invites_a_repeat_only_if_nothing_is_written():
     async with redis_cluster(5) as cluster:

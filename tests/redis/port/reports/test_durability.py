@@ -41,6 +41,7 @@ async def test_wait_counts_the_copies_that_each_write_needs(nodes, level, at_res
             assert "appendonly is disabled" in await say("WAITAOF 1 0 0")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_waitaof_waits_for_the_disks():
     async with redis_cluster(3, data_dir="disk", fsync_interval_s=4.0) as cluster:
@@ -58,6 +59,7 @@ async def test_waitaof_waits_for_the_disks():
             assert await say("WAITAOF 1 1 5000") == known
 
 
+@pytest.mark.slow
 @virtual()
 async def test_waitaof_at_the_ordered_port_needs_no_further_sync():
     options = {"data_dir": "disk", "fsync_interval_s": 60.0, **ORDERED_PORT}

@@ -146,6 +146,7 @@ async def test_a_leader_of_an_earlier_release_refuses_a_new_command(monkeypatch)
         assert cluster.logged("SETBIT of talker1", "does not know the command")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_outages_do_not_count():
     async with redis_cluster(3) as cluster:
