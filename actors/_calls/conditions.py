@@ -17,11 +17,13 @@ DELAYS: Final = {
     "fault": "injected faults took up to {}",
     "request": "requests took up to {} there",
 }
+WHOLE_MS_FROM_S: Final = 0.01
 
 
 def milliseconds(seconds: float) -> str:
     """Format a duration with the digits that matter."""
-    return f"{seconds * 1000:.{0 if seconds >= 0.01 else 1}f} ms"  # noqa: PLR2004
+    decimals = 0 if seconds >= WHOLE_MS_FROM_S else 1
+    return f"{seconds * 1000:.{decimals}f} ms"
 
 
 def _covered_s(notes: Iterable[CallEvent], begin_s: float, end_s: float) -> float:
@@ -94,9 +96,10 @@ class PlaceConditions:
         With `of_requests`, the requests that it has coordinated count, too.
         """
         notes = self._during(place, "Watched", begin_s, end_s)
-        told = " ".join(each.record.outcome for each in notes)
+        outcomes = " ".join(each.record.outcome for each in notes)
         for name, text in DELAYS.items():
-            took_s = max(map(int, re.findall(rf"\b{name}=(\d{{1,12}})", told)), default=0) / 1000
+            delays_ms = re.findall(rf"\b{name}=(\d{{1,12}})", outcomes)
+            took_s = max(map(int, delays_ms), default=0) / 1000
             if took_s >= MOST * (end_s - begin_s) and (of_requests or name != "request"):
                 return text.format(milliseconds(took_s))
         return ""

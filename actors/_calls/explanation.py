@@ -73,7 +73,8 @@ def fault_text(fault: CallEvent, length: str = "") -> str:
 
 def has_no_cause(part: str) -> bool:
     """Whether a part of an explanation only says where the time has passed."""
-    return part.rpartition(": ")[2].startswith((INSIDE, ROUND_TRIP, NOT_SENT))
+    _, _, why = part.rpartition(": ")
+    return why.startswith((INSIDE, ROUND_TRIP, NOT_SENT))
 
 
 def explain(call: CallStructure) -> str:
@@ -89,12 +90,13 @@ def explain(call: CallStructure) -> str:
 
 
 def _where_time_went(call: CallStructure) -> str:
+    """Describe the longest waits of a call. Moments with the same causes make up one part."""
     path = _CriticalPath(call)
     seconds: dict[tuple[tuple[str, str], ...], float] = defaultdict(float)
     frames: dict[object, set[_Blame]] = defaultdict(set)
     for begin_s, end_s in itertools.pairwise(sorted(path.moments)):
         if blames := path.at_work(call.roots[0], (begin_s + end_s) / 2, set()):
-            part = tuple(sorted({each[:2] for each in blames}))
+            part = tuple(sorted({(blame.whom, blame.why) for blame in blames}))
             seconds[part] += end_s - begin_s
             frames[part].update(each for each in blames if each.frame)
     rest_s = total_s = sum(seconds.values())
@@ -103,15 +105,7 @@ def _where_time_went(call: CallStructure) -> str:
         if texts and seconds[part] < SHARE_MIN * total_s:
             break
         rest_s -= seconds[part]
-        causes = []
-        for why in dict.fromkeys(why for _, why in part):
-            whom = " and ".join(name for name, its in part if its == why)
-            count = sum(each.why == why for each in frames[part])
-            counted = f"{count} frame{'s' * (count > 1)} {why}" if count else why
-            if seconds[part] >= QUICK_S and has_no_cause(why):
-                counted += f" {UNKNOWN}"
-            causes.append(f"{whom}: {counted}" if why else whom)
-        texts.append(f"{milliseconds(seconds[part])} for {', and for '.join(causes)}")
+        texts.append(_part_text(part, seconds[part], frames[part]))
     if rest_s > SHARE_MIN * total_s:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
     line = f"waited {'; '.join(texts)}" if texts else "ended at once"
@@ -119,11 +113,32 @@ def _where_time_went(call: CallStructure) -> str:
     return size + line
 
 
+def _part_text(part: tuple[tuple[str, str], ...], took_s: float, lost_frames: set[_Blame]) -> str:
+    """Describe one part of a call's time, given as pairs of whom it waited for, and why."""
+    names_by_reason: dict[str, list[str]] = defaultdict(list)
+    for name, why in part:
+        names_by_reason[why].append(name)
+    causes = []
+    for why, names in names_by_reason.items():
+        whom = " and ".join(names)
+        count = sum(each.why == why for each in lost_frames)
+        noun = "frame" if count == 1 else "frames"
+        reason = f"{count} {noun} {why}" if count else why
+        if took_s >= QUICK_S and has_no_cause(why):
+            reason += f" {UNKNOWN}"
+        causes.append(f"{whom}: {reason}" if why else whom)
+    return f"{milliseconds(took_s)} for {', and for '.join(causes)}"
+
+
 def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
     """Name a long stall that a port cannot time, or that may lie behind a wait for other calls."""
     is_at_node = end.record.actor.startswith("/")
-    is_behind = any(it.record.kind == "wait" and it.record.type not in WAITS for it in call.events)
-    stalls = [it for it in call.holds if it.record.type == "Stall" and not it.record.chain_id]
+    is_behind = any(
+        event.record.kind == "wait" and event.record.type not in WAITS for event in call.events
+    )
+    stalls = [
+        event for event in call.holds if event.record.type == "Stall" and not event.record.chain_id
+    ]
     for stall in sorted(stalls, key=lambda each: -each.record.took):
         if stall.record.took < max(WAY_MIN_S, end.record.took / 2) or f"{stall.place}: it " in line:
             continue
@@ -141,9 +156,13 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
 
 def _meanwhile(call: CallStructure, end: CallEvent, line: str) -> str:
     """Name the faults around a failed call: nodes send nothing to owners that they cannot reach."""
-    places, faults = {each.place for each in call.works.values()}, {}
-    for hold in call.holds if end.record.outcome in {"timeout", "unavailable"} else ():
-        if not _covers(hold, end.end_s) or (text := fault_text(hold)) in line:
+    if end.record.outcome not in {"timeout", "unavailable"}:
+        return ""
+    places = {each.place for each in call.works.values()}
+    faults = {}
+    for hold in call.holds:
+        text = fault_text(hold)
+        if not _covers(hold, end.end_s) or text in line:
             continue
         if text.startswith(HALTS):
             faults[text] = f"{hold.place} was {text}"
@@ -168,53 +187,68 @@ def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
 
 def _legs(work: PlaceWork) -> Iterator[_Leg]:
     """Yield the critical path through the work of one place; of two legs, the first one counts."""
-    waits = [_Leg(it.begin_s, it.end_s, (), it) for it in work.events if it.record.kind == "wait"]
+    waits = [
+        _Leg(event.begin_s, event.end_s, (), event)
+        for event in work.events
+        if event.record.kind == "wait"
+    ]
     trips = [trip for each in work.exchanges.values() for trip in _trips(each)]
-    spans = [(it.begin_s, it.end_s, it.record.outcome == "ok") for it in work.events if it.is_end]
+    spans = [
+        (event.begin_s, event.end_s, event.record.outcome == "ok")
+        for event in work.events
+        if event.is_end
+    ]
     has_end = bool(spans)  # without it, a gap may lie between two executions of a repeated request
     if trips and not has_end:
         spans = [(work.begin_s, max(each.end_s for each in trips + waits), False)]
     for begin_s, end_s, is_ok in spans:
-        at_s, prompt_s = end_s, math.inf if is_ok else PROMPT_S
-        while at_s > begin_s + SAME_S:
-            leg = _leg_before(at_s, [it for it in trips + waits if it.end_s > begin_s], prompt_s)
+        legs = [leg for leg in trips + waits if leg.end_s > begin_s]
+        prompt_s = math.inf if is_ok else PROMPT_S
+        at_s = end_s
+        while at_s > begin_s + SAME_S:  # walk back from the end
+            leg = _leg_before(at_s, legs, prompt_s)
             if has_end or leg.exchanges or leg.wait:
                 yield leg._replace(begin_s=max(begin_s, leg.begin_s))
             at_s = leg.begin_s
-            is_new_round = any(
-                each.sends[0].record.kind == "note"
-                and not any(
-                    it.exchanges[0].id == each.id and it.begin_s < at_s - PROMPT_S for it in trips
-                )
-                for each in leg.exchanges
-            )
+            is_new_round = any(_begins_round(each, trips, at_s) for each in leg.exchanges)
             prompt_s = NEXT_ROUND_S if is_new_round else PROMPT_S
     yield from waits
+
+
+def _begins_round(exchange: PeerExchange, trips: list[_Leg], at_s: float) -> bool:
+    """Whether a node sends this request for the first time at about this moment."""
+    if exchange.sends[0].record.kind != "note":
+        return False
+    same_request = (trip for trip in trips if trip.exchanges[0].id == exchange.id)
+    return not any(trip.begin_s < at_s - PROMPT_S for trip in same_request)
 
 
 def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
     """Return what a place waited for until it took a step."""
     begun = [each for each in legs if each.begin_s < at_s - SAME_S]
-    last = max(begun, key=lambda each: each.begin_s, default=_Leg(-math.inf, -math.inf))
+    no_leg = _Leg(-math.inf, -math.inf)
+    newest = max(begun, key=lambda leg: leg.begin_s, default=no_leg)
     ended = [each for each in begun if each.end_s <= at_s + SAME_S]
-    done = max(ended, key=lambda it: (it.end_s, it.begin_s), default=_Leg(-math.inf, -math.inf))
-    if done.end_s >= at_s - SAME_S:
-        return done
+    last_ended = max(ended, key=lambda leg: (leg.end_s, leg.begin_s), default=no_leg)
+    if last_ended.end_s >= at_s - SAME_S:
+        return last_ended
     # Stragglers of earlier rounds hold up nothing.
     unanswered = [
         each
         for each in begun
         if each.end_s > at_s
         and each.exchanges
-        and last.exchanges
-        and (each.exchanges[0].id == last.exchanges[0].id or each.begin_s > last.begin_s - SAME_S)
+        and newest.exchanges
+        and (
+            each.exchanges[0].id == newest.exchanges[0].id or each.begin_s > newest.begin_s - SAME_S
+        )
     ]
-    if unanswered and (done.end_s <= last.begin_s or at_s - done.end_s > prompt_s):
+    if unanswered and (last_ended.end_s <= newest.begin_s or at_s - last_ended.end_s > prompt_s):
         exchanges = tuple(each.exchanges[0] for each in unanswered)
         return _Leg(max(each.begin_s for each in unanswered), at_s, exchanges)
-    if last.wait and last.end_s > at_s:
-        return last._replace(end_s=at_s)
-    return _Leg(done.end_s, at_s)
+    if newest.wait and newest.end_s > at_s:
+        return newest._replace(end_s=at_s)
+    return _Leg(last_ended.end_s, at_s)
 
 
 class _CriticalPath:
@@ -241,6 +275,7 @@ class _CriticalPath:
     def _in_leg(
         self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]
     ) -> list[_Blame]:
+        """Return whom a place waited for at one moment of a leg, and why."""
         if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
             return [_Blame(work.place, "its own program was blocked or busy")]
         if why := self._held(work.place, at_s, leg.end_s):
@@ -248,23 +283,27 @@ class _CriticalPath:
         if leg.wait:
             reason = leg.wait.record.type
             faults = [
-                it
-                for it in self._holds_at(work.place, at_s)
-                if it.record.outcome.startswith(f"{reason}: ")
+                fault
+                for fault in self._holds_at(work.place, at_s)
+                if fault.record.outcome.startswith(f"{reason}: ")
             ]
             whom = WAITS[reason].format(work.place) if reason in WAITS else reason
-            return [_Blame(whom + "".join(fault_text(it).removeprefix(reason) for it in faults))]
+            return [
+                _Blame(whom + "".join(fault_text(fault).removeprefix(reason) for fault in faults))
+            ]
         blames = []
-        for each in leg.exchanges:
+        for exchange in leg.exchanges:
             # While the answer is under way, work on a repeat of the request holds up nothing.
             is_answered = any(
-                _covers(it, at_s)
-                and it.place.startswith(f"{each.peer}>")
-                and abs(leg.end_s - it.end_s) < NEXT_ROUND_S
-                for it in each.faults
+                _covers(fault, at_s)
+                and fault.place.startswith(f"{exchange.peer}>")
+                and abs(leg.end_s - fault.end_s) < NEXT_ROUND_S
+                for fault in exchange.faults
             )
-            inner = not is_answered and each.work and self.at_work(each.work, at_s, seen)
-            blames += inner or [self._on_the_way(each, at_s, leg)]
+            at_peer = []
+            if exchange.work and not is_answered:
+                at_peer = self.at_work(exchange.work, at_s, seen)
+            blames += at_peer or [self._on_the_way(exchange, at_s, leg)]
         busy = self._conditions.busy(work.place, leg.begin_s, leg.end_s)
         return blames or [_Blame(work.place, busy or _why_no_request(work, at_s))]
 
@@ -290,15 +329,16 @@ class _CriticalPath:
         sent_s = max(each.end_s for each in exchange.sends if each.end_s <= at_s)
         if lost and lost[-1].begin_s >= sent_s - PROMPT_S:
             return _Blame(peer, fault_text(lost[-1]), lost[-1])
-        is_overdue = min([until_s, *served]) > max(at_s, exchange.sends[0].end_s + SILENCE_S)
+        due_s = exchange.sends[0].end_s + SILENCE_S
+        is_overdue = min([until_s, *served]) > max(at_s, due_s)
         conditions = self._conditions
         if why := self._held(peer, at_s, served_s) or conditions.busy(peer, leg.begin_s, until_s):
             return _Blame(peer, why)
         if conditions.is_watched(peer, leg.begin_s, until_s):
             stall = conditions.stall_after(peer, at_s, served_s)
             return _Blame(peer, stall) if stall else self._by_exclusion(exchange, leg)
-        silent = is_overdue and self._silent(peer, exchange.sends[0].end_s + SILENCE_S, served_s)
-        return _Blame(peer, silent or _why_unknown(exchange))
+        silence = self._silent(peer, due_s, served_s) if is_overdue else ""
+        return _Blame(peer, silence or _why_unknown(exchange))
 
     def _by_exclusion(self, exchange: PeerExchange, leg: _Leg) -> _Blame:
         """Blame the way to a watched peer, if neither end has had a delay that is long enough."""
@@ -334,17 +374,19 @@ class _CriticalPath:
         holds = self._holds_at(place, at_s, until_s)
         halts = [fault_text(each) for each in holds if each.record.outcome.startswith(HALTS)]
         stalls = [
-            self._conditions.stalled(it)
-            for it in holds
-            if it.record.type == "Stall" and not it.record.chain_id
+            self._conditions.stalled(hold)
+            for hold in holds
+            if hold.record.type == "Stall" and not hold.record.chain_id
         ]
         queues = [each.record.actor for each in holds if each.record.kind == "deliver"]
         frozen = [
-            f"{it.record.actor} {fault_text(it)}"
-            for it in holds
-            if it.record.kind == "fault" and it.record.actor in queues
+            f"{hold.record.actor} {fault_text(hold)}"
+            for hold in holds
+            if hold.record.kind == "fault" and hold.record.actor in queues
         ]
-        return [*halts, *stalls, *frozen, *(f"in the mailbox of {each}" for each in queues), ""][0]
+        queued = [f"in the mailbox of {actor}" for actor in queues]
+        reasons = halts + stalls + frozen + queued
+        return reasons[0] if reasons else ""
 
     def _silent(self, place: str, at_s: float, until_s: float) -> str:
         """Describe a gap in the trace of a node. Its timers show only the last part of a stall."""
@@ -365,11 +407,15 @@ def _contended_until(work: PlaceWork) -> float:
 
 
 def _why_no_request(work: PlaceWork, at_s: float) -> str:
-    if any(each.record.actor == work.place for each in work.events):  # a client
+    """Explain a moment in which a place waited for no peer."""
+    is_client = any(each.record.actor == work.place for each in work.events)
+    if is_client:
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
             return NOT_SENT
         return "no request was under way"
-    has_begin = any(it.record.kind == "call" or it.record.type in REQUESTS for it in work.events)
+    has_begin = any(
+        event.record.kind == "call" or event.record.type in REQUESTS for event in work.events
+    )
     return INSIDE if has_begin else MISSING
 
 

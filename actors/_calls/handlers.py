@@ -5,7 +5,6 @@ Only ids decide what belongs to it, never nearness in time. A message counts if 
 """
 
 import itertools
-import math
 from collections import OrderedDict
 from collections.abc import Iterable
 from typing import Final
@@ -32,7 +31,7 @@ from actors._fields import (
     is_end,
     subject_of,
 )
-from actors._trace_files.entries import Entry
+from actors._trace_files.entries import RECORD, Entry
 from actors._trace_files.writer import DROPPED
 
 PASSES_MAX: Final = 20
@@ -150,18 +149,21 @@ class _Crossings:
         self._arrived: Final[dict[tuple[int, str, str], tuple[float, str]]] = {}
 
     def add(self, entry: Entry, place: str) -> None:
-        record = entry[2]
+        """Keep the earliest time at which a message was sent, or arrived, between two places."""
+        record = entry[RECORD]
         kind = record[KIND]
-        own = place if kind in HOP_KINDS or record[ACTOR].startswith("/") else _CLIENT
+        here = place if kind in HOP_KINDS or record[ACTOR].startswith("/") else _CLIENT
         if kind in {"carry", "attempt"}:
             times = self._sent
-            way = record[MESSAGE_ID] or record[CAUSE_ID], own, record[OUTCOME]
+            way = record[MESSAGE_ID] or record[CAUSE_ID], here, record[OUTCOME]
         elif kind in {"read", "answer"} and record[TYPE] != "lost":
             times = self._arrived
-            way = record[CAUSE_ID], record[OUTCOME], own
+            way = record[CAUSE_ID], record[OUTCOME], here
         else:
             return
-        times[way] = min(times.get(way, (math.inf, place)), (span_of(entry)[0], place))
+        begin_s, _ = span_of(entry)
+        sighting = (begin_s, place)
+        times[way] = min(times.get(way, sighting), sighting)
 
     def shifts(self) -> dict[str, float]:
         """Return the least delay for each clock by which nothing arrives before it has left."""
@@ -235,10 +237,11 @@ class _Search:
     def _on_work(self, entry: Entry, delivery: Entry) -> None:
         """Add the handler that made a record, and a reader that could not tell its subject."""
         _, node, record = entry
-        if record[SEQ] < delivery[2][SEQ]:
+        if record[SEQ] < delivery[RECORD][SEQ]:
             return  # a sampled file gets the records of a slow call later
-        reading = self._unclaimed.pop(delivery[2][MESSAGE_ID], None)
-        if reading and delivery[2][MESSAGE_ID] not in self._messages:
+        message_id = delivery[RECORD][MESSAGE_ID]
+        reading = self._unclaimed.pop(message_id, None)
+        if reading and message_id not in self._messages:
             wall_s, _, hop = reading
             claimed = *hop[:CAUSE_ID], record[CAUSE_ID], 0, record[TYPE], *hop[QUEUE_LEN:]
             self._add(_step_of_reader((wall_s, node, claimed)))
@@ -252,7 +255,7 @@ class _Search:
 
     def _on_call(self, entry: Entry, place: str) -> None:
         """Add the begin and the end of the call, once: a client may have told several nodes."""
-        record = entry[2]
+        record = entry[RECORD]
         if self._has_caller:
             return
         self._has_caller = True

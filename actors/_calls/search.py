@@ -29,7 +29,7 @@ from actors._fields import (
     is_hold,
 )
 from actors._trace import TraceLog
-from actors._trace_files.entries import Entry, Filter, entries_of
+from actors._trace_files.entries import RECORD, Entry, Filter, entries_of
 from actors._trace_files.reader import TraceReader
 
 Source: TypeAlias = Callable[[], Iterable[Entry]]
@@ -63,7 +63,8 @@ def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
     for entry in entries:
         wall_s, node, record = entry
         if record[KIND] not in {"send", "timer"}:  # which go on in a simulated pause
-            if (gap_s := wall_s - last_s) >= SILENCE_S and record[ACTOR].startswith("/"):
+            gap_s = wall_s - last_s
+            if gap_s >= SILENCE_S and record[ACTOR].startswith("/"):
                 silence = *record[:2], "note", "", 0, 0, 0, 0, "Silence", 0, 0, gap_s, "", 0
                 yield wall_s, node, silence
             last_s = wall_s
@@ -101,12 +102,13 @@ def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
 
 def holds_between(source: Source, first_s: float, last_s: float) -> list[Entry]:
     """Return the holds around a time on the wall clock."""
-    holds = (each for each in source() if is_hold(each[2]))
+    holds = (each for each in source() if is_hold(each[RECORD]))
     return [each for each in holds if _is_near(span_of(each), first_s, last_s)]
 
 
 def _is_near(span: tuple[float, float], first_s: float, last_s: float) -> bool:
-    return span[0] < last_s + AROUND_S and span[1] > first_s - AROUND_S
+    begin_s, end_s = span
+    return begin_s < last_s + AROUND_S and end_s > first_s - AROUND_S
 
 
 @attrs.define(eq=False)
@@ -119,22 +121,31 @@ class CallRecords:
 
 
 def records_of(source: Source, chains: Iterable[int]) -> dict[int, CallRecords]:
-    """Return the records of each of these calls."""
+    """Return the records of each of these calls.
+
+    Records name further requests of their call, so the source is read until a pass finds no more.
+    """
     found = {chain: CallRecords() for chain in chains}
     calls_by_id = {chain: {chain} for chain in found}
     spans: dict[int, tuple[float, float]] = {}
-    for _ in range(PASSES_MAX if found else 0):
+    if not found:
+        return found
+    for _ in range(PASSES_MAX):
         found = {chain: CallRecords() for chain in found}
         _read(source(), calls_by_id, spans, found)
-        known = sum(map(len, calls_by_id.values())), dict(spans)
+        links_before = sum(map(len, calls_by_id.values()))
+        spans_before = dict(spans)
         for chain, records in found.items():
             for entry in records.entries:
-                if (record := entry[2])[KIND] in OF_CALLS:
-                    times = *span_of(entry), *spans.get(chain, ())
-                    spans[chain] = min(times), max(times)
-                    if link := record[MESSAGE_ID] or record[CAUSE_ID]:
-                        calls_by_id.setdefault(link, set()).add(chain)
-        if known == (sum(map(len, calls_by_id.values())), spans):
+                record = entry[RECORD]
+                if record[KIND] not in OF_CALLS:
+                    continue
+                times = *span_of(entry), *spans.get(chain, ())
+                spans[chain] = min(times), max(times)
+                if link := record[MESSAGE_ID] or record[CAUSE_ID]:
+                    calls_by_id.setdefault(link, set()).add(chain)
+        links = sum(map(len, calls_by_id.values()))
+        if links == links_before and spans == spans_before:
             break
     return found
 
@@ -145,21 +156,23 @@ def _read(
     spans: dict[int, tuple[float, float]],
     found: dict[int, CallRecords],
 ) -> None:
+    """Add to `found` the entries of each call, and the delays that were recorded near its span."""
     in_hand: dict[str, Entry] = {}  # by actor: the batch about whose requests it makes notes
     for entry in entries:
-        record = entry[2]
+        record = entry[RECORD]
         if record[KIND] in {"deliver", "handle"}:  # only the first has `waited`
             in_hand[record[ACTOR]] = entry
         if not record[CHAIN_ID] and record[KIND] not in OF_CALLS:
             continue
         for chain in calls_by_id.get(record[CHAIN_ID] or record[CAUSE_ID], ()):
-            records, batch = found[chain], in_hand.get(record[ACTOR])
+            records = found[chain]
+            batch = in_hand.get(record[ACTOR])
             if len(records.entries) >= RECORDS_MAX:
                 records.left_out += 1
                 continue
             records.entries.append(entry)
-            is_in_batch = batch and record[KIND] == "note" and batch[2][SEQ] < record[SEQ]
-            if batch and is_in_batch and batch[2][WAITED] >= MAILBOX_S:
+            is_in_batch = batch and record[KIND] == "note" and batch[RECORD][SEQ] < record[SEQ]
+            if batch and is_in_batch and batch[RECORD][WAITED] >= MAILBOX_S:
                 records.holds.append(batch)
         if is_hold(record):
             span = span_of(entry)
@@ -183,16 +196,29 @@ def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> 
                 blocked[record[CHAIN_ID]] = blocked.get(record[CHAIN_ID], 0.0) + record[TOOK]
             elif is_end(record):
                 took_s = record[TOOK] - blocked.pop(record[CHAIN_ID], 0.0)
-                if any(wanted.of_file(node, [record])) and not (failed and record[OUTCOME] == "ok"):
-                    yield span_of(entry)[1] if failed else took_s, entry
+                if failed and record[OUTCOME] == "ok":
+                    continue
+                if any(wanted.of_file(node, [record])):
+                    _, end_s = span_of(entry)
+                    rank = end_s if failed else took_s
+                    yield rank, entry
 
     worst: dict[int, Entry] = {}
     for _, end in heapq.nlargest(count + RECORDS_MAX, ranked()):
-        if end[2][KIND] == "call":
-            worst.pop(end[2][CHAIN_ID], None)
-        worst.setdefault(end[2][CHAIN_ID], end)
-    for _, _, record in source() if worst else ():
-        part = record[KIND] in LINKS and worst.get(record[MESSAGE_ID])
-        if part and (record[MESSAGE_ID] != record[CHAIN_ID] or part[2][KIND] != "call"):
-            del worst[record[MESSAGE_ID]]
+        if end[RECORD][KIND] == "call":
+            worst.pop(end[RECORD][CHAIN_ID], None)
+        worst.setdefault(end[RECORD][CHAIN_ID], end)
+    if worst:
+        _drop_parts_of_calls(worst, source())
     return list(worst.values())[:count]
+
+
+def _drop_parts_of_calls(ends: dict[int, Entry], entries: Iterable[Entry]) -> None:
+    """Remove from `ends`, which is by chain, the requests that were sent as a part of a call."""
+    for _, _, record in entries:
+        request = record[MESSAGE_ID]
+        if record[KIND] not in LINKS or request not in ends:
+            continue
+        is_call_itself = request == record[CHAIN_ID] and ends[request][RECORD][KIND] == "call"
+        if not is_call_itself:
+            del ends[request]

@@ -13,7 +13,7 @@ import attrs
 from actors._calls.search import OF_CALLS, CallRecords, span_of
 from actors._fields import KIND, REASON, TYPE, is_end, is_hold
 from actors._trace import TraceRecord
-from actors._trace_files.entries import Entry
+from actors._trace_files.entries import RECORD, Entry
 
 DEPTH_MAX: Final = 20
 STEP_S: Final = 0.005  # records of one place that are so close belong to one step
@@ -36,12 +36,16 @@ class CallEvent:
     @classmethod
     def of(cls, entry: Entry) -> "CallEvent":
         """Read an entry; a node also records for clients, and about the faults of others."""
-        node, record = entry[1], TraceRecord(*entry[2])
-        place = node if record.actor[:1] in {"", "/"} else record.actor
+        _, node, fields = entry
+        record = TraceRecord(*fields)
         if record.kind == "fault":
-            place = record.actor.removeprefix("/").partition("/")[0]
-        clock = node if record.kind == "fault" else place
-        return cls(record, place, clock, *span_of(entry), is_end(entry[2]))
+            place, _, _ = record.actor.removeprefix("/").partition("/")
+            clock = node
+        elif not record.actor or record.actor.startswith("/"):
+            place = clock = node
+        else:  # the name of a client
+            place = clock = record.actor
+        return cls(record, place, clock, *span_of(entry), is_end(fields))
 
 
 @attrs.define(eq=False)
@@ -92,12 +96,15 @@ class CallStructure:
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
-        steps = [it for it in records.entries if it[2][KIND] in OF_CALLS and not is_hold(it[2])]
-        events = [CallEvent.of(each) for each in steps if each[2][TYPE] != REASON]
-        reasons = [CallEvent.of(each) for each in steps if each[2][TYPE] == REASON]
+        steps = [
+            it for it in records.entries if it[RECORD][KIND] in OF_CALLS and not is_hold(it[RECORD])
+        ]
+        events = [CallEvent.of(each) for each in steps if each[RECORD][TYPE] != REASON]
+        reasons = [CallEvent.of(each) for each in steps if each[RECORD][TYPE] == REASON]
         events.sort(key=lambda each: each.end_s)
         ends = [each for each in events if each.is_end and each.record.chain_id == chain]
-        self.chain, self.left_out = chain, records.left_out
+        self.chain = chain
+        self.left_out = records.left_out
         self.end = max(
             ends, key=lambda end: (end.record.kind == "call", end.record.took), default=None
         )
@@ -106,7 +113,9 @@ class CallStructure:
             it.record.kind != "note" or it.record.type in REQUESTS for it in events
         )
         self.holds = [CallEvent.of(each) for each in dict.fromkeys(records.holds)]
-        self.decisions = [CallEvent.of(it) for it in records.entries if it[2][KIND] == "decision"]
+        self.decisions = [
+            CallEvent.of(it) for it in records.entries if it[RECORD][KIND] == "decision"
+        ]
         self.size_bytes = 0
         self.roots: list[PlaceWork] = []
         self.works: dict[tuple[int, str], PlaceWork] = {}
@@ -129,14 +138,21 @@ class CallStructure:
         for work in self.works.values():
             _date_end(work)
         self._align()
-        halts = [it for it in self.holds if it.record.outcome.startswith(HALTS)]
-        for each in self.exchanges:
-            sent_s = each.sends[0].end_s
-            until_s = [*each.answers, self.end or each.sends[-1]][0].end_s
-            each.halts = [
-                it
-                for it in halts
-                if it.place == each.peer and it.begin_s < until_s and it.end_s > sent_s
+        self._assign_halts()
+
+    def _assign_halts(self) -> None:
+        """Give each exchange the halts of its peer between the request and the first answer."""
+        halts = [hold for hold in self.holds if hold.record.outcome.startswith(HALTS)]
+        for exchange in self.exchanges:
+            sent_s = exchange.sends[0].end_s
+            if exchange.answers:
+                until_s = exchange.answers[0].end_s
+            else:
+                until_s = (self.end or exchange.sends[-1]).end_s
+            exchange.halts = [
+                halt
+                for halt in halts
+                if halt.place == exchange.peer and halt.begin_s < until_s and halt.end_s > sent_s
             ]
 
     @property
@@ -146,7 +162,9 @@ class CallStructure:
         return next((each.outcome for each in keys if each.chain_id == self.chain), "")
 
     def _sort_in(self, event: CallEvent) -> None:
-        record, end = event.record, self.end and self.end.record
+        """File an event under the faults, the answers, or the work of its place."""
+        record = event.record
+        end = self.end.record if self.end else None
         is_note = record.kind == "note"
         if record.kind == "fault":
             self._faults[record.cause_id].append(event)
@@ -172,19 +190,20 @@ class CallStructure:
             self._answers[record.message_id, event.place, event.place].append(event)
 
     def _connect(self, work: PlaceWork, depth: int) -> None:
+        """Link each request of a place to its answers, its faults and the peer's work on it."""
         self._seen.add(work)
         for key, exchange in work.exchanges.items():
             self.exchanges.append(exchange)
             ends = work.place, "clients"  # the faults of a real node do not tell clients apart
-            ways = [
-                way for it in ends for way in (f"{it}>{exchange.peer}", f"{exchange.peer}>{it}")
-            ]
+            ways = [f"{end}>{exchange.peer}" for end in ends]
+            ways += [f"{exchange.peer}>{end}" for end in ends]
             exchange.answers = self._answers[exchange.id, work.place, exchange.peer]
             exchange.faults = [each for each in self._faults[exchange.id] if each.place in ways]
-            if depth < DEPTH_MAX and (there := self.works.get(key)) and there is not work:
-                exchange.work = there
-                if there not in self._seen:
-                    self._connect(there, depth + 1)
+            peer_work = self.works.get(key)
+            if peer_work and peer_work is not work and depth < DEPTH_MAX:
+                exchange.work = peer_work
+                if peer_work not in self._seen:
+                    self._connect(peer_work, depth + 1)
 
     def _align(self) -> None:
         shifts: dict[str, float] = {}
@@ -205,18 +224,22 @@ class CallStructure:
 
     def _shift_bounds(self, peer: str, shifts: dict[str, float]) -> tuple[float, float]:
         """Return the least and the most by which the records of a peer may be moved."""
-        least_s = -math.inf
-        most_s = math.inf
-        for each in self.exchanges:
-            shift_s = shifts.get(each.sends[0].clock)
-            if each.peer != peer or shift_s is None or not (there := _times_at_peer(each)):
+        min_s = -math.inf
+        max_s = math.inf
+        for exchange in self.exchanges:
+            shift_s = shifts.get(exchange.sends[0].clock)
+            if exchange.peer != peer or shift_s is None:
                 continue
-            least_s = max(least_s, each.sends[0].end_s + shift_s - there[0])
-            if each.work:
-                least_s = max(least_s, _sent_s(each) + shift_s - self._arrived_s(each.work))
-            if each.answers and each.answers[-1].record.type != "lost":
-                most_s = min(most_s, each.answers[-1].end_s + shift_s - there[1])
-        return least_s, most_s
+            times = _times_at_peer(exchange)
+            if times is None:
+                continue
+            arrived_s, answered_s = times
+            min_s = max(min_s, exchange.sends[0].end_s + shift_s - arrived_s)
+            if exchange.work:
+                min_s = max(min_s, _sent_s(exchange) + shift_s - self._arrived_s(exchange.work))
+            if exchange.answers and exchange.answers[-1].record.type != "lost":
+                max_s = min(max_s, exchange.answers[-1].end_s + shift_s - answered_s)
+        return min_s, max_s
 
     def _arrived_s(self, work: PlaceWork) -> float:
         """Return when a request was put into the mailbox of a place, or else when it was read."""
@@ -233,8 +256,8 @@ def _reason_of(end: CallEvent | None, reasons: list[CallEvent]) -> str:
     if end is None or end.record.outcome == "ok" or not reasons:
         return ""
     caller = end.record.actor, end.record.chain_id
-    own = [each for each in reasons if (each.record.actor, each.record.chain_id) == caller]
-    return max(own or reasons, key=lambda each: each.end_s).record.outcome
+    of_caller = [each for each in reasons if (each.record.actor, each.record.chain_id) == caller]
+    return max(of_caller or reasons, key=lambda each: each.end_s).record.outcome
 
 
 def _sent_s(exchange: PeerExchange) -> float:
@@ -244,8 +267,10 @@ def _sent_s(exchange: PeerExchange) -> float:
         for each in exchange.faults
         if each.place.endswith(f">{exchange.peer}") and each.record.outcome.startswith("dropped")
     ]
-    times = [each.end_s for each in exchange.sends]
-    return next((at_s for at_s in times if all(abs(it - at_s) > STEP_S for it in drops)), times[0])
+    for send in exchange.sends:
+        if all(abs(dropped_s - send.end_s) > STEP_S for dropped_s in drops):
+            return send.end_s
+    return exchange.sends[0].end_s
 
 
 def _date_end(work: PlaceWork) -> None:
@@ -255,19 +280,22 @@ def _date_end(work: PlaceWork) -> None:
     if len(arrivals) != 1 or len(ends) != 1:
         return
     (end,) = ends
-    steps = [it for each in work.exchanges.values() for it in each.sends + each.answers]
-    earlier = [it.end_s for it in steps + work.events if it.record.seq < end.record.seq]
+    steps = [step for each in work.exchanges.values() for step in each.sends + each.answers]
+    earlier = [step.end_s for step in steps + work.events if step.record.seq < end.record.seq]
     end.end_s = min(end.end_s, max([arrivals[0].end_s + end.record.took, *earlier]))
     end.begin_s = min(end.begin_s, arrivals[0].end_s)
 
 
 def _times_at_peer(exchange: PeerExchange) -> tuple[float, float] | None:
     """Return when a request came and when its answer can have left, on the clock of the peer."""
-    marks = [each for each in exchange.faults if each.clock == exchange.peer]
-    spans = [(each.begin_s, each.end_s) for each in {it.place: it for it in marks[::-1]}.values()]
+    faults = [each for each in exchange.faults if each.clock == exchange.peer]
+    first_by_link = {fault.place: fault for fault in reversed(faults)}
+    spans = [(fault.begin_s, fault.end_s) for fault in first_by_link.values()]
     if exchange.work:
         spans.append((exchange.work.begin_s, _done_s(exchange.work)))
-    return (min(spans)[0], max(end_s for _, end_s in spans)) if spans else None
+    if not spans:
+        return None
+    return min(begin_s for begin_s, _ in spans), max(end_s for _, end_s in spans)
 
 
 def _done_s(work: PlaceWork) -> float:

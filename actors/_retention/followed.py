@@ -89,10 +89,13 @@ class FollowedRequests:
         if self._count + len(self._records) < self._sweep_at and now < self._swept_s + OPEN_S:
             return
         self._swept_s = now
-        recent = [item for item in self._open.items() if now - item[1][1] < OPEN_S]
-        self._open = dict(recent[-OPEN_MAX:])
+        recent = [request for request, (_, since_s) in self._open.items() if now - since_s < OPEN_S]
+        self._open = {request: self._open[request] for request in recent[-OPEN_MAX:]}
         senders = [sender for each in self._open for sender in self._senders.get(each, ())]
-        self._records = self._reached([*wanted, *senders, *(it for it, _ in self._open.values())])
+        open_chains = [chain for chain, _ in self._open.values()]
+        self._records = self._reached([*wanted, *senders, *open_chains])
         self._senders = {each: self._senders[each] for each in self._senders.keys() & self._records}
         self._count = sum(map(len, self._records.values()))
-        self._sweep_at = 3 * (self._count + len(self._records)) // 2 + CALL_RECORDS_MAX
+        size = self._count + len(self._records)
+        allowed_growth = size // 2 + CALL_RECORDS_MAX
+        self._sweep_at = size + allowed_growth

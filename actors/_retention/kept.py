@@ -168,21 +168,23 @@ class KeptCalls:
         return found
 
     def _keep(self, record: Record, took_s: float, chains: list[int]) -> None:
+        """Keep a record with those of its chains, if it is among the slowest or is a failure."""
         group = _group_of(record)
         if group == "hold" and record[TYPE] == "Watched":
             self._watched.add(record)
             return
-        if took_s >= SLOW_S and (name := _delay_name(record, group)):
+        name = _delay_name(record, group) if took_s >= SLOW_S else ""
+        if name:
             self._delays_s[name] = max(took_s, self._delays_s.get(name, 0.0))
         has_failed = is_end(record) and record[OUTCOME] != "ok"
-        takers = [each for each in self._longest[group] if each.takes(record[AT], took_s)]
-        if not (takers or has_failed or self.on_notable):
+        rankings = [each for each in self._longest[group] if each.takes(record[AT], took_s)]
+        if not (rankings or has_failed or self.on_notable):
             return
         records = sorted({record, *self._followed.records_of(chains)})
         if self.on_notable is not None:
             self.on_notable(records)
         data = _packed(records)
-        for each in takers:
+        for each in rankings:
             each.add(record[AT], took_s, data)
         if has_failed:
             self._failed.append(data)
@@ -200,13 +202,13 @@ class KeptCalls:
         unread = set(self._failed).union(
             *self._pinned.values(), *itertools.chain(*self._longest.values())
         )
-        for each in itertools.islice(ids, CALL_RECORDS_MAX):  # grows by the links that are found
-            pattern = msgpack.packb(each)
+        for chain in itertools.islice(ids, CALL_RECORDS_MAX):  # grows by the links that are found
+            pattern = msgpack.packb(chain)
             for data in [data for data in unread if pattern in data]:
                 unread.remove(data)
                 found.update(_unpacked(data))
-            own = (record for record in found if record[CHAIN_ID] == each)
-            ids += {record[MESSAGE_ID] or record[CAUSE_ID] for record in own} - {0, *ids}
+            of_chain = (record for record in found if record[CHAIN_ID] == chain)
+            ids += {record[MESSAGE_ID] or record[CAUSE_ID] for record in of_chain} - {0, *ids}
         return found
 
 

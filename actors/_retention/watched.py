@@ -41,7 +41,8 @@ class WatchedTimes:
 
 def _append(notes: deque[Record], note: Record, coarse_s: float) -> None:
     """Append a note, or join it to the last one if neither names a delay."""
-    if notes and not note[OUTCOME] and not (last := notes[-1])[OUTCOME]:
+    last = notes[-1] if notes else None
+    if last and not last[OUTCOME] and not note[OUTCOME]:
         added_s = note[AT] - last[AT]
         joined_s = last[TOOK] + added_s
         if added_s < note[TOOK] + GAP_S and (note[BYTES] == last[BYTES] or joined_s <= coarse_s):

@@ -7,17 +7,20 @@ on the records of each file before the files are merged, so that only what is sh
 import heapq
 from collections import deque
 from collections.abc import Iterable, Iterator
-from typing import TypeAlias
+from typing import Final, TypeAlias
 
 import attrs
 
 from actors._errors import TraceFormatError
-from actors._fields import ACTOR, CHAIN_ID, HOP_KINDS, KIND, MESSAGE_ID, TYPE
+from actors._fields import ACTOR, AT, CHAIN_ID, HOP_KINDS, KIND, MESSAGE_ID, TYPE
 from actors._trace import Record
 from actors._trace_files.reader import TraceReader
 
 Entry: TypeAlias = tuple[float, str, Record]
 """Wall-clock time by the anchor of the node, in seconds; the node; the record."""
+WALL_S: Final = 0
+RECORD: Final = 2
+"""Indexes into an entry."""
 
 
 @attrs.frozen(kw_only=True)
@@ -73,11 +76,13 @@ def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
     in_hand: dict[str, Record] = {}  # messages being handled, by actor, if not of this chain
     shown: dict[str, int] = {}  # the ids of those among them that are shown
     for record in records:
-        kind, actor = record[KIND], record[ACTOR]
+        kind = record[KIND]
+        actor = record[ACTOR]
         if record[CHAIN_ID] == chain:
             if kind == "deliver":
                 in_hand.pop(actor, None)
-            elif kind == "note" and (carrier := in_hand.pop(actor, None)) is not None:
+            elif kind == "note" and actor in in_hand:
+                carrier = in_hand.pop(actor)
                 shown[actor] = carrier[MESSAGE_ID]
                 yield carrier
             yield record
@@ -91,10 +96,11 @@ def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
 
 def entries_of(reader: TraceReader, wanted: Filter, errors: list[str]) -> Iterator[Entry]:
     """Yield the wanted entries of one file as far as it is good; add any error to `errors`."""
-    anchor_s, node = reader.header.anchor_s, reader.header.node
+    anchor_s = reader.header.anchor_s
+    node = reader.header.node
     try:
         for record in wanted.of_file(node, reader.raw()):
-            yield anchor_s + record[1], node, record
+            yield anchor_s + record[AT], node, record
     except (TraceFormatError, OSError) as error:
         errors.append(str(error))
 

@@ -14,6 +14,7 @@ import attrs
 import msgpack
 
 from actors._errors import TraceFormatError
+from actors._fields import AT, TOOK, WAITED
 from actors._trace import Record, TraceRecord
 from actors._trace_files.compression import Content, compression_of
 from actors._trace_files.writer import FORMAT, VERSION
@@ -171,7 +172,8 @@ class TraceReader:
 
     def raw(self) -> Iterator[Record]:
         """Yield the records as plain tuples, which is several times cheaper."""
-        decoder, read = self._decoder, self._content.read
+        decoder = self._decoder
+        read = self._content.read
         yield from decoder.records()
         while chunk := read(READ_BYTES):
             decoder.feed(chunk)
@@ -196,7 +198,9 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
             f"{name}: version {raw.get('version')!r:.20} of the format; this reads {VERSION}: "
             "use the release that wrote it"
         )
-    node, boot_id, anchor_s = raw.get("node"), raw.get("boot_id"), raw.get("anchor_s")
+    node = raw.get("node")
+    boot_id = raw.get("boot_id")
+    anchor_s = raw.get("anchor_s")
     if not (isinstance(node, str) and isinstance(boot_id, int) and isinstance(anchor_s, float)):
         raise TraceFormatError(f"{name}: the header lacks node, boot_id or anchor_s")
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
@@ -208,7 +212,7 @@ def _is_record(raw: Any) -> bool:
     return (
         raw.__class__ is tuple
         and tuple(map(type, raw)) in _TYPES
-        and -TIME_MAX_S < raw[1] < TIME_MAX_S
-        and -TIME_MAX_S < raw[10] < TIME_MAX_S
-        and -TIME_MAX_S < raw[11] < TIME_MAX_S
+        and -TIME_MAX_S < raw[AT] < TIME_MAX_S
+        and -TIME_MAX_S < raw[WAITED] < TIME_MAX_S
+        and -TIME_MAX_S < raw[TOOK] < TIME_MAX_S
     )

@@ -9,10 +9,9 @@ from actors._calls.explanation import explain, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
 from actors._fields import BYTES, CHAIN_ID, LEAVES_OUT, OUTCOME, TOOK, TYPE
-from actors._trace_files.entries import Filter
+from actors._trace_files.entries import RECORD, Filter
 from actors._trace_files.writer import DROPPED
-from actors._views.columns import aligned
-from actors._views.lines import as_json, printable, time_text
+from actors._views.lines import aligned, as_json, printable, time_text
 from actors._views.mermaid import Diagram
 from actors._views.sequence import ANSWERED, HANDLED, LOST
 
@@ -48,17 +47,18 @@ def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
 
 
 def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
+    """Return the steps of one place, with those of the peers that it asks one level deeper."""
     if work in seen:
         return []
     seen.add(work)
     key = "".join(f" {it.record.outcome!r}" for it in work.events if it.record.type == "Key")
-    first, steps, ends = [], [], []
+    first = []
+    steps = []
+    ends = []
     for event in work.events:
-        name, outcome, took = (
-            event.record.type,
-            event.record.outcome,
-            milliseconds(event.record.took),
-        )
+        name = event.record.type
+        outcome = event.record.outcome
+        took = milliseconds(event.record.took)
         if event.record.kind == "call":
             first.append(_ShownStep(depth, event.begin_s, event, f"calls {name}{key}"))
         if event.is_end:
@@ -81,30 +81,40 @@ def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> l
 
 
 def _of_exchange(exchange: PeerExchange, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
-    first, *again = exchange.sends
-    place, peer, below = first.place, exchange.peer, depth + 1
-    groups = [[_ShownStep(below, it.end_s, it, f"sends it to {peer} again")] for it in again]
+    """Return the sending of a request, and below it all that followed, in order of time."""
+    first, *repeats = exchange.sends
+    place = first.place
+    peer = exchange.peer
+    below = depth + 1
+    groups = [
+        [_ShownStep(below, event.end_s, event, f"sends it to {peer} again")] for event in repeats
+    ]
     groups += [
         [_of_fault(each, below)] for each in exchange.faults if each.place.startswith(f"{place}>")
     ]
     groups += [
-        [_ShownStep(below, max(it.begin_s, first.end_s), it, f"is {fault_text(it)}")]
-        for it in exchange.halts
+        [_ShownStep(below, max(event.begin_s, first.end_s), event, f"is {fault_text(event)}")]
+        for event in exchange.halts
     ]
-    for step in _of_work(exchange.work, place, below, seen) if exchange.work else ():
-        if step.depth == below:
-            groups.append([])
-        groups[-1].append(step)
+    if exchange.work:
+        for step in _of_work(exchange.work, place, below, seen):
+            if step.depth == below:  # deeper steps stay with the one that caused them
+                groups.append([])
+            groups[-1].append(step)
     groups += [
         [_of_fault(each, below)]
         for each in exchange.faults
         if not each.place.startswith(f"{place}>")
     ]
-    for each in exchange.answers if peer != place else ():
-        said = f": {each.record.type}" if each.record.kind == "answer" else ""
-        text = f"has the answer of {peer}{said}"
-        groups.append([_ShownStep(below, each.end_s, each, text, (peer, ANSWERED, place))])
-    text = f"sends {first.record.type} to {peer}" if peer != place else f"runs {first.record.type}"
+    if peer == place:
+        text = f"runs {first.record.type}"
+    else:
+        text = f"sends {first.record.type} to {peer}"
+        for answer in exchange.answers:
+            line = f"has the answer of {peer}"
+            if answer.record.kind == "answer":
+                line += f": {answer.record.type}"
+            groups.append([_ShownStep(below, answer.end_s, answer, line, (peer, ANSWERED, place))])
     return [_ShownStep(depth, first.end_s, first, text), *_in_order(groups)]
 
 
@@ -146,16 +156,18 @@ def tree_as_json(call: CallStructure) -> Iterator[str]:
 
 def call_diagram(call: CallStructure) -> Iterator[str]:
     """Return the steps as a Mermaid diagram, with a column for each node and client."""
-    if not (steps := _in_order([[each] for each in _steps(call)])):
+    steps = _in_order([[each] for each in _steps(call)])
+    if not steps:
         return iter(())
     diagram = Diagram(f"chain {call.chain:x} at {time_text(steps[0].at_s)}")
     for step in steps:
         text = f"{(step.at_s - steps[0].at_s) * 1000:+z.3f} ms {step.text}"
-        if step.arrow and step.arrow[0] != step.arrow[2]:
-            source, sign, target = step.arrow
+        source, sign, target = step.arrow or ("", "", "")
+        if source != target:
             diagram.arrow(("", source or "client"), sign, ("", target or "client"), text)
         else:
-            diagram.note(("", step.event.place.partition(">")[0]), text)
+            place, _, _ = step.event.place.partition(">")  # of a link, its sender
+            diagram.note(("", place), text)
     diagram.left_out += call.left_out
     return diagram.lines()
 
@@ -168,15 +180,22 @@ def listed_calls(
     Each has the fields of its end, and `seconds`, `caller`, `key`, `reason` and `why`.
     """
     ends = worst_calls(source, count, wanted or Filter(), failed=failed)
-    calls = calls_in(source, [end[2][CHAIN_ID] for end in ends])
-    return [
-        {
-            "slow": "call", "seconds": end[2][TOOK], "since": time_text(span_of(end)[0]),
-            "caller": CallEvent.of(end).place, "why": explain(call), **json.loads(as_json(end)),
-            "key": call.key, "reason": call.reason,
+    calls = calls_in(source, [end[RECORD][CHAIN_ID] for end in ends])
+    rows = []
+    for end, call in zip(ends, calls, strict=True):
+        begin_s, _ = span_of(end)
+        row = {
+            "slow": "call",
+            "seconds": end[RECORD][TOOK],
+            "since": time_text(begin_s),
+            "caller": CallEvent.of(end).place,
+            "why": explain(call),
+            **json.loads(as_json(end)),
+            "key": call.key,
+            "reason": call.reason,
         }
-        for end, call in zip(ends, calls, strict=True)
-    ]  # fmt: skip
+        rows.append(row)
+    return rows
 
 
 def missing_failures(source: Source) -> Iterator[str]:
@@ -197,7 +216,8 @@ def missing_failures(source: Source) -> Iterator[str]:
 def table(calls: list[dict[str, Any]]) -> Iterator[str]:
     """Return listed calls as lines."""
     fields = ("since", "caller", "type", "outcome", "chain_id", "key", "why")
-    rows = [
-        (f"{it['seconds'] * 1000:.1f}", *(printable(it[name]) for name in fields)) for it in calls
-    ]
-    return aligned([HEADINGS, *rows], frozenset(range(1, len(HEADINGS))))
+    rows = []
+    for call in calls:
+        cells = [printable(call[name]) for name in fields]
+        rows.append((f"{call['seconds'] * 1000:.1f}", *cells))
+    return aligned([HEADINGS, *rows], left=frozenset(range(1, len(HEADINGS))))

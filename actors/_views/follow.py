@@ -13,6 +13,7 @@ from pathlib import Path
 from typing import IO, Final
 
 from actors._errors import TraceFormatError
+from actors._fields import AT
 from actors._trace import Record
 from actors._trace_files.entries import Entry, Filter
 from actors._trace_files.reader import READ_BYTES, Decoder
@@ -52,7 +53,8 @@ class FollowedFile:
         self.behind = False
         try:
             if self._file is not None and self._begun_anew():
-                if self._is_renamed() and ((rest := self._read_on()) or self.behind):
+                rest = self._read_on() if self._is_renamed() else []
+                if rest or self.behind:  # finish a rotated file before its successor is opened
                     self.behind = True
                     return rest
                 self.close()
@@ -119,7 +121,7 @@ class FollowedFile:
         header = self._decoder.header
         if header is not None:
             for record in self._wanted.of_file(header.node, records):
-                yield header.anchor_s + record[1], header.node, record
+                yield header.anchor_s + record[AT], header.node, record
 
 
 def follow(

@@ -9,9 +9,8 @@ import attrs
 
 from actors._calls.handlers import HandlerStep
 from actors._fields import KIND, MESSAGE_ID, OUTCOME, TYPE
-from actors._trace_files.entries import Entry
-from actors._views.columns import aligned
-from actors._views.lines import printable, time_text
+from actors._trace_files.entries import RECORD, Entry
+from actors._views.lines import aligned, printable, time_text
 
 HEADINGS: Final = ("ms", "node", "actor", "message", "wait", "take", "about")
 WORK_HEADINGS: Final = ("since", "node", "work", "peer", "chain")
@@ -46,7 +45,7 @@ def as_json_lines(steps: Sequence[HandlerStep]) -> Iterator[str]:
 
 def work_lines(entries: Iterable[Entry], *, as_json: bool) -> Iterator[str]:
     """Return the latest pieces of work that have a name, each with the id that finds its steps."""
-    named = (each for each in entries if each[2][KIND] == "lead" and each[2][TYPE])
+    named = (each for each in entries if each[RECORD][KIND] == "lead" and each[RECORD][TYPE])
     rows = [
         (time_text(wall_s), node, record[TYPE], record[OUTCOME], f"{record[MESSAGE_ID]:x}")
         for wall_s, node, record in reversed(heapq.nlargest(WORK_MAX, named))

@@ -1,8 +1,9 @@
-"""A trace record as a line of text or as a JSON object. Ids are hexadecimal in both."""
+"""Trace records as lines of text or as JSON, with hexadecimal ids; rows as aligned columns."""
 
 import datetime as dt
 import functools
 import json
+from collections.abc import Iterator, Sequence
 from typing import Final
 
 import attrs
@@ -97,3 +98,14 @@ def fields_json(entry: Entry) -> str:
 def word(value: str) -> str:
     """Return a text as a JSON string."""
     return json.dumps(value)
+
+
+def aligned(rows: Sequence[Sequence[str]], left: frozenset[int]) -> Iterator[str]:
+    """Lines with two spaces between the columns; the columns in `left` are set flush left."""
+    widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
+    for row in rows:
+        cells = [
+            cell.ljust(width) if number in left else cell.rjust(width)
+            for number, (cell, width) in enumerate(zip(row, widths, strict=True))
+        ]
+        yield "  ".join(cells).rstrip()

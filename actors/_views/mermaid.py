@@ -72,9 +72,9 @@ class Diagram:
         """The text of the diagram."""
         yield "sequenceDiagram"
         yield f"    title {coded(self.title)}"
-        boxes: dict[str, list[tuple[str, str]]] = {"": []}  # who is in none comes first
-        for name, participant in self._names.items():
-            boxes.setdefault(name[0], []).append((participant, name[1]))
+        boxes: dict[str, list[tuple[str, str]]] = {"": []}  # participants without a box come first
+        for (box, name), participant in self._names.items():
+            boxes.setdefault(box, []).append((participant, name))
         for box, members in boxes.items():
             if box:
                 yield f"    box transparent {coded(box)}"

@@ -29,7 +29,7 @@ from actors._fields import (
     WAITED,
 )
 from actors._trace import Record
-from actors._trace_files.entries import Entry
+from actors._trace_files.entries import WALL_S, Entry
 from actors._trace_files.reader import TraceReader
 from actors._views.lines import time_text, word
 
@@ -99,7 +99,8 @@ class Converter:
     def convert(self, entry: Entry) -> None:
         """Emit the events of one record."""
         wall_s, node, record = entry
-        kind, queue_len = record[KIND], record[QUEUE_LEN]
+        kind = record[KIND]
+        queue_len = record[QUEUE_LEN]
         track = self._tracks.get((node, record[ACTOR])) or self._new_track(node, record[ACTOR])
         at_ns = max(round((wall_s - self.zero_s) * 1e9), 0)
         self.last_ns = max(self.last_ns, at_ns)
@@ -128,7 +129,8 @@ class Converter:
         if pid is None:
             pid = self._pids[node] = len(self._pids) + 1
             self.emit(_name(f'"pid":{pid}', "process_name", node))
-        place, name = f'"pid":{pid},"tid":{len(self._tracks) + 1}', actor or "-"
+        place = f'"pid":{pid},"tid":{len(self._tracks) + 1}'
+        name = actor or "-"
         self.emit(_name(place, "thread_name", name))
         track = Track(place, f'"pid":{pid},"name":{word(f"mail of {name}")}')
         self._tracks[node, actor] = track
@@ -168,7 +170,8 @@ class Converter:
 
     def _close(self, track: Track, at_ns: int) -> None:
         """Emit the slice of the message being handled, if there is one."""
-        done, track.in_hand = track.in_hand, None
+        done = track.in_hand
+        track.in_hand = None
         if done is not None:
             end_ns = max(at_ns, done.floor_ns + EDGE_NS, done.begin_ns + LEAST_NS)
             done.end_ns = track.end_ns = end_ns
@@ -182,7 +185,9 @@ class Converter:
 
     def _noted(self, track: Track, at_ns: int, record: Record) -> None:
         """Treat a note as a message handled in the slice in which it was made."""
-        here, message_id, cause_id = track.in_hand, record[MESSAGE_ID], record[CAUSE_ID]
+        here = track.in_hand
+        message_id = record[MESSAGE_ID]
+        cause_id = record[CAUSE_ID]
         if here is not None:
             if cause_id != message_id:
                 self._flow(cause_id, at_ns, here, at_ns)
@@ -193,7 +198,8 @@ class Converter:
             self._slices[message_id] = where
             if len(self._slices) >= MESSAGES_MAX:
                 # Two generations: to delete the first key of a dict again and again is slow.
-                self._older, self._slices = self._slices, {}
+                self._older = self._slices
+                self._slices = {}
 
     def _flow(self, cause_id: int, sent_ns: int, end: Slice, at_ns: int) -> None:
         """Emit the flow from the slice of a cause to that of its effect, unless it is the same."""
@@ -263,19 +269,22 @@ def _refuse_a_trace(path: str) -> None:
 
 def _write_events(entries: Iterator[Entry], file: IO[str]) -> str:
     """Write all events and return a summary with their number."""
-    begin, events, count = "\n", list[str](), 0
+    begin = "\n"
+    events: list[str] = []
+    count = 0
     file.write('{"displayTimeUnit":"ms","traceEvents":[')
 
     def write_out() -> None:
         nonlocal begin, count
         if events:
             file.write(begin + ",\n".join(events))
-            begin, count = ",\n", count + len(events)
+            begin = ",\n"
+            count = count + len(events)
             events.clear()
 
     first = next(entries, None)
     if first is not None:
-        converter = Converter(first[0], events.append)
+        converter = Converter(first[WALL_S], events.append)
         for entry in itertools.chain([first], entries):
             converter.convert(entry)
             if len(events) >= EVENTS_AT_ONCE:
@@ -286,6 +295,6 @@ def _write_events(entries: Iterator[Entry], file: IO[str]) -> str:
     if first is None:
         return "no events"
     return (
-        f"{count} events, {converter.flows} flows; 0 is {time_text(first[0])}. "
+        f"{count} events, {converter.flows} flows; 0 is {time_text(first[WALL_S])}. "
         "Open it in https://ui.perfetto.dev"
     )

@@ -17,7 +17,7 @@ import attrs
 
 from actors._fields import ACTOR, CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, OUTCOME
 from actors._trace import Record
-from actors._trace_files.entries import Entry
+from actors._trace_files.entries import RECORD, Entry
 from actors._views.lines import time_text
 from actors._views.mermaid import Diagram
 
@@ -57,7 +57,7 @@ def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[s
 def _causes_first(entries: list[Entry]) -> list[Entry]:
     """Sort entries by time, after moving all entries of nodes whose clock is behind."""
     late_s = _clocks_behind(entries)
-    keyed = [(entry[0] + late_s[entry[1]], number) for number, entry in enumerate(entries)]
+    keyed = [(wall_s + late_s[node], number) for number, (wall_s, node, _) in enumerate(entries)]
     return [entries[number] for _, number in sorted(keyed)]
 
 
@@ -65,13 +65,13 @@ def _clocks_behind(entries: list[Entry]) -> dict[str, float]:
     """Return how far each node's clock must move forward so that no effect precedes its cause."""
     taken: dict[int, Entry] = {}
     for entry in entries:
-        if entry[2][KIND] in {"deliver", "note"}:
-            taken.setdefault(entry[2][MESSAGE_ID], entry)
-    edges = [
-        (cause[1], cause[0], entry[1], entry[0])
-        for entry in entries
-        if entry[2][CAUSE_ID] and (cause := taken.get(entry[2][CAUSE_ID])) is not None
-    ]
+        if entry[RECORD][KIND] in {"deliver", "note"}:
+            taken.setdefault(entry[RECORD][MESSAGE_ID], entry)
+    edges = []
+    for wall_s, node, record in entries:
+        if record[CAUSE_ID] and record[CAUSE_ID] in taken:
+            cause_s, cause_node, _ = taken[record[CAUSE_ID]]
+            edges.append((cause_node, cause_s, node, wall_s))
     late_s = dict.fromkeys((node for _, node, _ in entries), 0.0)
     for _ in late_s:  # a line of causes passes each node once before it comes back to one
         for cause_node, cause_s, node, wall_s in edges:
@@ -163,7 +163,8 @@ class _Drawing:
 
     def _note(self, place: Place, at: str, record: Record) -> None:
         text = f"{at} {_words(record)}"
-        message_id, cause_id = record[MESSAGE_ID], record[CAUSE_ID]
+        message_id = record[MESSAGE_ID]
+        cause_id = record[CAUSE_ID]
         if cause_id not in self.places and message_id == self.chain:
             self.diagram.arrow(OUTSIDE, HANDLED, place, text)  # the request itself
         elif self.places.get(cause_id, place) != place:
@@ -178,10 +179,12 @@ class _Drawing:
 
         If it names a node that has noted nothing, the message was lost on the way.
         """
-        node, message_id, outcome = place[0], record[MESSAGE_ID], record[OUTCOME]
-        known = outcome in self.nodes and outcome != node and message_id
-        if known and (message_id, outcome) not in self.received:
-            there = outcome, _on_node(place[1], node, outcome)
+        node, actor = place
+        message_id = record[MESSAGE_ID]
+        peer = record[OUTCOME]
+        is_sending = peer in self.nodes and peer != node and message_id
+        if is_sending and (message_id, peer) not in self.received:
+            there = peer, _on_node(actor, node, peer)
             self.diagram.arrow(place, LOST, there, f"{text}, no record of it there")
         else:
             self.diagram.note(place, text)

@@ -6,9 +6,9 @@ from typing import Final
 
 import attrs
 
-from actors._trace_files.entries import Entry
-from actors._views.columns import aligned
-from actors._views.lines import fields_json, printable, time_text
+from actors._trace import TraceRecord
+from actors._trace_files.entries import RECORD, Entry
+from actors._views.lines import aligned, fields_json, printable, time_text
 
 COUNT: Final = 20
 COUNT_MAX: Final = 100_000
@@ -54,7 +54,7 @@ def gather(entries: Iterable[Entry], count: int) -> dict[str, Slowest]:
     waits, handlings, notes = slowest.values()
     wait_s = handling_s = note_s = 0.0
     for entry in entries:
-        _, _, kind, _, _, _, _, _, _, _, waited, took, _, _ = entry[2]
+        _, _, kind, _, _, _, _, _, _, _, waited, took, _, _ = entry[RECORD]
         if kind == "deliver":
             if waited > wait_s:
                 waits.add(waited, entry)
@@ -81,18 +81,17 @@ def tables(slowest: dict[str, Slowest]) -> Iterator[str]:
 
 
 def _row(length_s: float, entry: Entry) -> tuple[str, ...]:
-    wall_s, node, record = entry
-    _, _, _, actor, incarnation, message_id, cause_id, chain_id, type_name, _, _, _, outcome, _ = (
-        record
-    )
+    wall_s, node, fields = entry
+    record = TraceRecord(*fields)
+    ids = (record.message_id, record.cause_id, record.chain_id)
     return (
         f"{length_s * 1000:.3f}",
         time_text(wall_s - length_s),
         printable(node),
-        printable(f"{actor or '-'}.{incarnation}"),
-        printable(type_name or "-"),
-        *(f"{value:x}" if value else "-" for value in (message_id, cause_id, chain_id)),
-        printable(outcome),
+        printable(f"{record.actor or '-'}.{record.incarnation}"),
+        printable(record.type or "-"),
+        *(f"{value:x}" if value else "-" for value in ids),
+        printable(record.outcome),
     )
 
 

@@ -8,8 +8,7 @@ from typing import Any, Final
 import attrs
 
 from actors._trace_files.entries import Entry
-from actors._views.columns import aligned
-from actors._views.lines import printable
+from actors._views.lines import aligned, printable
 
 ACTORS_MAX: Final = 10_000  # that have a line of their own
 FURTHER: Final = "(further actors)"

@@ -16,8 +16,7 @@ import attrs
 from actors._fields import STORY_GAP_S, is_in_story
 from actors._trace import Kind, TraceLog, TraceRecord
 from actors._trace_files.entries import Entry
-from actors._views.columns import aligned
-from actors._views.lines import WALL_FROM, printable, time_text
+from actors._views.lines import WALL_FROM, aligned, printable, time_text
 
 LINES: Final = 50
 EPISODES_MAX: Final = 100_000

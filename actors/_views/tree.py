@@ -11,7 +11,7 @@ from typing import Any, Final
 import attrs
 
 from actors._fields import MESSAGE_ID
-from actors._trace_files.entries import Entry
+from actors._trace_files.entries import RECORD, Entry
 from actors._views.lines import printable, time_text
 
 RECORDS_MAX: Final = 20_000  # of one chain that are kept; further ones are only counted
@@ -37,7 +37,10 @@ class Message:
         wall_s, node, record = entry
         _, _, kind, actor, _, _, cause_id, _, type_name, _, waited, took, outcome, size = record
         if not self.node:
-            self.node, self.at_s, self.actor, self.type = node, wall_s, actor, type_name
+            self.node = node
+            self.at_s = wall_s
+            self.actor = actor
+            self.type = type_name
         self.cause_id = self.cause_id or cause_id
         self.bytes = self.bytes or size
         if kind == "deliver":
@@ -64,13 +67,13 @@ class ChainTree:
             self.left_out += 1
             return
         self._records += 1
-        key = entry[2][MESSAGE_ID]
+        key = entry[RECORD][MESSAGE_ID]
         if key == 0:
             self._notes += 1
             key = -self._notes  # a leaf of its own
         message = self.messages.get(key)
         if message is None:
-            message = self.messages[key] = Message(entry[2][MESSAGE_ID])
+            message = self.messages[key] = Message(entry[RECORD][MESSAGE_ID])
         message.add(entry)
 
     def walk(self) -> Iterator[tuple[int, Message]]:
