@@ -174,5 +174,8 @@ def _weighed(member: RingMember, weight: float | None, reports: Reports) -> Ring
 def _free_placement_id(node: NodeId, members: Iterable[RingMember]) -> NodeId:
     """The placement id of a joining node: its id, unless another member has that one."""
     taken = {each.placement_id for each in members}
-    seats = (f"{node[: NODE_ID_CHARS_MAX - 4]}-{number}" for number in count(2))
-    return node if node not in taken else next(each for each in seats if each not in taken)
+    if node not in taken:
+        return node
+    stem = node[: NODE_ID_CHARS_MAX - len("-999")]
+    candidates = (f"{stem}-{number}" for number in count(2))
+    return next(each for each in candidates if each not in taken)

@@ -104,28 +104,28 @@ def check_ready(ring: RingSpec, epoch: int | None = None, waits_for: Sequence[No
 
 def change_text(ring: RingSpec) -> str:
     """Describe for people what a changing ring changes: `n4 joins, n2 leaves`."""
-    before = {each.id: each for each in ring.members}
-    after = {each.id: each for each in ring.target}
+    before = {node.id: node for node in ring.members}
+    after = {node.id: node for node in ring.target}
     gone = sorted(before.keys() - after.keys())
-    told = [f"{each} joins" for each in sorted(after.keys() - before.keys())]
+    phrases = [f"{node} joins" for node in sorted(after.keys() - before.keys())]
     staying = sorted(after.keys() & before.keys())
-    told += [
-        f"{each} {'is removed' if before[each].owner_id in ring.removed else 'leaves'}"
-        for each in gone
+    phrases += [
+        f"{node} {'is removed' if before[node].owner_id in ring.removed else 'leaves'}"
+        for node in gone
     ]
-    told += [
-        f"the replicas of {each} become void"
-        if after[each].is_void
-        else f"{each} gets replicas again"
-        for each in staying
-        if after[each].is_void != before[each].is_void
+    phrases += [
+        f"the replicas of {node} become void"
+        if after[node].is_void
+        else f"{node} gets replicas again"
+        for node in staying
+        if after[node].is_void != before[node].is_void
     ]
-    told += [
-        f"{each} gets weight {after[each].weight:g}"
-        for each in staying
-        if after[each].weight != before[each].weight
+    phrases += [
+        f"{node} gets weight {after[node].weight:g}"
+        for node in staying
+        if after[node].weight != before[node].weight
     ]
-    return ", ".join(told) or "members stay, and own other parts"
+    return ", ".join(phrases) or "members stay, and own other parts"
 
 
 def ring_spec_of(
@@ -205,28 +205,28 @@ def _check_target(
         )
     if target.members == ring.members:
         raise ChangeRefusedError("nothing would change: the ring is like that already")
-    away = {each.id for each in ring.members if _silence(each, reports)}
-    there = len(ring.members) - len(away)
-    if there < quorum(len(ring.members)):
+    away = {member.id for member in ring.members if _silence(member, reports)}
+    reachable = len(ring.members) - len(away)
+    if reachable < quorum(len(ring.members)):
         raise NotNowError(
-            f"a majority of the members has to agree, and of {len(ring.members)} only {there} can "
-            f"be reached: start {listed(away)} again, on any machine, under the same name"
+            f"a majority of the members has to agree, and of {len(ring.members)} only {reachable} "
+            f"can be reached: start {listed(away)} again, on any machine, under the same name"
         )
-    for each in target.members:
-        if silence := _silence(each, reports):
-            other_way = f"; {_giving_up(away, request.join)}" if each.id in away else ""
+    for member in target.members:
+        if silence := _silence(member, reports):
+            other_way = f"; {_giving_up(away, request.join)}" if member.id in away else ""
             raise NotNowError(
-                f"{each.id} cannot be reached ({silence}), and the change could not end without "
+                f"{member.id} cannot be reached ({silence}), and the change could not end without "
                 f"it: start it again{other_way}"
             )
-        if each.is_void:
+        if member.is_void:
             raise NotNowError(
-                f"{each.id} is void, and returns within ten minutes once its disk works and it "
+                f"{member.id} is void, and returns within ten minutes once its disk works and it "
                 f"reaches all running members: wait for that, or let it leave: hypercache plan "
-                f"leave {each.id} --commit"
+                f"leave {member.id} --commit"
             )
-        if unfit := reports[each.id].unfit:
-            raise ChangeRefusedError(f"{each.id} cannot own a part of this ring: {unfit}")
+        if unfit := reports[member.id].unfit:
+            raise ChangeRefusedError(f"{member.id} cannot own a part of this ring: {unfit}")
 
 
 def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> None:
@@ -300,48 +300,50 @@ def _memory_bytes(report: NodeReport) -> int:
 
 
 def _loads(changing: RingView, reports: Reports) -> Steps[tuple[NodeLoad, ...]]:
-    before, after = changing.table, changing.target_table
+    before = changing.table
+    after = changing.target_table
     assert after is not None, "a change has a target"
-    replicas, replicas_after = before.replicas(), after.replicas()
+    replicas = before.replicas()
+    replicas_after = after.replicas()
     yield
-    primaries, primaries_after = before.primaries(), after.primaries()
+    primaries = before.primaries()
+    primaries_after = after.primaries()
     yield
     received = Counter(move.to for move in moves(before, after))
     yield
-    each_bytes = _per_replica(changing, reports, _held_bytes)
+    bytes_per_replica = _per_replica(changing, reports, _held_bytes)
     return tuple(
         NodeLoad(
-            node=each.id,
-            replicas=replicas.get(each.id, 0),
-            replicas_after=replicas_after.get(each.id, 0),
-            primaries=primaries.get(each.id, 0),
-            primaries_after=primaries_after.get(each.id, 0),
-            receives=received[each.id],
-            held_bytes=reports[each.id].held_bytes if each.id in reports else 0,
-            held_bytes_after=round(replicas_after.get(each.id, 0) * each_bytes),
+            node=member.id,
+            replicas=replicas.get(member.id, 0),
+            replicas_after=replicas_after.get(member.id, 0),
+            primaries=primaries.get(member.id, 0),
+            primaries_after=primaries_after.get(member.id, 0),
+            receives=received[member.id],
+            held_bytes=reports[member.id].held_bytes if member.id in reports else 0,
+            held_bytes_after=round(replicas_after.get(member.id, 0) * bytes_per_replica),
         )
-        for each in changing.everyone()
+        for member in changing.everyone()
     )
 
 
 def _costs(changing: RingView, loads: tuple[NodeLoad, ...], reports: Reports) -> tuple[str, ...]:
     """The disadvantages of a change that is possible."""
-    told = []
-    replicas, replicas_after = (
-        min(changing.replication_factor, len(each)) for each in (changing.members, changing.target)
-    )
+    warnings = []
+    replicas = min(changing.replication_factor, len(changing.members))
+    replicas_after = min(changing.replication_factor, len(changing.target))
     if replicas_after < replicas:
-        told.append(
+        warnings.append(
             f"every key would have {replicas_after} instead of {replicas} replicas, as only "
             f"{replicas_after} members stay: let another node join first"
         )
     replica_bytes = _per_replica(changing, reports, _memory_bytes)
-    for each in loads:
-        limit = reports[each.node].memory_max_bytes if each.node in reports else 0
-        needed = round(each.replicas_after * replica_bytes)
-        if 0 < limit < needed and each.receives:
-            told.append(
-                f"{each.node} would need about {needed} bytes of memory, above its --memory-max of "
+    for load in loads:
+        limit = reports[load.node].memory_max_bytes if load.node in reports else 0
+        needed = round(load.replicas_after * replica_bytes)
+        if 0 < limit < needed and load.receives:
+            warnings.append(
+                f"{load.node} would need about {needed} bytes of memory, above its --memory-max of "
                 f"{limit}, so that keys would be evicted: raise it first"
             )
-    return tuple(told)
+    return tuple(warnings)

@@ -77,7 +77,8 @@ class RingView(RingSpec):
         table = self._place(self.members)
         target = self._place(self.target) if self.target else None
         if target is None:
-            rows, groups = table.rows, table.groups
+            rows = table.rows
+            groups = table.groups
             owner_sets = tuple((owners, owners) for owners in table.group_sets)
         else:
             rows, groups, owner_sets = run_all(_joining(table, target))
@@ -110,7 +111,9 @@ class RingView(RingSpec):
 
     def owner_sets_of(self, keys: Iterable[bytes]) -> list[tuple[NodeId, ...]]:
         """The current owners of each key, sorted by id."""
-        sets, groups, shift = self.table.group_sets, self.table.groups, self.shift
+        sets = self.table.group_sets
+        groups = self.table.groups
+        shift = self.shift
         return [sets[groups[hash_of(key) >> shift]] for key in keys]
 
     def group_of(self, partition: int) -> int:
@@ -125,7 +128,7 @@ class RingView(RingSpec):
     @classmethod
     def of(cls, spec: RingSpec) -> "RingView":
         """Compute the owners in this ring."""
-        return cls(**_told(spec))
+        return cls(**_given_fields(spec))
 
     @classmethod
     def making(cls, spec: RingSpec) -> Steps["RingView"]:
@@ -143,13 +146,13 @@ class RingView(RingSpec):
     @property
     def spec(self) -> RingSpec:
         """This ring without its tables, so that deriving a ring from it computes none."""
-        return RingSpec(**_told(self))
+        return RingSpec(**_given_fields(self))
 
 
-def _told(spec: RingSpec) -> dict[str, Any]:
+def _given_fields(spec: RingSpec) -> dict[str, Any]:
     """The fields that are not computed."""
-    told = [each for each in attrs.fields(RingSpec) if each.init]
-    return {each.name: getattr(spec, each.name) for each in told}
+    given = [each for each in attrs.fields(RingSpec) if each.init]
+    return {each.name: getattr(spec, each.name) for each in given}
 
 
 def _placed(member: RingMember) -> Member:
@@ -183,7 +186,9 @@ def _joining(table: Table, target: Table) -> Steps[_Joined]:
         number = numbers.get(pair)
         if number is None:
             number = numbers[pair] = len(numbers)
-            owners, next_owners = table.group_sets[pair[0]], target.group_sets[pair[1]]
+            group, target_group = pair
+            owners = table.group_sets[group]
+            next_owners = target.group_sets[target_group]
             owner_sets.append((owners, next_owners))
             joining.append(tuple([owner for owner in next_owners if owner not in owners]))
         if joining[number]:

@@ -71,10 +71,11 @@ def check_address(address: Any) -> str:
         InvalidRingError: it is anything else.
     """
     match = _ADDRESS.fullmatch(address) if type(address) is str else None
-    is_long = match is not None and len(match[1].removesuffix(".")) > HOST_CHARS_MAX
-    if match is None or is_long or not 0 < int(match[2]) <= PORT_MAX:
-        raise InvalidRingError(f"not a host:port to dial: {address!r:.80}")
-    return match[0]
+    if match is not None:
+        host, port = match.group(1, 2)
+        if len(host.removesuffix(".")) <= HOST_CHARS_MAX and 0 < int(port) <= PORT_MAX:
+            return match.group()
+    raise InvalidRingError(f"not a host:port to dial: {address!r:.80}")
 
 
 @attrs.frozen
@@ -152,7 +153,9 @@ class RingMember:
     @classmethod
     def from_wire(cls, wire: Any) -> "RingMember":
         """Read the result of `as_wire`; further fields are ignored."""
-        name, address, weight, zone, *more = _fields(wire, 4, 7, "a ring member")
+        name, address, weight, zone, *more = _fields(
+            wire, required=4, known=7, subject="a ring member"
+        )
         pause_from_ms = more[2] if more[2:] else 0
         is_placeholder = type(name) is str and name.startswith(VOID_PREFIX)
         if not (is_placeholder and address == UNKNOWN_ADDRESS and more):
@@ -278,10 +281,11 @@ class RingSpec:
             InvalidRingError: It is anything else.
             InvalidNodeIdError: The id of a member is malformed.
         """
-        told = _fields(wire, 5, 10, "a ring")
-        epoch, phase, virtual_nodes, replication_factor, members = told[:5]
+        fields = _fields(wire, required=5, known=10, subject="a ring")
+        epoch, phase, virtual_nodes, replication_factor, members, *optional = fields
         defaults = (0, FIRST_EPOCH, (), (), False)
-        founded, table_number, target, removed, loss = told[5:] + defaults[len(told) - 5 :]
+        optional += defaults[len(optional) :]
+        founded, table_number, target, removed, loss = optional
         return cls(
             epoch=epoch,
             members=_members(members),
@@ -306,10 +310,11 @@ def _list(wire: Any) -> tuple[Any, ...]:
     return tuple(wire)
 
 
-def _fields(wire: Any, least: int, most: int, what: str) -> tuple[Any, ...]:
-    if type(wire) not in {list, tuple} or len(wire) < least:
-        raise InvalidRingError(f"{what} is a list of {least} fields, not {wire!r:.80}")
-    return tuple(wire[:most])
+def _fields(wire: Any, required: int, known: int, subject: str) -> tuple[Any, ...]:
+    """Return the known fields of a decoded list, which must have the required ones."""
+    if type(wire) not in {list, tuple} or len(wire) < required:
+        raise InvalidRingError(f"{subject} is a list of {required} fields, not {wire!r:.80}")
+    return tuple(wire[:known])
 
 
 def _check(view: RingSpec) -> None:

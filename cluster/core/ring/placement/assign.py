@@ -228,8 +228,9 @@ def _table(
             named = tuple([members[owner].id for owner in row])
             group = numbers.setdefault(tuple(sorted(named)), len(numbers))
             known = shared[row] = named, group
-        rows.append(known[0])
-        groups.append(known[1])
+        named, group = known
+        rows.append(named)
+        groups.append(group)
     return Table(tuple(rows), tuple(numbers), tuple(groups))
 
 

@@ -116,7 +116,8 @@ class Balancer:
         takers left.
         """
         members = range(len(self.bounds))
-        givers, takers = {*filter(may_give, members)}, {*filter(may_take, members)}
+        givers = {*filter(may_give, members)}
+        takers = {*filter(may_take, members)}
         held = [tuple(holders) for holders in self.held]
         above = -inf
         while givers and takers:
@@ -141,7 +142,8 @@ class Balancer:
 
     def _dearest(self, held: Sequence[tuple[int, ...]]) -> Steps[float]:
         """The highest cost of any unit at its present holder; 0 if all costs are known."""
-        dearest, cost_of = 0.0, self.costs.of
+        dearest = 0.0
+        cost_of = self.costs.of
         if self.costs.limit == inf:
             return dearest  # all costs are known
         for partition, holders in enumerate(held):
@@ -162,7 +164,8 @@ class Balancer:
         bins: list[list[tuple[float, int, int, int]]] = [[] for _ in range(_BINS)]
         start = max(0.0, above)
         scale = _BINS_PER_UNIT / self.costs.unit
-        rows, cost_of = self.costs.rows, self.costs.of
+        rows = self.costs.rows
+        cost_of = self.costs.of
         for partition, holders in enumerate(held):
             if not partition % _PARTITIONS_PER_STEP:
                 yield
@@ -170,14 +173,16 @@ class Balancer:
             if not giving:
                 continue
             row = rows[partition]
-            able = takers.intersection(row).difference(holders)
-            for giver in giving if able else ():
-                least = row[giver] if giver in row else cost_of(partition, giver)
-                for taker in able:
-                    price = row[taker] - least
+            taking = takers.intersection(row).difference(holders)
+            if not taking:
+                continue
+            for giver in giving:
+                present_cost = row[giver] if giver in row else cost_of(partition, giver)
+                for taker in taking:
+                    price = row[taker] - present_cost
                     if above <= price < up_to:
-                        number = min(_BINS - 1, max(0, int((price - start) * scale)))
-                        bins[number].append((price, partition, giver, taker))
+                        bin_index = min(_BINS - 1, max(0, int((price - start) * scale)))
+                        bins[bin_index].append((price, partition, giver, taker))
         return bins
 
     def _is_possible(self, partition: int, giver: int, taker: int) -> bool:

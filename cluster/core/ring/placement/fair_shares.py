@@ -44,7 +44,9 @@ def fair_shares(
         The share of each member, from 0 to 1; their sum is `copies`.
     """
     sizes = _sizes(zones)
-    members = [[m for m, z in enumerate(zones) if z == zone] for zone in range(len(sizes))]
+    members: list[list[int]] = [[] for _ in sizes]
+    for member, zone in enumerate(zones):
+        members[zone].append(member)
     shares = [0.0] * len(weights)
     open_zones = list(range(len(sizes)))
     rest = float(replicas)
@@ -53,13 +55,14 @@ def fair_shares(
         filled = _fill([weights[m] for m in open_members], rest)
         for member, share in zip(open_members, filled, strict=True):
             shares[member] = share
-        brims = {zone: min(sizes[zone], limit) for zone in open_zones}
-        full = [z for z in open_zones if sum(shares[m] for m in members[z]) > brims[z] * _BRIM]
+        capacities = {zone: min(sizes[zone], limit) for zone in open_zones}
+        totals = {zone: sum(shares[m] for m in members[zone]) for zone in open_zones}
+        full = [zone for zone in open_zones if totals[zone] > capacities[zone] * _BRIM]
         for zone in full:
-            inside = _fill([weights[m] for m in members[zone]], float(brims[zone]))
+            inside = _fill([weights[m] for m in members[zone]], float(capacities[zone]))
             for member, share in zip(members[zone], inside, strict=True):
                 shares[member] = share
-            rest -= brims[zone]
+            rest -= capacities[zone]
         if not full:
             break
         open_zones = [zone for zone in open_zones if zone not in full]

@@ -85,7 +85,10 @@ class CheapPairCosts(PairCosts):
 
     def extend(self) -> Steps[None]:
         """Raise the limit; after enough calls it is infinite."""
-        self._candidates *= 2.0 if self._candidates < _CANDIDATES_MAX else inf
+        if self._candidates < _CANDIDATES_MAX:
+            self._candidates *= 2.0
+        else:
+            self._candidates = inf
         limit = self._limit_for(self._candidates)
         partitions = len(self._rows)
         for number, each in enumerate(self._members):

@@ -62,15 +62,16 @@ def cheap_pairs(
 
     Costs fall with the rank of the hash, so that only the highest hashes have to be ranked.
     """
-    digest, names = xxhash.xxh3_64_intdigest, _names(partitions)
+    digest = xxhash.xxh3_64_intdigest
+    names = _names(partitions)
     seed = digest(member_id.encode())
     # All below these ranks cost more; one rank more than needed makes up for rounding.
     wanted = partitions - max(0, floor(exp(-limit * weight) * partitions) - 1)
-    rough = wanted + _SPREAD * (1.0 + sqrt(wanted))
-    least = max(0, int((1.0 - rough / partitions) * _HASHES))
+    with_margin = wanted + _SPREAD * (1.0 + sqrt(wanted))
+    hash_min = max(0, int((1.0 - with_margin / partitions) * _HASHES))
     # By hash: no two are equal, since xxh3 maps names of four bytes one to one.
     hashes = enumerate(map(digest, names, repeat(seed)))
-    found = {hashed: partition for partition, hashed in hashes if hashed >= least}
+    found = {hashed: partition for partition, hashed in hashes if hashed >= hash_min}
     if len(found) < wanted:  # by chance, fewer hashes are so high
         found = dict(zip(map(digest, names, repeat(seed)), range(partitions), strict=True))
     pairs = []
