@@ -81,34 +81,37 @@ def check(
 def _wrongly_heard(
     published: Mapping[str, Publication], subscription: Subscription
 ) -> Iterator[tuple[float, str]]:
-    last: dict[tuple[str, int], str] = {}
-    newest = -math.inf, ""
+    """Yield when and how a subscriber heard a message that is invented, repeated or late."""
+    last_by_connection: dict[tuple[str, int], str] = {}
+    newest_s = -math.inf
+    newest_text = ""
     for at_s, text in subscription.heard:
-        own = published.get(text)
-        if own is None:
+        publication = published.get(text)
+        if publication is None:
             yield at_s, f"heard {text!r}, which nobody has published"
             continue
-        if own.outcome is OperationOutcome.FAILED:
+        if publication.outcome is OperationOutcome.FAILED:
             yield at_s, f"heard {text!r}, whose command was answered as not executed"
-        before = last.get(own.connection)
+        before = last_by_connection.get(publication.connection)
         if before == text:
             yield at_s, f"heard {text!r} twice"
-        elif before is not None and published[before].invoke_s > own.invoke_s:
+        elif before is not None and published[before].invoke_s > publication.invoke_s:
             yield at_s, f"heard {text!r} after the later message {before!r}"
-        elif own.outcome is OperationOutcome.OK and own.complete_s < newest[0]:
-            yield at_s, f"heard {text!r} after the later message {newest[1]!r}"
-        last[own.connection], newest = text, max(newest, (own.invoke_s, text))
+        elif publication.outcome is OperationOutcome.OK and publication.complete_s < newest_s:
+            yield at_s, f"heard {text!r} after the later message {newest_text!r}"
+        last_by_connection[publication.connection] = text
+        newest_s, newest_text = max((newest_s, newest_text), (publication.invoke_s, text))
 
 
 def _missed(
     published: Mapping[str, Publication], subscription: Subscription
 ) -> Iterator[tuple[float, str]]:
     for text in subscription.lacks(published):
-        own = published[text]
-        if subscription.alive_s > own.complete_s + CUT_OFF_S:
+        missed = published[text]
+        if subscription.alive_s > missed.complete_s + CUT_OFF_S:
             yield subscription.alive_s, f"stayed connected, but never heard {text!r}"
         for at_s, other in subscription.heard:
-            later = published.get(other, own)
-            if later.connection == own.connection and later.invoke_s > own.invoke_s:
+            later = published.get(other, missed)
+            if later.connection == missed.connection and later.invoke_s > missed.invoke_s:
                 yield at_s, f"heard {other!r}, but not the earlier message {text!r}"
                 break

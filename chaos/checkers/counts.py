@@ -71,9 +71,9 @@ def check(counted: CountedSet, doubts: Sequence[Doubt], *, may_evict: bool) -> l
     """Return the first count that is out of its bounds. If nodes may evict, none is too low."""
     for count in counted.counts:
         span = (count.from_s, count.until_s)
-        least = 0 if may_evict else sum(each.is_present(*span, doubts) for each in counted.members)
-        most = sum(not each.is_absent(*span, doubts) for each in counted.members)
-        if not least <= count.number <= most:
-            text = f"{count.node} counts {count.number} in {counted.name}, not {least} to {most}"
+        low = 0 if may_evict else sum(each.is_present(*span, doubts) for each in counted.members)
+        high = sum(not each.is_absent(*span, doubts) for each in counted.members)
+        if not low <= count.number <= high:
+            text = f"{count.node} counts {count.number} in {counted.name}, not {low} to {high}"
             return [Violation(COUNTS, text, counted.name, count.from_s, nodes=(count.node,))]
     return []

@@ -92,8 +92,10 @@ class KeyHistory:
         self.touches = [one for one in possible if one.action in LIFE and self._may_move(one)]
         self._expires = [one for one in self.touches if one.action is Action.EXPIRE]
         self._possible_sets = [one for one in reversed(possible) if one.action is Action.SET]
-        is_any = any(one.ttl_s is not None for one in self._expires)
-        self._mortal = [one for one in self._possible_sets if is_any or one.ttl_s is not None]
+        has_expire_with_ttl = any(one.ttl_s is not None for one in self._expires)
+        self._mortal = [
+            one for one in self._possible_sets if has_expire_with_ttl or one.ttl_s is not None
+        ]
         self._tops = self._highest_versions()
         self._deleted_from = [one.invoke_s for one in self.deletes]
         stamps = (one.stamp or UNKNOWN_STAMP for one in self.deletes)
@@ -163,40 +165,42 @@ class KeyHistory:
         )
 
     def _highest_versions(self) -> dict[int, str]:
-        tops = {one.number: one.stamp or UNKNOWN_STAMP for one in self._possible_sets}
+        """Return the highest stamp that each set's value may have; an expire may have raised it."""
+        highest = {one.number: one.stamp or UNKNOWN_STAMP for one in self._possible_sets}
         if not self._expires:
-            return tops
+            return highest
         over_s = math.inf
         """When a newer write reached a majority: no expire that begins later finds the value."""
         stamped = [one for one in self.operations if one.is_write and one.stamp]
         for one in sorted(stamped, key=lambda write: write.stamp, reverse=True):
             renewing = (
-                each
-                for each in self._expires
-                if one.invoke_s < each.effect_end_s and each.invoke_s < over_s
+                expire
+                for expire in self._expires
+                if one.invoke_s < expire.effect_end_s and expire.invoke_s < over_s
             )
-            if one.number in tops and any(renewing):
-                tops[one.number] = UNKNOWN_STAMP
+            if one.number in highest and any(renewing):
+                highest[one.number] = UNKNOWN_STAMP
             if weight_of(one) > ONE_OWNER:
                 over_s = min(over_s, one.complete_s)
-        return tops
+        return highest
 
     def _ends_s(self, write: Operation, read: Operation) -> Iterator[tuple[float, float]]:
         """Yield when the value of a set expired for a read, at the earliest and at the latest.
 
         One pair for each operation that may have been the last to set the expiry.
         """
-        moved = self._touches_of(write, read)
-        given = [one for one in moved if one.action is Action.EXPIRE]
-        raised = [one for one in moved if one.action is Action.TOUCH]
-        certain = {one.number for one in moved if one.found and self._reaches(write, one, read)}
-        counts_s = (one.invoke_s for one in given if one.number in certain)
-        final_s = max(counts_s, default=-math.inf)
-        for one in (write, *given):
+        renewals = self._touches_of(write, read)
+        expires = [one for one in renewals if one.action is Action.EXPIRE]
+        touches = [one for one in renewals if one.action is Action.TOUCH]
+        certain = {one.number for one in renewals if one.found and self._reaches(write, one, read)}
+        certain_expires_s = (one.invoke_s for one in expires if one.number in certain)
+        final_s = max(certain_expires_s, default=-math.inf)
+        for one in (write, *expires):
             if one.effect_end_s < final_s:
                 continue  # a later expire replaced this expiry
-            first_s, last_s = self._first_end_s(one), self._last_end_s(one)
-            for touch in raised:
+            first_s = self._first_end_s(one)
+            last_s = self._last_end_s(one)
+            for touch in touches:
                 if touch.effect_end_s > one.invoke_s:
                     last_s = max(last_s, self._last_end_s(touch))
                     if touch.number in certain and touch.invoke_s > one.effect_end_s:
@@ -258,4 +262,4 @@ def histories(
             raise ValueError(f"operation {operation.number} stands after a later one")
         last_s = operation.invoke_s
         by_key.setdefault(operation.key, []).append(operation)
-    return [KeyHistory(key, some, clock_error_s, restarts_s) for key, some in by_key.items()]
+    return [KeyHistory(key, of_key, clock_error_s, restarts_s) for key, of_key in by_key.items()]

@@ -35,7 +35,9 @@ def asked(operation: Operation) -> str:
 
 
 def _what(operation: Operation) -> str:
-    name, value, expected = operation.action.value, operation.value, operation.expected
+    name = operation.action.value
+    value = operation.value
+    expected = operation.expected
     if operation.action is Action.INCR:
         return f"{name} by {operation.amount}"
     if operation.action not in WRITERS:

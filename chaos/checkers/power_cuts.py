@@ -57,11 +57,9 @@ def check(
 def _joined(operations: Sequence[Operation], doubts: Sequence[Doubt]) -> list[Doubt]:
     """Join doubts between whose ends no operation on the key has succeeded."""
     joined: list[Doubt] = []
+    successes_s = [operation.complete_s for operation in operations if _is_ok(operation)]
     for doubt in doubts:
-        if joined and not any(
-            joined[-1].until_s < one.complete_s <= doubt.until_s and _is_ok(one)
-            for one in operations
-        ):
+        if joined and not any(joined[-1].until_s < at_s <= doubt.until_s for at_s in successes_s):
             joined[-1] = Doubt(min(joined[-1].from_s, doubt.from_s), doubt.until_s)
         else:
             joined.append(doubt)
@@ -75,48 +73,54 @@ class _Search:
         self._judge: Final = judge
         self._left = CHOICES_MAX
 
-    def first_fault(self, some: Sequence[Operation], doubts: Sequence[Doubt]) -> list[Violation]:
+    def first_fault(
+        self, operations: Sequence[Operation], doubts: Sequence[Doubt]
+    ) -> list[Violation]:
         """Return the violations of the likeliest choice; none if any choice holds."""
         self._left -= 1
         if not doubts:
-            return self._judge(some)
+            return self._judge(operations)
         doubt, *later = doubts
-        before = [_as_of(one, doubt.until_s) for one in some if one.invoke_s < doubt.until_s]
+        before = [_as_of(one, doubt.until_s) for one in operations if one.invoke_s < doubt.until_s]
         if found := self._judge(before):
             return found
-        first: list[Violation] = []
-        for choice in _choices(some, doubt):
+        likeliest: list[Violation] = []
+        for choice in _choices(operations, doubt):
             found = self.first_fault(choice, later)
             if not found:
                 return []
-            if not first or found[0].at_s > first[0].at_s:
-                first = found
+            if not likeliest or found[0].at_s > likeliest[0].at_s:
+                likeliest = found
             if self._left <= 0:
                 break
-        return first
+        return likeliest
 
 
-def _choices(some: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation]]:
+def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation]]:
     """Yield the operations without those that never happened, for each state of the key."""
-    ended = [one for one in some if doubt.covers(one) and one.complete_s <= doubt.until_s]
+    ended = [one for one in operations if doubt.covers(one) and one.complete_s <= doubt.until_s]
     writes = [one for one in ended if one.is_write and _is_ok(one)]
     if all(one.stamp for one in writes):
         writes.sort(key=lambda one: one.stamp)
     else:
         writes.sort(key=lambda one: one.complete_s)
-    for gone in _lost_writes(writes, _likeliest(some, writes, doubt)):
+    for gone in _lost_writes(writes, _likeliest(operations, writes, doubt)):
         lost = {one.number for one in gone}
-        values = {one.value for one in gone} - {None}
-        ends = any(one.action is Action.DELETE for one in gone)
-        ahead = {one.client for one in some if doubt.covers(one) or one.value in values}
+        lost_values = {one.value for one in gone} - {None}
+        has_lost_delete = any(one.action is Action.DELETE for one in gone)
+        clients_ahead = {
+            one.client for one in operations if doubt.covers(one) or one.value in lost_values
+        }
         choice = []
-        for one in some:
+        for one in operations:
             if doubt.covers(one):
                 if one.number not in lost:
                     choice += _kept(one, doubt)
                 continue
-            may_miss = ends or (one.client in ahead and one.level == "ONE" and not one.connection)
-            may_show_loss = may_miss if one.value is None else one.value in values
+            may_miss = has_lost_delete or (
+                one.client in clients_ahead and one.level == "ONE" and not one.connection
+            )
+            may_show_loss = may_miss if one.value is None else one.value in lost_values
             if not (_is_alone(one) and may_show_loss):
                 choice.append(one)
         yield choice
@@ -138,24 +142,29 @@ def _lost_writes(writes: Sequence[Operation], likeliest: int) -> Iterator[Sequen
                 yield [one for one in writes[count:] if one not in staying]
 
 
-def _kept(one: Operation, doubt: Doubt) -> list[Operation]:
+def _kept(operation: Operation, doubt: Doubt) -> list[Operation]:
     """Return what is still known of an operation within the span that is not a lost write."""
-    if one.action in LIFE:
-        return [_unknown(one) if _is_ok(one) else one]
-    if not one.is_write:
+    if operation.action in LIFE:
+        return [_unknown(operation) if _is_ok(operation) else operation]
+    if not operation.is_write:
         return []  # it may have seen a lost write
-    return [_as_of(one, doubt.until_s) if _is_ok(one) else one]
+    return [_as_of(operation, doubt.until_s) if _is_ok(operation) else operation]
 
 
-def _likeliest(some: Sequence[Operation], writes: Sequence[Operation], doubt: Doubt) -> int:
+def _likeliest(operations: Sequence[Operation], writes: Sequence[Operation], doubt: Doubt) -> int:
     """Guess how many of the writes stay, by the first operation after the span that shows it."""
     counts = {one.value: at for at, one in enumerate(writes, 1) if one.value is not None}
-    for one in some:
+    for one in operations:
         if one.invoke_s > doubt.until_s and _is_ok(one) and not _is_alone(one):
             if one.action is Action.INCR:
                 return counts.get(str(int(one.value or 0) - one.amount), 0)
-            seen = one.value if one.action is Action.GET else one.applied and one.expected
-            return counts.get(seen, 0) if isinstance(seen, str) else len(writes)
+            if one.action is Action.GET:
+                seen = one.value
+            elif one.applied:
+                seen = one.expected
+            else:
+                seen = None
+            return len(writes) if seen is None else counts.get(seen, 0)
     return len(writes)
 
 

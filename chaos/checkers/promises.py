@@ -40,7 +40,7 @@ from chaos.checkers.reads_and_writes import (
     sessions,
     versions,
 )
-from chaos.checkers.reads_and_writes.as_sets_and_deletes import plain
+from chaos.checkers.reads_and_writes.as_sets_and_deletes import as_sets_and_deletes
 from chaos.history.evictions import with_evictions
 from chaos.history.operations import History, Operation, check_unique_values
 from chaos.history.violation import Violation
@@ -102,8 +102,8 @@ def _with_originals(violation: Violation, originals: Mapping[int, Operation]) ->
 
     Evictions have no number and stay as they are.
     """
-    some = tuple(originals[one.number] if one.number else one for one in violation.operations)
-    return attrs.evolve(violation, operations=some)
+    operations = tuple(originals[one.number] if one.number else one for one in violation.operations)
+    return attrs.evolve(violation, operations=operations)
 
 
 def _found_despite(
@@ -117,14 +117,14 @@ def _found_despite(
         yield from _found(operations, clock_error_s, restarts_s)
         return
 
-    def judge(some: Sequence[Operation]) -> list[Violation]:
-        return list(_found(some, clock_error_s, restarts_s))
+    def judge(of_key: Sequence[Operation]) -> list[Violation]:
+        return list(_found(of_key, clock_error_s, restarts_s))
 
     by_key: dict[str, list[Operation]] = {}
     for one in operations:
         by_key.setdefault(one.key, []).append(one)
-    for some in by_key.values():
-        yield from power_cuts.check(some, doubts, judge)
+    for of_key in by_key.values():
+        yield from power_cuts.check(of_key, doubts, judge)
     yield from fencing.check(power_cuts.with_lasting_stamps(operations, doubts))
 
 
@@ -132,11 +132,11 @@ def _found(
     operations: Sequence[Operation], clock_error_s: float, restarts_s: Sequence[float]
 ) -> Iterator[Violation]:
     """Yield all violations, the most informative properties first."""
-    everything = plain(operations)
+    everything = as_sets_and_deletes(operations)
     unwritten = invented.check(everything)
     yield from unwritten
     operations = [one for one in operations if not one.near_s]
-    simple = plain(operations)
+    simple = as_sets_and_deletes(operations)
     yield from versions.check(simple)
     registers = {one.key for one in operations if one.level == LINEARIZABLE_LEVEL}
     atomic = (one for one in operations if one.key in registers)

@@ -11,7 +11,11 @@ from chaos.history.violation import WATCHED_KEYS, Violation
 
 def check(key: str, shown: Sequence[str], last: str, at_s: float) -> list[Violation]:
     """Compare the states that a watch has shown with the one that a read has just returned."""
-    texts = [f"showed {one} twice in a row" for one, other in pairwise(shown) if one == other]
-    if last not in shown[-1:]:
-        texts.append(f"still shows {shown[-1] if shown else 'nothing'}, and a read returns {last}")
-    return [Violation(WATCHED_KEYS, f"a watch of {key} {text}.", key, at_s) for text in texts[:1]]
+    repeated = [state for state, following in pairwise(shown) if state == following]
+    if repeated:
+        text = f"showed {repeated[0]} twice in a row"
+    elif not shown or shown[-1] != last:
+        text = f"still shows {shown[-1] if shown else 'nothing'}, and a read returns {last}"
+    else:
+        return []
+    return [Violation(WATCHED_KEYS, f"a watch of {key} {text}.", key, at_s)]

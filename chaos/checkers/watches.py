@@ -20,9 +20,10 @@ def check(operations: Sequence[Operation]) -> list[Violation]:
         if is_change and one.outcome is OperationOutcome.OK and share_of(one) > ONE_OWNER:
             writes.setdefault(one.key, []).append(one)
     found = []
-    for some in writes.values():
-        for one in some:
-            for other in some if one.watched_s else ():
+    for of_key in writes.values():
+        transactions = [write for write in of_key if write.watched_s]
+        for one in transactions:
+            for other in of_key:
                 is_between = one.watched_s < other.invoke_s and other.complete_s < one.invoke_s
                 if is_between and other.action is not Action.DELETE:  # it may have found nothing
                     text = (

@@ -116,7 +116,8 @@ async def play_burst(
             if plan.pause_ms:
                 await trio.sleep(plan.pause_ms / 1000 * rng.random() ** 2)
             if able := [client for client in clients if is_able(client, kind)]:
-                in_use.append(client := rng.choice(able))
+                client = rng.choice(able)
+                in_use.append(client)
                 with suppress(ClusterError):  # the history has the operation and its error
                     await _perform(client, kind, key, rng.choice(plan.levels))
                 in_use.remove(client)

@@ -166,7 +166,8 @@ class Client(RecordingClient):
         if expected is not None:
             seen, stamp = self._seen.get(key, (None, None))
             if seen == expected:
-                condition, asked["expected_stamp"] = {"expected": stamp}, str(stamp)
+                condition = {"expected": stamp}
+                asked["expected_stamp"] = str(stamp)
             else:
                 condition = {"expected_value": _stored(expected)}
         with self._calls(Action.REPLACE, [key], ATOMIC, timeout_s, values=[value], **asked) as call:

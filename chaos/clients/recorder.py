@@ -109,7 +109,8 @@ class RecordingClient:
             raise ScenarioError(f"there is no level {level!r:.80}; there are {LEVELS}")
         if not all(isinstance(value, str) for value in values):
             raise ScenarioError("values are text, so that they can be told apart in the history")
-        recorder, timeout_s = self._recorder, timeout_s or self._timeout_s
+        recorder = self._recorder
+        timeout_s = timeout_s or self._timeout_s
         calls = RecordedCall(
             self.name, self._last_chain, recorder, action, Consistency[level], timeout_s
         )
@@ -178,7 +179,8 @@ class RecordedCall:
         """Record the end of an operation, as its caller learns it."""
         if chain := self.last_chain():
             self.recorder.sessions[self.client] = chain >> CHAIN_HALF_BITS
-        number, now_s = self.open.pop(key), self.recorder.now_s()
+        number = self.open.pop(key)
+        now_s = self.recorder.now_s()
         self.recorder.history.end(number, now_s, outcome, chain=chain, **fields)
 
 

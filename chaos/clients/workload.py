@@ -137,7 +137,8 @@ class WorkloadPlan:
 
     def first_key(self, after_s: float) -> int:
         """Return the number of the first key in use at this time after the start."""
-        return 1 + (int(after_s / self.fresh_s) * self.keys if self.fresh_s else 0)
+        generation = int(after_s / self.fresh_s) if self.fresh_s else 0
+        return 1 + generation * self.keys
 
     def draw_key(self, rng: random.Random, prefix: str = "", first: int = 1) -> str:
         """Draw a key."""
@@ -254,7 +255,8 @@ class Workload:
         self, client: AnyClient, levels: Sequence[str], alarms: Sequence[Alarm], number: int = 0
     ) -> None:
         """Perform operations at their times until the workload ends, each at one of the levels."""
-        plan, alarm = self.plan, alarms[number]
+        plan = self.plan
+        alarm = alarms[number]
         name = f"{client.name}/{number}" if number else client.name
         choices = random_stream(self._seed, f"workload/{name}")
         keys = random_stream(self._seed, f"keys/{name}")
@@ -345,10 +347,12 @@ async def _perform_atomic(
         case "incr":
             await client.incr(key)
         case "incr_ttl":
-            await client.incr(key, ttl_s=plan.ttl_s[1])
+            _, longest_ttl_s = plan.ttl_s
+            await client.incr(key, ttl_s=longest_ttl_s)
         case "hit":
             assert isinstance(client, Client), "checked by the plan"
-            await client.hit(key, HITS_MAX, plan.ttl_s[1])
+            _, longest_ttl_s = plan.ttl_s
+            await client.hit(key, HITS_MAX, longest_ttl_s)
         case "add_ttl":
             await client.add(key, plan.new_value(client), plan.draw_ttl_s(choices))
         case "keep_ttl":

@@ -19,11 +19,11 @@ class Evictions:
 
     def __init__(self) -> None:
         self.operations: Final[list[Operation]] = []
-        self._told: Final[dict[str, int]] = {}
+        self._last_taken: Final[dict[str, int]] = {}
 
     def after(self, node: str) -> int:
         """Return the number of the last known eviction in a node's current boot."""
-        return self._told.get(node, 0)
+        return self._last_taken.get(node, 0)
 
     def take(self, node: str, body: Mapping[str, Any], now_s: float) -> bool:
         """Record a node's answer to the topic `evictions`, and return whether it had new ones."""
@@ -43,19 +43,19 @@ class Evictions:
                     stamp=each["stamp"],
                 )
             )
-        self._told[node] = int(body["last"])
+        self._last_taken[node] = int(body["last"])
         return bool(body["evictions"])
 
     def ended(self, node: str) -> None:
         """Forget the last number of a node that has exited: its next boot counts from 1."""
-        self._told.pop(node, None)
+        self._last_taken.pop(node, None)
 
 
 def with_evictions(
     operations: Sequence[Operation], evictions: Iterable[Operation]
 ) -> Sequence[Operation]:
     """Merge operations and evictions, in order of invocation."""
-    some = list(evictions)
-    if not some:
+    evicted = list(evictions)
+    if not evicted:
         return operations
-    return sorted([*operations, *some], key=lambda each: each.invoke_s)
+    return sorted([*operations, *evicted], key=lambda each: each.invoke_s)

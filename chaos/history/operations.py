@@ -279,8 +279,10 @@ class History:
     def closed_copy(self, at_s: float) -> "History":
         """Return the history as if the run ended now; this one stays open."""
         copy = History()
-        copy._open, copy._closed = self._open.copy(), self._closed.copy()
-        copy._count, copy._last_s = self._count, self._last_s
+        copy._open = self._open.copy()
+        copy._closed = self._closed.copy()
+        copy._count = self._count
+        copy._last_s = self._last_s
         copy.close(at_s)
         return copy
 
@@ -348,7 +350,8 @@ class History:
             return self._batch_invoke_s
         moment_s = self.moment(at_s)
         if batch:
-            self._batch, self._batch_invoke_s = batch, moment_s
+            self._batch = batch
+            self._batch_invoke_s = moment_s
         return moment_s
 
     def moment(self, at_s: float) -> float:

@@ -183,12 +183,12 @@ class Run:
 
     def as_json(self) -> dict[str, Any]:
         """Return everything as plain data, trace ids in hexadecimal as in `python -m actors`."""
-        plain: dict[str, Any] = {
+        simple_fields: dict[str, Any] = {
             field.name: getattr(self, field.name)
             for field in attrs.fields(type(self))
             if field.name not in ("violations", "history", "events", "flows", "members")
         }
-        return plain | {
+        return simple_fields | {
             "verdict": self.verdict.value,
             "exit_code": self.verdict.exit_code,
             "outcomes": self.outcomes,

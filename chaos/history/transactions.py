@@ -100,6 +100,6 @@ class RecordedTransaction:
     def __str__(self) -> str:
         span = f"{self.invoke_s:.3f} s to {self.complete_s:.3f} s"
         outcome = f"{self.outcome}: {self.error}" if self.error else self.outcome
-        return (
-            f"{self.name} of {self.client}, {span}: {', '.join(map(str, self.steps))} ({outcome})"
-        ) + (f" chain {self.chain:x}" if self.chain else "")
+        steps = ", ".join(map(str, self.steps))
+        chain = f" chain {self.chain:x}" if self.chain else ""
+        return f"{self.name} of {self.client}, {span}: {steps} ({outcome}){chain}"

@@ -197,22 +197,26 @@ class Violation:
         end_s = max(operation.complete_s for operation in self.operations)
         names = [_name(operation) for operation in self.operations]
         tails = [f" chain {one.chain:x}" if one.chain else "" for one in self.operations]
-        left = max(map(len, names))
-        bar = max(width - left - 1 - max(map(len, tails)), _BAR_LEAST)
-        begin, end = f"{begin_s:.3f} s", f"{end_s:.3f} s"
-        lines = [f"{'':{left}} {begin}{end:>{max(bar - len(begin), len(end) + 1)}}"]
+        name_width = max(map(len, names))
+        bar_width = max(width - name_width - 1 - max(map(len, tails)), _BAR_LEAST)
+        begin = f"{begin_s:.3f} s"
+        end = f"{end_s:.3f} s"
+        lines = [f"{'':{name_width}} {begin}{end:>{max(bar_width - len(begin), len(end) + 1)}}"]
         span_s = (end_s - begin_s) or 1.0
         for operation, name, tail in zip(self.operations, names, tails, strict=True):
-            first = round((operation.invoke_s - begin_s) / span_s * (bar - 2))
-            last = max(round((operation.complete_s - begin_s) / span_s * (bar - 1)), first + 1)
+            first = round((operation.invoke_s - begin_s) / span_s * (bar_width - 2))
+            last = max(
+                round((operation.complete_s - begin_s) / span_s * (bar_width - 1)), first + 1
+            )
             drawn = " " * first + "|" + "-" * (last - first - 1) + _ENDS[operation.outcome]
-            lines.append(f"{name:{left}} {drawn:{bar}}{tail}".rstrip())
+            lines.append(f"{name:{name_width}} {drawn:{bar_width}}{tail}".rstrip())
         return "\n".join(lines)
 
 
 def _name(operation: Operation) -> str:
     """Describe an operation in a few words: client, action, answer and outcome."""
-    asked, answer = "", ""
+    asked = ""
+    answer = ""
     if operation.action in WRITERS:
         asked = f" {_short(operation.value)}"
     elif operation.action is Action.INCR:

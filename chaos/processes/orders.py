@@ -79,7 +79,8 @@ class OrderQueue:
         """
         await self.carried_out()
         if self._failure is not None:
-            failure, self._failure = self._failure, None
+            failure = self._failure
+            self._failure = None
             raise failure
 
     async def work(self) -> None:

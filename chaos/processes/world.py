@@ -227,7 +227,8 @@ class ProcessWorld(World):
             except ClusterError:
                 found.append(node)
             else:
-                found += [] if status["ready"] else [node]
+                if not status["ready"]:
+                    found.append(node)
         return found
 
     def pid(self, node: str) -> int:
@@ -286,7 +287,8 @@ class ProcessWorld(World):
     def _network_fault(self, rule: FaultRule) -> Stop:
         here = self._table.add(rule)
         nodes = frozenset(self.states)
-        sources, targets = rule.sources & nodes, rule.targets & nodes
+        sources = rule.sources & nodes
+        targets = rule.targets & nodes
         if not sources or not targets:
             return here.stop
         number = f"f{len(self._tallies) + 1}"

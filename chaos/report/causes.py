@@ -116,8 +116,8 @@ def _merged(texts: Sequence[str]) -> str:
 
 
 def _range(numbers: Sequence[str]) -> str:
-    least, *others = sorted(set(numbers), key=lambda number: float(number.replace(",", "")))
-    return f"{least} to {others[-1]}" if others else least
+    lowest, *others = sorted(set(numbers), key=lambda number: float(number.replace(",", "")))
+    return f"{lowest} to {others[-1]}" if others else lowest
 
 
 def _example(call: ListedCall) -> dict[str, Any]:

@@ -36,7 +36,7 @@ def latency_rows(operations: Sequence[Operation]) -> list[dict[str, Any]]:
     for each in operations:
         name = each.method if isinstance(each, OwnCall) else each.action.value
         by_name.setdefault(name, []).append(each)
-    rows = [_row(name, some) for name, some in by_name.items()]
+    rows = [_row(name, group) for name, group in by_name.items()]
     rows.append(_row("all", operations))
     return [row for row in rows if row["count"] or row["name"] == "all"]
 
@@ -80,21 +80,20 @@ def member_spans(
         duration_s: when the last states end.
     """
     changes: dict[str, list[tuple[float, str]]] = {}
+    states: dict[str, str] = {}
     for at_s, node, state in sorted(members, key=lambda change: change[0]):
-        known = changes.setdefault(node, [])
-        if not known or known[-1][1] != state:
-            known.append((at_s, state))
-    return {
-        node: [
+        if states.get(node) != state:
+            states[node] = state
+            changes.setdefault(node, []).append((at_s, state))
+    spans = {}
+    for node in sorted(changes, key=_natural):
+        begins_s = [at_s for at_s, _ in changes[node]]
+        ends_s = [*begins_s[1:], max(duration_s, begins_s[-1])]
+        spans[node] = [
             (finite(at_s), finite(until_s), state)
-            for (at_s, state), until_s in zip(
-                known,
-                [at_s for at_s, _ in known[1:]] + [max(duration_s, known[-1][0])],
-                strict=True,
-            )
+            for (at_s, state), until_s in zip(changes[node], ends_s, strict=True)
         ]
-        for node, known in sorted(changes.items(), key=lambda item: _natural(item[0]))
-    }
+    return spans
 
 
 def _natural(name: str) -> tuple[str, int, str]:

@@ -243,7 +243,8 @@ def _show_what_happened(run: Run) -> None:
     if counts:
         operations = counted(counts.total(), "operation")
         _say(f"  {operations}: {_listed(run.outcomes)} ({_listed(counts)})")
-    if (calls := sum(run.calls.values())) > counts.total():
+    calls = sum(run.calls.values())
+    if calls > counts.total():
         _say(f"  {counted(calls, 'call')}: {_listed(run.calls)}")
     _show_faults(run)
     _show_violations(run)
@@ -268,15 +269,17 @@ def folded(error: str, scenario: str) -> list[str]:
     Of waiting tasks, the scenario's own come first.
     """
     lines = error.splitlines()
-    own: list[str] = []
-    rest: Counter[str] = Counter()
+    of_scenario: list[str] = []
+    of_others: Counter[str] = Counter()
     for line in lines:
         task, waits, place = line.partition(WAITS)
         if waits and (task.endswith(SCENARIO_TASK) or place.startswith(f"{scenario}.py:")):
-            own.append(f"  the scenario{waits}{place}")
+            of_scenario.append(f"  the scenario{waits}{place}")
         elif waits:
-            rest[f"{DIGITS.sub('*', task)}{waits}{place}"] += 1
-    shown = own + [line if count == 1 else f"{line} (x {count})" for line, count in rest.items()]
+            of_others[f"{DIGITS.sub('*', task)}{waits}{place}"] += 1
+    shown = of_scenario + [
+        line if count == 1 else f"{line} (x {count})" for line, count in of_others.items()
+    ]
     if len(shown) > WAITING_SHOWN:
         shown[WAITING_SHOWN - 1 :] = [f"  ... and {len(shown) - WAITING_SHOWN + 1} more places"]
     return [line for line in lines if WAITS not in line] + shown

@@ -59,8 +59,9 @@ def keep(run: Run, folder: Path, world: World | None) -> Run:
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.trace"):
         old.unlink()  # of an earlier run: the trace reader would mix them
-    for trace in world.traces.logs(run.events, run.duration_s) if world else ():
-        write_ring(trace, folder / f"{trace.node}.trace")
+    if world:
+        for trace in world.traces.logs(run.events, run.duration_s):
+            write_ring(trace, folder / f"{trace.node}.trace")
     run = attrs.evolve(run, trace_dir=str(folder))
     (folder / "run.json").write_text(json.dumps(run.as_json(), indent=1))
     return run

@@ -48,8 +48,13 @@ def flows_of(
     if not frames:
         return ()
     windows = [_window(each, history) for each in violations]
-    windows.append((frames[-1][0] - TAIL_S, frames[-1][0]))
-    chosen = [each for each in frames if any(low <= each[0] <= high for low, high in windows)]
+    last_s, *_ = frames[-1]
+    windows.append((last_s - TAIL_S, last_s))
+    chosen = []
+    for frame in frames:
+        at_s, *_ = frame
+        if any(from_s <= at_s <= until_s for from_s, until_s in windows):
+            chosen.append(frame)
     reader = _Reader(sessions)
     return tuple(reader.flow(each) for each in chosen[:FLOWS_MAX])
 

@@ -164,7 +164,7 @@ class _ProcessStage(ScenarioStage):
     def result(self) -> Run:
         """Return the run with its outcome and all that was recorded."""
         ended_s = self.world.ended_s if self.world else 0.0
-        run = self.told(ended_s, simulated=False, counters=dict(self._counters))
+        run = self.as_run(ended_s, simulated=False, counters=dict(self._counters))
         return attrs.evolve(run, command=f"{run.command} --processes")
 
 

@@ -97,12 +97,13 @@ def load(path: str | Path) -> Scenario:
     if spec is None or spec.loader is None:
         raise BadScenario(f"{file} is no Python file")
     module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
-    if (folder := file.resolve().parent) != SCENARIOS.resolve():
+    folder = file.resolve().parent
+    if folder != SCENARIOS.resolve():
         sys.path.insert(0, str(folder))
     try:
         spec.loader.exec_module(module)
     except (Exception, SystemExit) as error:
-        text = f"{file} does not load: {told(error, str(file))}{_traceback_of(error)}"
+        text = f"{file} does not load: {_error_line(error, str(file))}{_traceback_of(error)}"
         raise BadScenario(text) from error
     play = getattr(module, "scenario", None)
     if not callable(play):
@@ -225,14 +226,15 @@ class ScenarioStage:
 
     def fail(self, verdict: Verdict, error: str) -> None:
         """Record that the run ended early."""
-        self._verdict, self._error = verdict, error
+        self._verdict = verdict
+        self._error = error
 
     def is_worth_keeping(self, run: Run) -> bool:
         """Whether the run left something to look at; after a usage error, only if nodes ran."""
         begun = self.world is not None
         return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
 
-    def told(self, ended_s: float, **more: Any) -> Run:
+    def as_run(self, ended_s: float, **more: Any) -> Run:
         """Build the `Run`: how it ended and, if there was a world, what it recorded."""
         run = Run(
             scenario=self._scenario.name,
@@ -243,14 +245,18 @@ class ScenarioStage:
             command=command_of(self._scenario, self._seed, self._nodes, self._options),
             **more,
         )
-        if (world := self.world) is None:
+        world = self.world
+        if world is None:
             return run
         world.history.close(ended_s)
         violations = tuple(world.violations)
-        is_ours = violations and self._verdict is Verdict.FAILED  # the likely cause of the failure
+        verdict = self._verdict
+        # If the scenario has failed, violations are the likely cause.
+        if not verdict or (violations and verdict is Verdict.FAILED):
+            verdict = verdict_of(violations)
         return attrs.evolve(
             run,
-            verdict=verdict_of(violations) if is_ours or not self._verdict else self._verdict,
+            verdict=verdict,
             violations=violations,
             history=world.history,
             transactions=tuple(world.recorded),
@@ -294,7 +300,8 @@ class _SimulatedStage(ScenarioStage):
         """Keep a log line of a node; a sink of loguru."""
         if self.cluster is not None and len(self.lines) < LOG_LINES_KEPT:
             record = message.record
-            node, level = record["extra"].get("node", ""), record["level"].name.lower()
+            node = record["extra"].get("node", "")
+            level = record["level"].name.lower()
             if self.cluster.is_killed(node):
                 return
             at_s = self.cluster.clock.current_time()
@@ -371,8 +378,9 @@ class _SimulatedStage(ScenarioStage):
 
     def result(self) -> Run:
         """Return the run with its outcome and all that was recorded."""
-        cluster, world = self.cluster, self.world
-        run = self.told(world.now_s() if world else 0.0, simulated=True)
+        cluster = self.cluster
+        world = self.world
+        run = self.as_run(world.now_s() if world else 0.0, simulated=True)
         if cluster is not None and world is not None:
             flows = flows_of(cluster.frames, run.violations, world.history, world.sessions)
             digest = _digest(cluster, world)
@@ -417,15 +425,20 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
     if isinstance(error, NeverAwaited):
         return Verdict.USAGE, str(error)
     if isinstance(error, AttributeError) and isinstance(error.obj, World | Client | Workload):
-        return Verdict.USAGE, f"{told(error, path)}; there are {', '.join(_offers(error.obj))}"
-    text = told(error, path)
+        return (
+            Verdict.USAGE,
+            f"{_error_line(error, path)}; there are {', '.join(_offers(error.obj))}",
+        )
+    text = _error_line(error, path)
     if isinstance(error, ScenarioError):
         return Verdict.USAGE, text
     if isinstance(error, WrongContext) or NOT_TRIO.search(text):
         hint = "a scenario runs on trio: test asyncio and threads by the fixture hypercache_cluster"
         return Verdict.USAGE, f"{text}\n{hint}"
-    own = _traceback_of(error) if path else ""
-    return Verdict.FAILED if own else Verdict.CRASHED, text + own
+    scenario_traceback = _traceback_of(error) if path else ""
+    if scenario_traceback:
+        return Verdict.FAILED, text + scenario_traceback
+    return Verdict.CRASHED, text
 
 
 def _traceback_of(error: BaseException) -> str:
@@ -448,16 +461,16 @@ def _offers(thing: object) -> list[str]:
     return sorted(name for name in names if not name.startswith("_"))
 
 
-def told(error: BaseException, path: str) -> str:
+def _error_line(error: BaseException, path: str) -> str:
     """Describe an error in one line, with the innermost line of the scenario's file behind it."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
     if isinstance(error, SyntaxError):
         return text
     file = str(Path(path).resolve()) if path else ""
     frames = traceback.extract_tb(error.__traceback__)
-    own = [each for each in frames if file and str(Path(each.filename).resolve()) == file]
-    if not own:
+    shown = [each for each in frames if file and str(Path(each.filename).resolve()) == file]
+    if not shown:
         if isinstance(error, ScenarioError):
             return str(error)  # caused by the command line, not by a line of the scenario
-        own = frames[-1:]
-    return f"{own[-1].filename}:{own[-1].lineno}: {text}" if own else text
+        shown = frames[-1:]
+    return f"{shown[-1].filename}:{shown[-1].lineno}: {text}" if shown else text

@@ -28,7 +28,7 @@ async def ask(world: World, at: str, kind: str, node: str, **more: float) -> Non
 async def scenario(world: World) -> None:
     """For each moment: ask on both sides, cut, heal, and wait until there is one ring again."""
     guest = await world.add_node()
-    kinds, weights = {True: "leave", False: "join"}, cycle((2.0, 1.0))
+    weights = cycle((2.0, 1.0))
     async with world.workload(clients=6, keys=50, rate=80, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(1)
         for moment_s in MOMENTS_S:
@@ -36,7 +36,8 @@ async def scenario(world: World) -> None:
             async with trio.open_nursery() as nursery:
                 weigh = partial(ask, world, "n1", "weight", "n2", weight=next(weights))
                 nursery.start_soon(weigh)
-                nursery.start_soon(ask, world, "n5", kinds[guest in members], guest)
+                change = "leave" if guest in members else "join"
+                nursery.start_soon(ask, world, "n5", change, guest)
                 await world.sleep(moment_s)
                 cut = world.partition(("n1", "n2"), ("n3", "n4", "n5", guest))
             await world.sleep(1)

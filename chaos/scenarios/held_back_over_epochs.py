@@ -14,7 +14,8 @@ OWNERS = ("n1", "n2", "n3")
 
 async def scenario(world: World) -> None:
     """Hold a coordinator's frames for one change, then for two and three while it is paused."""
-    coordinator, joiner = await world.add_node(), await world.add_node()
+    coordinator = await world.add_node()
+    joiner = await world.add_node()
     turns = cycle(("join", "leave"))
     async with world.workload(clients=6, keys=50, rate=80, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(1)

@@ -24,6 +24,9 @@ CLIENTS = 4
 PAUSE_S = 0.03
 PADDING = "." * 600
 """Makes values so long that about a hundred records fit."""
+GET_SHARE = 0.5
+DELETE_SHARE = 0.1  # of the writes
+INCR_SHARE = 0.3  # of the other writes
 
 
 async def work(world: World, client: Client) -> None:
@@ -32,11 +35,11 @@ async def work(world: World, client: Client) -> None:
     while True:
         await trio.sleep(rng.expovariate(1 / PAUSE_S))
         try:
-            if rng.random() < 0.5:  # noqa: PLR2004 - one half
+            if rng.random() < GET_SHARE:
                 await client.get(f"k{rng.randrange(HOT)}")
-            elif rng.random() < 0.1:  # noqa: PLR2004 - a share
+            elif rng.random() < DELETE_SHARE:
                 await client.delete(f"k{rng.randrange(KEYS)}")
-            elif rng.random() < 0.3:  # noqa: PLR2004 - a share
+            elif rng.random() < INCR_SHARE:
                 await client.incr(f"n{rng.randrange(KEYS)}")
             else:
                 await client.set(f"k{rng.randrange(KEYS)}", client.new_value() + PADDING)

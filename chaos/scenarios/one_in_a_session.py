@@ -23,7 +23,8 @@ async def scenario(world: World) -> None:
         await world.sleep(1)
         for _ in range(5):
             for number in range(KEYS):
-                key, value = f"own{number}", client.new_value()
+                key = f"own{number}"
+                value = client.new_value()
                 await client.set(key, value)
                 for _ in range(3):
                     assert await client.get(key) == value

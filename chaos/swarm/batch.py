@@ -198,7 +198,8 @@ class Batch:
         """Return the next task: failed plans are shrunk before the next seed is played."""
         if self._to_shrink:
             return self._to_shrink.popleft()
-        order, tally = self._order, self.tally
+        order = self._order
+        tally = self.tally
         if order.until_failure and (tally.failed or tally.lost):
             return None
         if order.minutes is not None and self._clock() >= self._began_s + 60.0 * order.minutes:

@@ -69,7 +69,8 @@ class CachedCalls:
         while True:
             await trio.sleep(rng.expovariate(1 / CALL_PAUSE_S))
             fails = rng.random() < FAILING_SHARE
-            key, takes_s = rng.choice(KEYS), rng.choice(TAKES_S)
+            key = rng.choice(KEYS)
+            takes_s = rng.choice(TAKES_S)
             await self._program.call(cache, key, takes_s, fails=fails, release=release)
 
     async def _invalidate(self, cache: Cache) -> None:

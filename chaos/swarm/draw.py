@@ -197,6 +197,15 @@ FIRST_S: Final = 0.5
 """No fault begins earlier, so that the clients have started."""
 
 LAST_S: Final = SAFETY_S - 0.5
+MANY_REPLICAS: Final = 5
+MANY_REPLICAS_SHARE: Final = 0.3
+JSON_SHARE: Final = 0.1
+LOAD_AT_ONE_SHARE: Final = 0.3
+BATCH_LOAD_SHARE: Final = 0.3
+TOUCH_LOAD_SHARE: Final = 0.4
+MIXED_COUNTERS_SHARE: Final = 0.5
+ONLY_REDIS_SHARE: Final = 0.5
+GET_MANY_SHARE: Final = 0.2
 
 
 def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Plan:
@@ -206,68 +215,80 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     """
     rng = random_stream(seed, "plan")
     is_only_ordered = ONLY_ORDERED in kinds
-    small = rng.choice(ONLY_NODES if is_only_ordered else NODES)
-    nodes = nodes or (0 if is_only_ordered else large_size(seed)) or small
+    small_size = rng.choice(ONLY_NODES if is_only_ordered else NODES)
+    if not nodes and not is_only_ordered:
+        nodes = large_size(seed)
+    nodes = nodes or small_size
     names = tuple(f"n{number}" for number in range(1, nodes + 1))
     options = _options(random_stream(seed, "plan/options"), nodes)
     options |= _timers(random_stream(seed, "plan/timers"))
-    likely = dict(LIKELY)
+    probabilities = dict(LIKELY)
     if is_only_ordered:
-        likely = dict.fromkeys(kinds, ONLY_KIND_RATE) | LIKELY | ONLY_LIKELY
+        probabilities = dict.fromkeys(kinds, ONLY_KIND_RATE) | LIKELY | ONLY_LIKELY
     if is_large := nodes > SMALL_NODES_MAX:
-        likely |= LARGE_LIKELY
+        probabilities |= LARGE_LIKELY
         options["sync_interval_s"] = max(options["sync_interval_s"], LARGE_SYNC_S_MIN)
-    spare = (min(options["replication_factor"], nodes) - 1) // 2
-    on = tuple(
+    spare_replicas = (min(options["replication_factor"], nodes) - 1) // 2
+    enabled = tuple(
         kind
         for kind in kinds
-        if random_stream(seed, f"plan/on/{kind}").random() < likely.get(kind, KIND_RATE)
+        if random_stream(seed, f"plan/on/{kind}").random() < probabilities.get(kind, KIND_RATE)
     )
-    on = _compatible(on, is_large=is_large) or (rng.choice(list(kinds)),)
-    if "ring" in on:
+    enabled = _compatible(enabled, is_large=is_large) or (rng.choice(list(kinds)),)
+    if "ring" in enabled:
         options["rebalance_rate"] = _pace(random_stream(seed, "plan/pace"))
     victim = ""
-    if not NEEDS_DISKS.isdisjoint(on):
-        disks = random_stream(seed, "plan/disk")
-        options["data_dir"], victim = "disk", disks.choice(names)
-        if disks.random() < STRICT_SHARE:
-            options["fsync_interval_s"] = 0.0
-        if rate := options.get("rebalance_rate"):
-            options["rebalance_rate"] = rate * DISK_MOVES_FACTOR
+    if not NEEDS_DISKS.isdisjoint(enabled):
+        victim = _add_disks(random_stream(seed, "plan/disk"), names, options)
     moments = [rng.uniform(FIRST_S, LAST_S - 2.0) for _ in range(rng.choice(MOMENTS))]
-    steps = _steps(seed, on, names, moments, spare, victim)
+    steps = _steps(seed, enabled, names, moments, spare_replicas, victim)
     lost = list(dict.fromkeys(filter(None, (step.ends_for_good for step in steps))))
     outcast = None
-    if rng.random() < OUTCAST_RATE and len(lost) < spare:
+    if rng.random() < OUTCAST_RATE and len(lost) < spare_replicas:
         node = rng.choice([name for name in names if name not in lost])
         outcast = Outcast(node=node, how=rng.choice(("isolate", "pause")))
-    loads = _ordinary_loads(seed, on, options, is_large=is_large) if ALONE.isdisjoint(on) else []
-    if not WITH_ORDERED.isdisjoint(on):
+    loads = (
+        _ordinary_loads(seed, enabled, options, is_large=is_large)
+        if ALONE.isdisjoint(enabled)
+        else []
+    )
+    if not WITH_ORDERED.isdisjoint(enabled):
         options["resp"] = RESP
         ordered = ordered_loads(
-            random_stream(seed, "plan/ordered"), options, is_full=FULL_MEMORY in on
+            random_stream(seed, "plan/ordered"), options, is_full=FULL_MEMORY in enabled
         )
         loads += _slower(ordered, ORDERED_BESIDE_SHARE) if loads else ordered
         # With two or three records in a message, thousands of pages miss the deadlines of a plan.
-        likely["repair_does_little"] = likely["rebalancer_short_pages"] = 0.0
-        likely["hint_queue_small_batches"] = 0.0
-    if not ALONE.isdisjoint(on):
+        probabilities["repair_does_little"] = probabilities["rebalancer_short_pages"] = 0.0
+        probabilities["hint_queue_small_batches"] = 0.0
+    if not ALONE.isdisjoint(enabled):
         options["sync_interval_s"] = max(options["sync_interval_s"], ALONE_SYNC_S_MIN)
     plan = Plan(
         seed=seed,
         nodes=nodes,
         options=options,
-        kinds=on,
+        kinds=enabled,
         loads=_numbered(loads),
         steps=steps,
-        sites=_sites(seed, likely, is_ordered=not WITH_ORDERED.isdisjoint(on)),
+        sites=_sites(seed, probabilities, is_ordered=not WITH_ORDERED.isdisjoint(enabled)),
         outcast=outcast,
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
     plan = _with_saturation(plan, moments)
-    plan = _with_expiry(plan) if ALONE.isdisjoint(on) else plan
+    plan = _with_expiry(plan) if ALONE.isdisjoint(enabled) else plan
     plan = _with_own_limits(plan, may_have_redis="redis" in kinds)
     return _with_counts(_with_spare_memory(plan))
+
+
+def _add_disks(rng: random.Random, names: Sequence[str], options: dict[str, Any]) -> str:
+    """Set the options for nodes with disks. Return the only node that may lose its disk."""
+    options["data_dir"] = "disk"
+    victim = rng.choice(names)
+    if rng.random() < STRICT_SHARE:
+        options["fsync_interval_s"] = 0.0
+    if rate := options.get("rebalance_rate"):
+        options["rebalance_rate"] = rate * DISK_MOVES_FACTOR
+    return victim
 
 
 def _with_counts(plan: Plan) -> Plan:
@@ -277,21 +298,24 @@ def _with_counts(plan: Plan) -> Plan:
     return attrs.evolve(plan, loads=_numbered([*(load.options for load in plan.loads), COUNTING]))
 
 
-def _compatible(on: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
+def _compatible(enabled: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
     """Leave out the kinds whose memory limits or trials do not fit the others."""
-    fits = not is_large and WITH_ORDERED.isdisjoint(on)
-    own = [kind for kind in OWN_LIMITS if fits and kind in on][:1]
-    left_out = {*OWN_LIMITS} - {*own}
-    if own or FULL_MEMORY in on or ONLY_ORDERED in on:
+    fits = not is_large and WITH_ORDERED.isdisjoint(enabled)
+    limiting = [kind for kind in OWN_LIMITS if fits and kind in enabled][
+        :1
+    ]  # only one may set the limit
+    left_out = {*OWN_LIMITS} - {*limiting}
+    if limiting or FULL_MEMORY in enabled or ONLY_ORDERED in enabled:
         left_out |= {SPARE, LOCK_LINE, FRESH_CLIENTS}
-    if ABSENCE in own:  # the trial needs a node to spare
+    if ABSENCE in limiting:  # the trial needs a node to spare
         left_out |= {"ring", "crash"}
-    return tuple(kind for kind in on if kind not in left_out)
+    return tuple(kind for kind in enabled if kind not in left_out)
 
 
 def _with_own_limits(plan: Plan, *, may_have_redis: bool) -> Plan:
     """Give a plan with one of `OWN_LIMITS` its clients and its memory limit."""
-    options, kinds = dict(plan.options), plan.kinds
+    options = dict(plan.options)
+    kinds = plan.kinds
     if DELETES in kinds:
         loads = deleting_loads(random_stream(plan.seed, "plan/deletes"), options)
     elif FULL_CACHE in kinds:
@@ -395,11 +419,12 @@ def _pace(rng: random.Random) -> int | None:
 
 
 def _options(rng: random.Random, nodes: int) -> dict[str, Any]:
-    many = nodes >= 5 and rng.random() < 0.3  # noqa: PLR2004 - five replicas need five nodes
+    """Draw the options that all nodes share."""
+    has_many_replicas = nodes >= MANY_REPLICAS and rng.random() < MANY_REPLICAS_SHARE
     return {
-        "replication_factor": 5 if many else 3,
+        "replication_factor": MANY_REPLICAS if has_many_replicas else 3,
         "virtual_nodes": 256,
-        "codec": "json" if rng.random() < 0.1 else "msgpack",  # noqa: PLR2004 - a share
+        "codec": "json" if rng.random() < JSON_SHARE else "msgpack",
         "clock_offset_max_ms": rng.choice((100, 300, 500, 500, 2000)),
         "value_max_bytes": rng.choice((256, 1 << 20)),
         "hint_count_max": rng.choice((5, 1_000_000, 1_000_000, 1_000_000)),
@@ -439,12 +464,12 @@ def _loads(rng: random.Random) -> list[dict[str, Any]]:
             "timeout_s": round(rng.uniform(0.3, 2.5), 1),
         }
     ]
-    if rng.random() < 0.3:  # noqa: PLR2004 - a share
+    if rng.random() < LOAD_AT_ONE_SHARE:
         loads.append(loads[0] | {"clients": 2, "rate": 20, "levels": ("ONE", "ONE+QUORUM")})
-    if rng.random() < 0.3:  # noqa: PLR2004 - a share
+    if rng.random() < BATCH_LOAD_SHARE:
         batches = {"get_many": 3, "set_many": 2} | ({} if lasting else {"delete_many": 1})
         loads.append(loads[0] | {"clients": 2, "rate": 10, "mix": batches, "batch": (2, 6)})
-    if not lasting and rng.random() < 0.4:  # noqa: PLR2004 - a share
+    if not lasting and rng.random() < TOUCH_LOAD_SHARE:
         loads += _touched(rng, loads[0])
     return loads
 
@@ -479,7 +504,7 @@ def _mixed(rng: random.Random) -> list[dict[str, Any]]:
         "get_many": 0.2, "set_many": 0.2, "delete_many": 0.1,
     }  # fmt: skip
     mix |= {kind: rng.randint(1, 2) for kind, share in shares.items() if rng.random() < share}
-    if rng.random() < 0.5:  # noqa: PLR2004 - a share
+    if rng.random() < MIXED_COUNTERS_SHARE:
         mix["incr"] = rng.randint(2, 5)
     load = {
         "clients": rng.randint(3, 6),
@@ -544,7 +569,7 @@ def _redis(rng: random.Random) -> list[dict[str, Any]]:
         "timeout_s": rng.choice((0.5, 2.0, 6.0)),
     }
     loads = [load]
-    if "incr" not in mix and rng.random() >= 0.5:  # noqa: PLR2004 - a share
+    if "incr" not in mix and rng.random() >= ONLY_REDIS_SHARE:
         loads.append(keys | {"clients": 2, "rate": 10, "levels": ("QUORUM",)})
     if rng.random() < CROWD_SHARE:
         crowd = {"clients": 24, "keys": 12, "key_prefix": "crowd", "rate": 24, "burst_s": 1.0}
@@ -606,7 +631,7 @@ def _touched(rng: random.Random, load: Mapping[str, Any]) -> list[dict[str, Any]
 
 def _mix(rng: random.Random) -> dict[str, int]:
     mix = {"get": rng.randint(3, 8), "set": rng.randint(1, 8)}
-    if rng.random() < 0.2:  # noqa: PLR2004 - a share
+    if rng.random() < GET_MANY_SHARE:
         mix["get_many"] = rng.randint(1, 2)
     return mix
 

@@ -73,7 +73,9 @@ class RunResult:
     def signature(self) -> frozenset[str]:
         """The names of the violated properties, or the verdict if the run ended early."""
         names = {each.property for each in self.failures}
-        return frozenset(names | ({self.verdict.value} if self.ended_early else set()))
+        if self.ended_early:
+            names.add(self.verdict.value)
+        return frozenset(names)
 
     @property
     def marks(self) -> tuple[str, ...]:

@@ -45,6 +45,18 @@ ORDERED_WAYS: Final = ("drop", "drop", "delay", "duplicate", "reorder")
 DEAD_S: Final = 4.0
 """After so long without an answer a node mostly counts as dead."""
 ACTORS: Final = ("replicator", "peers", "ring_keeper", "front_door")
+STAGGER: Final = 0.8
+"""The part of one node's fault after which that of the next node begins."""
+CANCELLED_CHANGE_SHARE: Final = 0.2
+DISTURBED_CHANGE_SHARE: Final = 0.7
+SECOND_OUTAGE_SHARE: Final = 0.25
+PARTIAL_OUTAGE_SHARE: Final = 0.5
+OUTAGE_WITH_BAD_DISKS_SHARE: Final = 0.4
+OUTAGE_IN_CHANGE_SHARE: Final = 0.4
+EMPTIED_DISK_SHARE: Final = 0.4
+WHOLE_FRAMES_SHARE: Final = 0.6
+LOSS_WITHOUT_CUT_SHARE: Final = 0.3
+MEMBERS_MIN: Final = 3
 
 
 @attrs.frozen(kw_only=True)
@@ -82,12 +94,12 @@ class Scene:
 
     def ends(self) -> tuple[str, str]:
         """Draw senders and receivers: all nodes, a pair, all to one, clients and nodes."""
-        some, other = self.rng.sample(self.names, 2)
+        node, other = self.rng.sample(self.names, 2)
         pairs = [
             (NODES, NODES),
-            (some, other),
-            (some, NODES),
-            (NODES, some),
+            (node, other),
+            (node, NODES),
+            (NODES, node),
             (CLIENTS, NODES),
             (NODES, CLIENTS),
         ]
@@ -101,7 +113,7 @@ class Scene:
 
     def message(self, ends: tuple[str, str]) -> dict[str, Any]:
         """Draw the affected message type; mostly none, which means whole frames."""
-        if self.rng.random() < 0.6:  # noqa: PLR2004 - a share
+        if self.rng.random() < WHOLE_FRAMES_SHARE:
             return {}
         kinds = CLIENT_MESSAGES if CLIENTS in ends else MESSAGES
         return {"message": self.rng.choice(kinds)}
@@ -126,7 +138,8 @@ def _lost_writes(scene: Scene) -> list[PlanStep]:
     In a large cluster, a fault of one node or link leaves hardly any key of a batch behind.
     """
     behind = tuple(sorted(scene.rng.sample(scene.names, len(scene.names) // 3)))
-    rate, for_s = scene.rate(0.3, 0.8), scene.span(3.0, 8.0)
+    rate = scene.rate(0.3, 0.8)
+    for_s = scene.span(3.0, 8.0)
     return [
         PlanStep(
             method="drop",
@@ -140,7 +153,8 @@ def _lost_writes(scene: Scene) -> list[PlanStep]:
 
 
 def _delay(scene: Scene) -> list[PlanStep]:
-    ends, low_ms = scene.ends(), scene.whole(1, 300)
+    ends = scene.ends()
+    low_ms = scene.whole(1, 300)
     shape = scene.rng.choice(("uniform", "exponential", "pareto"))
     options = {"low_ms": low_ms, "high_ms": low_ms * scene.whole(1, 6), "distribution": shape}
     options |= scene.message(ends)
@@ -149,11 +163,12 @@ def _delay(scene: Scene) -> list[PlanStep]:
 
 def _duplicate(scene: Scene) -> list[PlanStep]:
     """Duplicate all frames except requests of clients; see `_duplicate_requests`."""
-    ends = scene.ends()
-    if ends[0] == CLIENTS:
-        ends = ends[1], ends[0]
+    senders, receivers = scene.ends()
+    if senders == CLIENTS:
+        senders, receivers = receivers, senders
+    ends = (senders, receivers)
     options: dict[str, Any] = {"rate": scene.rate(0.05, 0.6)}
-    if scene.has_redis and ends[1] != CLIENTS:
+    if scene.has_redis and receivers != CLIENTS:
         options["message"] = scene.rng.choice((*MESSAGES, *VOTES))
     return [PlanStep(method="duplicate", subjects=ends, options=options, for_s=scene.span())]
 
@@ -250,7 +265,8 @@ def _squeeze(scene: Scene) -> list[PlanStep]:
 
 def _redis(scene: Scene) -> list[PlanStep]:
     """Freeze the actor of the Redis port, or fill its mailbox. `draw` adds the clients."""
-    method, subjects = scene.rng.choice(("freeze_actor", "fill_mailbox")), (scene.node(), "resp")
+    method = scene.rng.choice(("freeze_actor", "fill_mailbox"))
+    subjects = (scene.node(), "resp")
     return [PlanStep(method=method, subjects=subjects, for_s=scene.span(0.2, 3.0))]
 
 
@@ -259,11 +275,13 @@ def _ordered(scene: Scene) -> list[PlanStep]:
 
     Any node may lead, so one after the other is struck.
     """
-    rng, way = scene.rng, scene.rng.choice(("pause", "isolate", "actor", *ORDERED_WAYS))
+    rng = scene.rng
+    way = scene.rng.choice(("pause", "isolate", "actor", *ORDERED_WAYS))
     if way in ORDERED_WAYS:
         late = {"low_ms": 10, "high_ms": scene.whole(200, 4000)}
         options = late if way == "delay" else {"rate": scene.rate(0.2, 0.9)}
-        options |= {"window_ms": scene.whole(50, 2000)} if way == "reorder" else {}
+        if way == "reorder":
+            options["window_ms"] = scene.whole(50, 2000)
         message = {"message": rng.choice(ORDERED_MESSAGES)}
         ends = rng.choice(((NODES, NODES), (scene.node(), NODES)))
         return [PlanStep(method=way, subjects=ends, options=options | message, for_s=scene.span())]
@@ -271,9 +289,12 @@ def _ordered(scene: Scene) -> list[PlanStep]:
     span_s = scene.span(0.5, 8.0)
     # A port that stalls for so long misses roll calls, and the time for the receipt of a pop.
     actor = (rng.choice(("ordered", "resp")),) if way == "actor" else ()
+    nodes = rng.sample(scene.names, rng.randint(1, 3))
     return [
-        PlanStep(method=method, subjects=(node, *actor), at_s=at * span_s * 0.8, for_s=span_s)
-        for at, node in enumerate(rng.sample(scene.names, rng.randint(1, 3)))
+        PlanStep(
+            method=method, subjects=(node, *actor), at_s=number * span_s * STAGGER, for_s=span_s
+        )
+        for number, node in enumerate(nodes)
     ]
 
 
@@ -300,7 +321,7 @@ def _memory_loss(scene: Scene) -> list[PlanStep]:
         for_s=scene.span(0.1, 1.0),
         undo="restart",
     )
-    if scene.rng.random() < 0.3:  # noqa: PLR2004 - a share
+    if scene.rng.random() < LOSS_WITHOUT_CUT_SHARE:
         return [loss]
     return [PlanStep(method="isolate", subjects=(other,), for_s=away_s), loss]
 
@@ -325,8 +346,9 @@ def _ring(scene: Scene) -> list[PlanStep]:
         )
     )
     steps = [PlanStep(method="add_node", subjects=(newcomer,), at_s=-1.6)]
-    at_s, pace_s = -1.0, scene.span(0.3, 4.0)
-    if changes[0][0] == "remove":  # only an unreachable node can be removed
+    at_s = -1.0
+    pace_s = scene.span(0.3, 4.0)
+    if ("remove", member) in changes:  # only an unreachable node can be removed
         away_s = DEAD_S + scene.span(0.5, 4.0)
         steps.append(
             PlanStep(method="isolate", subjects=(member,), at_s=at_s - DEAD_S, for_s=away_s)
@@ -337,11 +359,11 @@ def _ring(scene: Scene) -> list[PlanStep]:
             options["weight"] = rng.choice((0.5, 2.0))
         when_s = at_s + number * pace_s
         steps.append(PlanStep(method="change", subjects=subjects, options=options, at_s=when_s))
-    if rng.random() < 0.2:  # noqa: PLR2004 - a share
+    if rng.random() < CANCELLED_CHANGE_SHARE:
         steps.append(
             PlanStep(method="cancel_change", subjects=(), at_s=at_s + scene.span(0.0, 1.0))
         )
-    if rng.random() < 0.7:  # noqa: PLR2004 - a share
+    if rng.random() < DISTURBED_CHANGE_SHARE:
         steps.append(_ending(scene, rng.choice((newcomer, member, other, "n1")), at_s))
     return steps
 
@@ -363,10 +385,12 @@ def _outage(scene: Scene) -> list[PlanStep]:
 
     Often disks are bad at that time, and often a ring change begins just before.
     """
-    rng, names = scene.rng, scene.names
+    rng = scene.rng
+    names = scene.names
     options: dict[str, Any] = {"down_s": scene.span(0.0, 3.0), "apart_s": scene.span(0.0, 2.0)}
-    steps, nodes = list[PlanStep](), tuple[str, ...]()
-    if rng.random() < 0.25:  # noqa: PLR2004 - a share
+    steps: list[PlanStep] = []
+    nodes: tuple[str, ...] = ()  # empty for all nodes
+    if rng.random() < SECOND_OUTAGE_SHARE:
         options["again_s"] = scene.span(0.0, 7.0)
     clocks = rng.choice(("", "", "", "", "moved", "moved", "ahead"))
     if clocks == "moved":
@@ -375,15 +399,15 @@ def _outage(scene: Scene) -> list[PlanStep]:
         options["ahead"] = scene.node()
     if fate := rng.choice(("", "", "", LATE, LATE, NEVER, EMPTY, OLD)):
         options |= {"victim": scene.victim, "fate": fate}
-    elif not clocks and rng.random() < 0.5:  # noqa: PLR2004 - a share
+    elif not clocks and rng.random() < PARTIAL_OUTAGE_SHARE:
         nodes = tuple(sorted(rng.sample(names, rng.randint(2, len(names) - 1))))
     if fate == OLD:
         steps.append(PlanStep(method="copy_disk", subjects=(scene.victim,), at_s=-scene.span()))
-    if rng.random() < 0.4:  # noqa: PLR2004 - a share
+    if rng.random() < OUTAGE_WITH_BAD_DISKS_SHARE:
         steps += _bad_disks(scene)
-    if rng.random() < 0.4:  # noqa: PLR2004 - a share
+    if rng.random() < OUTAGE_IN_CHANGE_SHARE:
         steps += _change_just_before(scene)
-    if fate == LATE and rng.random() < 0.4:  # noqa: PLR2004 - a share
+    if fate == LATE and rng.random() < EMPTIED_DISK_SHARE:
         options["emptied"] = rng.choice([name for name in names if name != scene.victim])
     return [*steps, PlanStep(method="outage", subjects=nodes, options=options)]
 
@@ -393,8 +417,9 @@ def _change_just_before(scene: Scene) -> list[PlanStep]:
     newcomer = f"n{len(scene.names) + 1}"
     subjects = scene.rng.choice((("join", newcomer), ("replace", scene.node(), newcomer)))
     steps = [PlanStep(method="add_node", subjects=(newcomer,), at_s=-2.5)]
-    if len(scene.names) > 3 and scene.rng.getrandbits(1):  # noqa: PLR2004 - three members stay
-        subjects, steps = ("leave", scene.node()), []
+    if len(scene.names) > MEMBERS_MIN and scene.rng.getrandbits(1):
+        subjects = ("leave", scene.node())
+        steps = []
     return [*steps, PlanStep(method="change", subjects=subjects, at_s=-scene.span(0.0, 1.5))]
 
 
@@ -402,7 +427,10 @@ def _bad_disks(scene: Scene) -> list[PlanStep]:
     """Let some disks be slow, hang or be full, or the victim's be lost; `draw` adds disks."""
     method = scene.rng.choice(("slow_disk", "hang_disk", "full_disk", "full_disk", "lose_disk"))
     nodes = scene.rng.sample(scene.names, scene.rng.choice((1, 1, 2, len(scene.names))))
-    at_s, for_s = -scene.span(0.0, 5.0), scene.span(0.5, 9.0)
+    at_s = -scene.span(0.0, 5.0)
+    for_s = scene.span(0.5, 9.0)
+    if method == "lose_disk":
+        nodes = [scene.victim]
     return [
         PlanStep(
             method=method,
@@ -411,7 +439,7 @@ def _bad_disks(scene: Scene) -> list[PlanStep]:
             at_s=at_s,
             for_s=for_s,
         )
-        for node in ((scene.victim,) if method == "lose_disk" else nodes)
+        for node in nodes
     ]
 
 

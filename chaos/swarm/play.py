@@ -212,17 +212,15 @@ class _Steps:
 
     async def run(self) -> None:
         """Begin and undo each step at its time, until the phase ends."""
-        world, start_s = self._world, self._world.now_s()
-        turns = [(step.at_s, 1, step) for step in self._plan.steps]
-        turns += [(step.end_s, 0, step) for step in self._plan.steps if step.for_s is not None]
-        for at_s, begins, step in sorted(
-            turns, key=lambda turn: (turn[0], turn[1], turn[2].number)
-        ):
+        world = self._world
+        start_s = self._world.now_s()
+        steps = sorted(self._plan.steps, key=lambda step: step.number)
+        ends = [(step.end_s, self._undo, step) for step in steps if step.for_s is not None]
+        begins = [(step.at_s, self._begin, step) for step in steps]
+        # The sort is stable: at the same moment, steps end before others begin.
+        for at_s, act, step in sorted(ends + begins, key=lambda event: event[0]):
             await world.sleep(max(0.0, start_s + at_s - world.now_s()))
-            if begins:
-                await self._begin(step)
-            else:
-                await self._undo(step)
+            await act(step)
         await world.sleep(max(0.0, start_s + SAFETY_S - world.now_s()))
 
     async def end(self) -> None:
@@ -267,7 +265,8 @@ class _Steps:
 
     async def _outage(self, step: PlanStep) -> None:
         """Play a power cut; one that strikes during another one's return only cuts the power."""
-        world, outage = self._world, Outage(**step.options)
+        world = self._world
+        outage = Outage(**step.options)
         nodes = tuple(map(str, step.subjects))
         rng = random_stream(self._plan.seed, f"outage/{step.number}")
         if nodes and (self._plan.lost or self._held_back):
@@ -310,7 +309,8 @@ class _Steps:
 
         With disks any number may end, if all come back.
         """
-        world, factor = self._world, int(self._plan.options["replication_factor"])
+        world = self._world
+        factor = int(self._plan.options["replication_factor"])
         if world.has_disks and not self._plan.lost and not self._held_back:
             return True
         gone = [n for n, state in world.states.items() if state in (CRASHED, STOPPED, FAILED)]
@@ -319,7 +319,8 @@ class _Steps:
 
     async def _change(self, step: PlanStep) -> None:
         """Begin a ring change beside the other steps; it may have to wait for another one."""
-        subjects, options = map(str, step.subjects), dict(step.options)
+        subjects = map(str, step.subjects)
+        options = dict(step.options)
         if options.get("at") not in self._world.up():
             options["at"] = ""
         try:
@@ -348,7 +349,8 @@ class _Steps:
 
     async def _stop(self, step: PlanStep) -> None:
         """Shut a node with a disk down, and start it again if its time has passed meanwhile."""
-        began_s, node = self._world.now_s(), str(step.subjects[0])
+        began_s = self._world.now_s()
+        node = str(step.subjects[0])
         self._stopping.append(node)
         await self._call(step)
         self._stopping.remove(node)

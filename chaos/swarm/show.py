@@ -83,10 +83,14 @@ def summary_lines(
     results = tally.results
     if not results:
         return ["no seed was played"]
-    runs, busy_s = len(results), sum(each.took_s for each in results)
-    failed, quiet = len(tally.failed), tally.quiet
-    first, last = min(each.seed for each in results), max(each.seed for each in results)
-    held, speed = runs - failed - len(quiet), tally.simulated_s / max(busy_s, LEAST_S)
+    runs = len(results)
+    busy_s = sum(each.took_s for each in results)
+    failed = len(tally.failed)
+    quiet = tally.quiet
+    first = min(each.seed for each in results)
+    last = max(each.seed for each in results)
+    held = runs - failed - len(quiet)
+    speed = tally.simulated_s / max(busy_s, LEAST_S)
     lines = []
     lines.append(
         f"{counted(runs, 'seed')} from {first} to {last}: {held} held, {failed} failed, "

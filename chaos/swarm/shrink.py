@@ -38,7 +38,8 @@ def minimize(
         for start in range(0, len(left), size):
             rest = left[:start] + left[start + size :]
             if rest and fails(rest):
-                left, pieces = rest, max(2, pieces - 1)
+                left = rest
+                pieces = max(2, pieces - 1)
                 break
         else:
             if size == 1:

@@ -44,7 +44,8 @@ class KeyWatcher:
 
     async def judge(self, client: Client) -> None:
         """Report a violation unless the watch soon shows what another client reads."""
-        world, until_s = self._world, self._world.now_s() + EVERY_S + DEMAND_S
+        world = self._world
+        until_s = self._world.now_s() + EVERY_S + DEMAND_S
         while True:
             try:
                 last = _state(await client.cache.get_entry(KEY))

@@ -76,7 +76,9 @@ def work(task: Task) -> RunResult | Shrunk:
         if task.report:
             write(played.run, Path(task.report))
         return judge(played)
-    shrinker = Shrinker(plan, task.shrink, lambda some: frozenset(judge(play_plan(some)).marks))
+    shrinker = Shrinker(
+        plan, task.shrink, lambda candidate: frozenset(judge(play_plan(candidate)).marks)
+    )
     small = shrinker.shrink()
     return Shrunk(
         result=judge(play_plan(small)),

@@ -65,7 +65,7 @@ class World(OpenLoads, Changes, Settling):
         self._down: Final[dict[str, int]] = {}
         self._stopping: Final[set[str]] = set()
         """Nodes that count as stopped, but still run until their shutdown has ended."""
-        self._unseen_told = False
+        self._has_reported_unseen = False
 
     # ------------------------------------------------------------------ time
 
@@ -293,14 +293,14 @@ class World(OpenLoads, Changes, Settling):
 
     def _check_bounds(self) -> None:
         seen = {gauge for sample in self.samples for gauge in sample.gauges}
-        limits = {gauge: most for gauge, most in LIMITS.items() if gauge in seen}
-        baseline = {gauge: most for gauge, most in BASELINE.items() if gauge in seen}
+        limits = {gauge: limit for gauge, limit in LIMITS.items() if gauge in seen}
+        baseline = {gauge: limit for gauge, limit in BASELINE.items() if gauge in seen}
         self.found(bounds.check(self.samples, limits, baseline))
         unseen = [
             gauge
             for gauge in LIMITS
             if gauge not in seen and (self.simulated or gauge not in INSIDE_ONLY)
         ]
-        if unseen and self.samples and not self._unseen_told:
-            self._unseen_told = True
+        if unseen and self.samples and not self._has_reported_unseen:
+            self._has_reported_unseen = True
             self.event("phase", f"{NOT_LOOKED_AT}{', '.join(unseen)}: no node told")

@@ -441,14 +441,14 @@ class WorldBase(abc.ABC):
 
     async def take_evictions(self) -> None:
         """Ask the nodes for their evictions, if they have a memory limit."""
-        for node in self.up() if self.may_evict else ():
+        if not self.may_evict:
+            return
+        for node in self.up():
             try:
-                while self.evictions.take(
-                    node,
-                    await self.ask(node, "evictions", after=self.evictions.after(node)),
-                    self.now_s(),
-                ):
-                    pass
+                has_more = True
+                while has_more:
+                    page = await self.ask(node, "evictions", after=self.evictions.after(node))
+                    has_more = self.evictions.take(node, page, self.now_s())
             except ClusterError:
                 continue  # the next call asks it again; it still remembers these evictions
 

@@ -54,9 +54,11 @@ class Bursts(Faults):
             raise ScenarioError(f"burst: {error}") from None
         await self.confirmed()
         self._bursts += 1
-        name, begin_s = f"burst{self._bursts}", trio.current_time() + CONNECT_S
+        name = f"burst{self._bursts}"
+        begin_s = trio.current_time() + CONNECT_S
         rng = random_stream(self.seed, name)
-        key, nodes = name, [node for node in self.up() if node != away]
+        key = name
+        nodes = [node for node in self.up() if node != away]
         if not nodes:
             return
         with trio.move_on_after(CONNECT_S / 2), suppress(ClusterError):
@@ -83,10 +85,8 @@ class Bursts(Faults):
                 fault.stop()
             nursery.cancel_scope.cancel("the burst is over")
         if is_steady:
-            history = self.history
-            calls = [
-                one for each in (key, *meeting_keys(plan, key)) for one in history.of_key(each)
-            ]
+            keys = (key, *meeting_keys(plan, key))
+            calls = [call for each in keys for call in self.history.of_key(each)]
             self.found(progress.check(calls, self.now_s()))
 
     async def _owned_key(self, prefix: str, owner: str, asked: str) -> tuple[str, list[str]]:

@@ -67,7 +67,7 @@ class Changes(WorldBase):
         arguments = _arguments(kind, [self.node(each) for each in nodes], more)
         asked = self.node(at) if at else self.someone()
         await self.confirmed()
-        number = self.event(RING, _told(arguments), *nodes, lasting=True)
+        number = self.event(RING, _change_text(arguments), *nodes, lasting=True)
         until_s = self.now_s() + patience_s
         while True:
             try:
@@ -75,7 +75,7 @@ class Changes(WorldBase):
                 break
             except ClusterError as error:
                 if not isinstance(error, Unavailable) or self.now_s() >= until_s:
-                    self.event_over(number, f"{_told(arguments)}: {error}")
+                    self.event_over(number, f"{_change_text(arguments)}: {error}")
                     raise
             await trio.sleep(LOOK_S)
         epoch = int(answer["epoch"]) + 1  # one above the ring for which it was planned
@@ -146,7 +146,8 @@ class Changes(WorldBase):
         before_s = self.now_s()
         while True:
             await trio.sleep(LOOK_S)
-            at_s, epochs = self.now_s(), list[int]()
+            at_s = self.now_s()
+            epochs: list[int] = []
             for node in self.living():
                 try:
                     epochs.append(SeenRing.of(await self.ask(node, RING)).epoch)
@@ -169,9 +170,9 @@ class Changes(WorldBase):
                     continue  # ask the next node
                 if ring.epoch > epoch:
                     members = ", ".join(ring.members)
-                    seen = ring.epoch == epoch + 1  # else the next change has already begun
-                    told = f"{self.events[number].text}: now {members}" if seen else ""
-                    self.event_over(number, told)
+                    is_result = ring.epoch == epoch + 1  # else the next change has already begun
+                    text = f"{self.events[number].text}: now {members}" if is_result else ""
+                    self.event_over(number, text)
                     return
 
 
@@ -204,7 +205,7 @@ def _text(value: Any) -> Any:
     return ",".join(value) if isinstance(value, list | tuple) else value
 
 
-def _told(arguments: Mapping[str, Any]) -> str:
+def _change_text(arguments: Mapping[str, Any]) -> str:
     """Describe a change for people: `join n4, leave n1`."""
     words = (f"{name} {value}" if value is not True else name for name, value in arguments.items())
     return ", ".join(words)

@@ -45,7 +45,8 @@ class FaultHandle:
 
     def stop(self) -> None:
         """End the fault. Calling it again does no harm."""
-        end, over = self._end, self._over
+        end = self._end
+        over = self._over
         self._end = self._over = None
         if end is not None:
             end()
@@ -190,10 +191,12 @@ class Faults(WorldBase):
     def bridge(self, node: str, left: Names, right: Names) -> FaultHandle:
         """Cut two sides from each other, except for one node that both still reach."""
         without = frozenset((self.node(node),))
-        shown = [self.select(side) for side in (left, right)]
-        one, other = (attrs.evolve(side, without=without) for side in shown)
-        text = f"bridge {shown[0]} <-> {node} <-> {shown[1]}"
-        return self._rule(text, ((one, other), (other, one)), kind="cut")
+        left_side = self.select(left)
+        right_side = self.select(right)
+        text = f"bridge {left_side} <-> {node} <-> {right_side}"
+        left_rest = attrs.evolve(left_side, without=without)
+        right_rest = attrs.evolve(right_side, without=without)
+        return self._rule(text, ((left_rest, right_rest), (right_rest, left_rest)), kind="cut")
 
     def isolate(self, node: str) -> FaultHandle:
         """Cut a node from all other nodes and clients."""
@@ -326,8 +329,9 @@ class Faults(WorldBase):
 
     def move_clocks(self, ms: int) -> None:
         """Move the wall clocks of all nodes for good."""
-        for node in self.nodes if ms else ():
-            self.jump(node, ms)
+        if ms:
+            for node in self.nodes:
+                self.jump(node, ms)
 
     def boot_with_wrong_clock(self, node: str) -> None:
         """Set the clock of a node that is down two hours ahead, as before a time service has run.
@@ -390,10 +394,14 @@ class Faults(WorldBase):
     def _on_wire(
         self, text: str, sources: Names, targets: Names, both: bool, **rule: Any
     ) -> FaultHandle:
-        way = self.select(sources), self.select(targets)
+        """Add a rule for the frames from sources to targets; with `both`, also for those back."""
+        senders = self.select(sources)
+        receivers = self.select(targets)
+        forth = (senders, receivers)
+        back = (receivers, senders)
+        ways = (forth, back) if both else (forth,)
         arrow = "<->" if both else "->"
-        ways = (way, (way[1], way[0])) if both else (way,)
-        return self._rule(f"{text} {way[0]} {arrow} {way[1]}", ways, **rule)
+        return self._rule(f"{text} {senders} {arrow} {receivers}", ways, **rule)
 
     def _rule(
         self, text: str, ways: tuple[tuple[Selection, Selection], ...], **rule: Any

@@ -133,8 +133,8 @@ class Forgetting:
     def doubt(self, crash: MajorityCrash, away: Collection[str] = ()) -> Doubt:
         """Return the writes that a crash may have cost, if the others went on without `away`."""
         from_s = crash.from_s(away)
-        stalls = (each for some in self._stalls.values() for each in some)
+        stalls = (stall for of_node in self._stalls.values() for stall in of_node)
         is_late = any(
-            each.from_s < crash.at_s and each.until_s + CATCH_UP_S > from_s for each in stalls
+            stall.from_s < crash.at_s and stall.until_s + CATCH_UP_S > from_s for stall in stalls
         )
         return Doubt(from_s, crash.at_s, is_late)

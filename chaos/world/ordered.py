@@ -177,7 +177,8 @@ class Transacting(Faults):
         """Faults may let a backup fail, but not for lack of pages, unless it was held up."""
         rng = random_stream(self.seed, f"backups/{keys.database}/{len(self.clients)}")
         while not stopping.is_set():
-            began_s, ask = self.now_s(), partial(self.ask, rng.choice(self.nodes))
+            began_s = self.now_s()
+            ask = partial(self.ask, rng.choice(self.nodes))
             try:
                 await backups.take_backup(keys, self._recorder, ask, backups.PAUSE_S)
             except ClusterError as error:
@@ -198,7 +199,8 @@ class Transacting(Faults):
         self, keys: OrderedKeys, timeout_s: float, work: Callable[[OrderedClient], Awaitable[None]]
     ) -> trio.Event:
         """Let a new client work beside the scenario, and return the event of its end."""
-        name, ended = self.new_client(), trio.Event()
+        name = self.new_client()
+        ended = trio.Event()
 
         async def run() -> None:
             async with self._ordered_client(keys, timeout_s, name) as client:
@@ -242,8 +244,13 @@ class Transacting(Faults):
 
     async def demand_one_leader(self) -> None:
         """Check that `WATCH` survives while some nodes lose each other's database messages."""
-        apart = (await self._ready())[:-1][:APART] if self._used else []
-        for used in self._used.values() if apart[1:] else ():
+        if not self._used:
+            return
+        ready = await self._ready()
+        apart = ready[:-1][:APART]  # the last node still reaches all others
+        if len(apart) <= 1:
+            return
+        for used in self._used.values():
             cut = self.drop(apart, apart, rate=1.0, message="OrderedPart")
             try:  # twice, since a leader may hand over
                 if not (await self._watch_at(used, apart) or await self._watch_at(used, apart)):
@@ -369,13 +376,17 @@ class Transacting(Faults):
                 await self._await_put_back(client)
 
     async def _await_put_back(self, client: OrderedClient) -> None:
+        """Wait until the tasks of undone pops are back in their queues, or report them."""
         deadline_s = self.now_s() + PUT_BACK_S + self._clocks_s
         crashes = [(at_s, node) for at_s, node, state in self.members if state == CRASHED]
-        own = f"db{client.keys.database}:{TASKS}"
+        prefix = f"db{client.keys.database}:{TASKS}"
         while self.now_s() < deadline_s:
-            calls = [one for one in self.recorded if one.steps and one.steps[0].key.startswith(own)]
+            calls = [
+                one for one in self.recorded if one.steps and one.steps[0].key.startswith(prefix)
+            ]
             recorded = await at_rest.unacknowledged(client)
-            if not (lacking := queues.not_put_back(calls, crashes, recorded)):
+            lacking = queues.not_put_back(calls, crashes, recorded)
+            if not lacking:
                 return
             await trio.sleep(1.0)
             await at_rest.empty_queues(client, TASKS)
@@ -417,5 +428,5 @@ class Transacting(Faults):
             for used in self._used.values():
                 self.found(events.check(used.stamps, is_undisturbed=is_undisturbed))
             lost = LOST.removeprefix("ERR ")  # EXEC reports it behind EXECABORT
-            refused = [one for one in transactions if lost in one.error][:1]
-            self.found([contradiction(DURABILITY, "a page is lost", one) for one in refused])
+            if refused := [each for each in transactions if lost in each.error]:
+                self.found([contradiction(DURABILITY, "a page is lost", refused[0])])

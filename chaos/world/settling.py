@@ -311,7 +311,8 @@ class Settling(Transacting):
 
     def _tell_gone(self, keys: list[str], readable: list[str], complete: list[str]) -> None:
         """Record the keys that are skipped because too many of their owners are down."""
-        gone, all_keys = len(keys) - len(readable), counted(len(keys), "key")
+        gone = len(keys) - len(readable)
+        all_keys = counted(len(keys), "key")
         if keys and not readable:
             up = ", ".join(self.living())
             self._not_live(f"no key can be looked at: no quorum of owners is up, only {up}")
@@ -467,6 +468,7 @@ class Settling(Transacting):
     # ------------------------------------------------------------------ silence
 
     async def _falls_silent(self, idle_s: float) -> None:
+        """Report counters that still move in an idle cluster, unless calls or faults go on."""
         await trio.sleep(CALM_S)
         calls = self.calls_so_far()
         try:

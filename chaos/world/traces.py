@@ -71,15 +71,15 @@ class RunTraces:
         for number, (client, call) in enumerate(calls, len(history.operations) + 1):
             yield _own_call(number, client, call, self.start_s)
 
-    def newest_keys(self, most: int) -> list[str]:
+    def newest_keys(self, limit: int) -> list[str]:
         """Return the keys of the newest calls; of a call with several, the first one."""
         keys = dict.fromkeys(call.key for _, call in reversed(self._calls) if call.key)
-        return [key.decode(errors="backslashreplace") for key in islice(keys, most)]
+        return [key.decode(errors="backslashreplace") for key in islice(keys, limit)]
 
     def last_failures(self) -> Iterator[FailedCall]:
         """Yield the last failed calls. Errors are preferred: the end of a run cancels calls."""
-        failed = [each for each in self._calls if each[1].outcome != OK]
-        errors = [each for each in failed if each[1].outcome != "cancelled"]
+        failed = [(client, call) for client, call in self._calls if call.outcome != OK]
+        errors = [(client, call) for client, call in failed if call.outcome != "cancelled"]
         for client, call in (errors or failed)[-FAILURES_SHOWN:]:
             key = call.key.decode(errors="backslashreplace")
             text = f"{client} {call.name} {key:.100}: {call.outcome} after {call.took_s:.3f} s"
@@ -100,8 +100,10 @@ class RunTraces:
             if isinstance(each, FrameHit):
                 mark(log, each)
                 continue
-            event, (actor, verb) = events[each], self.effects[each]
-            took = (duration_s if event.end_s is None else event.end_s) - event.at_s
+            event = events[each]
+            actor, verb = self.effects[each]
+            end_s = duration_s if event.end_s is None else event.end_s
+            took = end_s - event.at_s
             log.add(Kind.FAULT.value, actor, "", outcome=f"{verb}: {event.text}", took=took)
         if marks:
             yield log

@@ -29,7 +29,7 @@ from chaos.checkers.linearizable.zones import Contradiction
 from chaos.checkers.phrases import done, moment
 from chaos.history.operations import Operation, OperationOutcome
 
-_UNKNOWN_TOLD: Final = 2
+_UNKNOWN_SHOWN: Final = 2
 
 _Used = tuple[int, ...]
 """How many unknown increments of each amount have been placed in the order."""
@@ -91,19 +91,21 @@ def contradiction(operations: Sequence[Operation], budget: int) -> Contradiction
     at = 0
     for _, same in groupby(places, key=_rank):
         group = list(same)
+        first = group[0]
         reached = before.high if before else 0
-        if group[0].low < reached or (len(group) > 1 and group[0].low < group[0].high):
-            return _overlap(group[1] if len(group) > 1 else before, group[0])
+        is_counted_twice = len(group) > 1 and first.low < first.high
+        if first.low < reached or is_counted_twice:
+            return _overlap(group[1] if len(group) > 1 else before, first)
         for place in group:
             if latest is not None and place.operation.complete_s < latest.invoke_s:
                 return _too_early(place.operation, latest)
-        if group[0].low > reached:
+        if first.low > reached:
             after = before.operation if before else None
-            gap = _Gap(after, group[0].operation, group[0].low - reached, until_s[at])
-            gaps.append(gap)
-        before, at = group[0], at + len(group)
-        some = [place.operation for place in group]
-        latest = max([latest, *some] if latest else some, key=_invocation)
+            gaps.append(_Gap(after, first.operation, first.low - reached, until_s[at]))
+        before = first
+        at += len(group)
+        for place in group:
+            latest = max(latest or place.operation, place.operation, key=_invocation)
     unknown = [one for one in operations if one.outcome is not OperationOutcome.OK]
     return _unfilled(gaps, unknown, budget)
 
@@ -131,7 +133,7 @@ def _unfilled(
             budget -= len(sums)
             following.update(tuple(map(sum, zip(used, taken, strict=True))) for taken in sums)
         if not following:
-            return _nobody(gap, unknown)
+            return _unexplained_gap(gap, unknown)
         ways = following
     return None
 
@@ -139,8 +141,8 @@ def _unfilled(
 def _sums(total: int, amounts: Sequence[int], free: Sequence[int], budget: int) -> Sequence[_Used]:
     """Return every choice of unknown increments whose amounts add up to a total."""
     parts: list[tuple[int, _Used]] = [(total, ())]
-    for amount, count in zip(amounts, free, strict=True):
-        is_last = len(parts[0][1]) == len(amounts) - 1 if parts else False
+    for number, (amount, count) in enumerate(zip(amounts, free, strict=True), 1):
+        is_last = number == len(amounts)  # the last amount has to make up all of the rest
         parts = [
             (rest - taken * amount, (*used, taken))
             for rest, used in parts
@@ -166,15 +168,16 @@ def _too_early(earlier: Operation, latest: Operation) -> Contradiction:
     return Contradiction(text, [earlier, latest])
 
 
-def _nobody(gap: _Gap, unknown: Sequence[Operation]) -> Contradiction:
+def _unexplained_gap(gap: _Gap, unknown: Sequence[Operation]) -> Contradiction:
+    """Describe a gap between two sums that no increments with an unknown outcome can fill."""
     begun = [one for one in unknown if one.invoke_s <= gap.until_s]
     start = "the counter began at 0" if gap.after is None else done(gap.after)
     text = (
         f"{start}, and {done(gap.before)}: nobody is known who can have added {gap.amount} in "
         f"between and had begun by {moment(gap.until_s)}."
     )
-    some = [gap.before] if gap.after is None else [gap.after, gap.before]
-    return Contradiction(text, [*some, *begun[-_UNKNOWN_TOLD:]])
+    neighbours = [gap.before] if gap.after is None else [gap.after, gap.before]
+    return Contradiction(text, [*neighbours, *begun[-_UNKNOWN_SHOWN:]])
 
 
 def _rank(place: _Place) -> tuple[int, bool]:

@@ -82,7 +82,8 @@ class _Search:
         has_sums = any(step.amount for step in steps)
 
         def is_plain(step: SearchStep) -> bool:
-            if (value := step.leaves) is None:
+            value = step.leaves
+            if value is None:
                 return step.needed is None
             if step.need is not Need.ANY or step.is_mortal or step.expiry is Expiry.KEEPS:
                 return False
@@ -129,7 +130,9 @@ class _Search:
         if self._others.steps:
             yield from self._uncertain(state, window, least_s)
 
-    def _after_one_of(self, some: Iterable[int], state: _State, least_s: float) -> Iterator[_State]:
+    def _after_one_of(
+        self, indexes: Iterable[int], state: _State, least_s: float
+    ) -> Iterator[_State]:
         """Yield the states after one of these certain steps, the most urgent first.
 
         Of interchangeable writes only the first is tried. If an order begins with another one, the
@@ -138,16 +141,19 @@ class _Search:
         first, done, others_done, held = state
         waiting = self._waiting(first, done, held.value)
         tried: set[tuple[bool, Need]] = set()
-        for index in sorted(some, key=self._due_s.__getitem__):
+        for index in sorted(indexes, key=self._due_s.__getitem__):
             step = self._certain[index]
             if step.writes and waiting and waiting != [index]:
                 continue  # one of them could never find the value again
             if self._is_interchangeable(index, least_s):
-                if (kind := (step.leaves is None, step.need)) in tried:
+                is_delete = step.leaves is None
+                kind = (is_delete, step.need)
+                if kind in tried:
                     continue
                 tried.add(kind)
-            for left in step.after(held, least_s):
-                yield self._settled((first, done | 1 << index - first, others_done, left))
+            step_bit = 1 << (index - first)
+            for held_after in step.after(held, least_s):
+                yield self._settled((first, done | step_bit, others_done, held_after))
 
     def _is_interchangeable(self, index: int, least_s: float) -> bool:
         if self._is_mortal and self._certain[index].need is Need.NOT:
@@ -183,23 +189,24 @@ class _Search:
             if not goals:
                 continue
             is_awaited = bool(self._waiting(first, done, held.value))
-            for index, left in others.moves(before, held, used, least_s):
+            for index, after in others.moves(before, held, used, least_s):
                 step = others.steps[index]
-                if step.writes and (is_awaited or not (is_any_good or left.value in leading)):
+                if step.writes and (is_awaited or not (is_any_good or after.value in leading)):
                     continue
                 used_now = others.use(index, used)
-                if self._is_new(tried.setdefault(left, []), used_now):
-                    helped = [at for at in goals if self._gains(at, step, held, left, least_s)]
-                    yield from self._after_one_of(helped, (first, done, used_now, left), least_s)
-                    chains.append((held, left, used_now, self._depending(goals, left, least_s)))
+                if self._is_new(tried.setdefault(after, []), used_now):
+                    helped = [at for at in goals if self._gains(at, step, held, after, least_s)]
+                    yield from self._after_one_of(helped, (first, done, used_now, after), least_s)
+                    chains.append((held, after, used_now, self._depending(goals, after, least_s)))
 
-    def _depending(self, some: Iterable[int], held: HeldValue, least_s: float) -> list[int]:
+    def _depending(self, indexes: Iterable[int], held: HeldValue, least_s: float) -> list[int]:
         """Return those of the certain steps for which an uncertain step before them may matter."""
-        return [
-            index
-            for index in some
-            if self._passes_on(step := self._certain[index]) or _is_barred(step, held, least_s)
-        ]
+        depending = []
+        for index in indexes:
+            step = self._certain[index]
+            if self._passes_on(step) or _is_barred(step, held, least_s):
+                depending.append(index)
+        return depending
 
     def _passes_on(self, step: SearchStep) -> bool:
         """Whether a step changes only one of value and expiry, and keeps the other."""
@@ -221,7 +228,8 @@ class _Search:
         first, done, others_done, held = state
         while True:
             while done & 1:
-                first, done = first + 1, done >> 1
+                first = first + 1
+                done = done >> 1
             window, least_s = self._window(first, done)
             agreeing = 0
             for index in window:

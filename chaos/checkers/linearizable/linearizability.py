@@ -57,12 +57,12 @@ def check(
     by_key: dict[str, list[Operation]] = {}
     for operation in operations:
         by_key.setdefault(operation.key, []).append(operation)
-    found = (
-        _of_counter(key, some, budget)
-        if _is_only_counted(some)
-        else _of_register(key, steps_of(some, clock_error_s), budget)
-        for key, some in by_key.items()
-    )
+    found = []
+    for key, of_key in by_key.items():
+        if _is_only_counted(of_key):
+            found.append(_of_counter(key, of_key, budget))
+        else:
+            found.append(_of_register(key, steps_of(of_key, clock_error_s), budget))
     return [violation for violation in found if violation is not None]
 
 
@@ -81,7 +81,7 @@ def _of_counter(key: str, operations: Sequence[Operation], budget: int) -> Viola
         if share_of(one) > ONE_OWNER
     ]
     try:
-        return _told(counters.contradiction(counted, budget))
+        return _as_violation(counters.contradiction(counted, budget))
     except counters.Undecided:
         text = f"undecided: {budget} ways to count the unknown increments were not enough."
         return Violation(LINEARIZABLE, text, key, undecided=True)
@@ -92,7 +92,7 @@ def _of_register(key: str, steps: Sequence[SearchStep], budget: int) -> Violatio
         zones = Zones(steps)
         contradiction = zones.contradiction()
         if contradiction is not None or zones.is_exact:
-            return _told(contradiction)
+            return _as_violation(contradiction)
     verdict = search(steps, budget)
     if verdict is SearchVerdict.FOUND:
         return None
@@ -102,7 +102,7 @@ def _of_register(key: str, steps: Sequence[SearchStep], budget: int) -> Violatio
     return _unexplained(steps)
 
 
-def _told(contradiction: Contradiction | None) -> Violation | None:
+def _as_violation(contradiction: Contradiction | None) -> Violation | None:
     if contradiction is None:
         return None
     by_number = {one.number: one for one in contradiction.operations}
@@ -114,11 +114,11 @@ def _told(contradiction: Contradiction | None) -> Violation | None:
 def _unexplained(steps: Sequence[SearchStep]) -> Violation:
     """The violation for steps that no order explains; the last one completes the contradiction."""
     contradicting = minimal_contradiction(steps)
-    few = [step.operation for step in contradicting]
-    last = max(few, key=lambda one: one.complete_s)
+    operations = [step.operation for step in contradicting]
+    last = max(operations, key=lambda one: one.complete_s)
     text = f"{done(last)}: no order explains that together with the other operations shown."
     found = {origin_of(step.needed) for step in contradicting if step.needed}
     expiring = [step.operation for step in steps if step.is_mortal and step.leaves in found]
-    few = list(dict.fromkeys([*expiring, *few]))
-    shown = sorted(few[-_OPERATIONS_SHOWN:], key=lambda one: one.number)
+    operations = list(dict.fromkeys([*expiring, *operations]))
+    shown = sorted(operations[-_OPERATIONS_SHOWN:], key=lambda one: one.number)
     return Violation(LINEARIZABLE, text, last.key, last.complete_s, tuple(shown))

@@ -32,7 +32,8 @@ def minimal_contradiction(steps: Sequence[SearchStep]) -> list[SearchStep]:
         steps: all steps of one key, in order of invocation; no order explains them.
     """
     certain = sorted((step for step in steps if step.is_certain), key=lambda step: step.end_s)
-    low, high = 0, len(certain)
+    low = 0
+    high = len(certain)
     while high - low > 1:  # `high` steps contradict each other
         middle = (low + high) // 2
         if _contradict(steps, certain[:middle], FIRST_BUDGET):
@@ -43,7 +44,8 @@ def minimal_contradiction(steps: Sequence[SearchStep]) -> list[SearchStep]:
 
 
 def _fewest(steps: Sequence[SearchStep], certain: list[SearchStep]) -> list[SearchStep]:
-    searches, size = 0, len(certain) // 2
+    searches = 0
+    size = len(certain) // 2
     while size and searches < SEARCHES_MAX:
         at = 0
         while at < len(certain) and searches < SEARCHES_MAX:

@@ -25,7 +25,6 @@ Failed operations make no step, and neither do reads at ONE or reads whose answe
 import enum
 import math
 from collections.abc import Sequence
-from typing import Final
 
 import attrs
 
@@ -139,11 +138,11 @@ class SearchStep:
             return HeldValue(value, held.earliest_s, held.latest_s)
         if share_of(self.operation) > ONE_OWNER:
             until_s = min(until_s, held.latest_s)
-        own = self._with_own_expiry(value, until_s)
+        renewed = self._with_own_expiry(value, until_s)
         if self.expiry is Expiry.SETS:
-            return own
+            return renewed
         return HeldValue(
-            value, max(held.earliest_s, own.earliest_s), max(held.latest_s, own.latest_s)
+            value, max(held.earliest_s, renewed.earliest_s), max(held.latest_s, renewed.latest_s)
         )
 
     def _with_own_expiry(self, value: str | None, until_s: float) -> HeldValue:
@@ -155,10 +154,6 @@ class SearchStep:
             return HeldValue(value)
         began_s = one.complete_s if one.outcome is OperationOutcome.OK else until_s
         return HeldValue(value, self.earliest_s, began_s + one.ttl_s + self.clock_error_s)
-
-
-_HELD: Final = {True: Need.IS, False: Need.NOT}
-"""The need by whether the key held `needed`, or was absent if that is None."""
 
 
 def steps_of(operations: Sequence[Operation], clock_error_s: float) -> list[SearchStep]:
@@ -222,23 +217,27 @@ def _step(one: Operation) -> SearchStep:
     is_certain = one.outcome is OperationOutcome.OK and share_of(one) > ONE_OWNER
     end_s = one.complete_s if is_certain else math.inf
     step = SearchStep(one, one.invoke_s, end_s, is_certain, writes=one.is_write)
+    # Unless it is set below, `needed` is None, which stands for an absent key.
     if one.action is Action.GET:
-        step.need, step.needed = Need.IS, one.value
+        step.need = Need.IS
+        step.needed = one.value
     elif one.action is Action.INCR:
         if one.value is None:
             step.amount = one.amount
         else:
-            step.need, step.needed = Need.IS, sum_of(one.value, -one.amount)
+            step.need = Need.IS
+            step.needed = sum_of(one.value, -one.amount)
     elif one.action in LIFE:
-        step.need = _HELD[not one.found]
+        step.need = Need.NOT if one.found else Need.IS
     elif one.action is Action.ADD:
-        step.need = _HELD[one.is_write]
+        step.need = Need.IS if one.is_write else Need.NOT
     elif one.expected is not None:
-        step.need, step.needed = _HELD[one.is_write], one.expected
+        step.need = Need.IS if one.is_write else Need.NOT
+        step.needed = one.expected
     elif one.action is Action.REPLACE:
-        step.need = _HELD[not one.is_write]
+        step.need = Need.NOT if one.is_write else Need.IS
     elif one.existed is not None:
-        step.need = _HELD[not one.existed]
+        step.need = Need.NOT if one.existed else Need.IS
     if one.is_write and (one.action in WRITERS or one.action is Action.INCR):
         step.leaves = one.value
     return step
@@ -256,7 +255,8 @@ def _add_expiries(steps: Sequence[SearchStep], clock_error_s: float) -> None:
             step.expiry = Expiry.SETS
         if step.amount:  # the search takes equal unknown increments as interchangeable
             one = first_of_kind.setdefault((one.amount, one.ttl_s), one)
-        if (earliest_s := _earliest_s(one, clock_error_s)) <= last_s:
+        earliest_s = _earliest_s(one, clock_error_s)
+        if earliest_s <= last_s:
             step.earliest_s = earliest_s
     can_expire = any(step.is_mortal for step in giving if step.operation.action is not Action.TOUCH)
     for step in renewing:

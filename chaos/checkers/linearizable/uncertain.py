@@ -50,6 +50,7 @@ class Uncertain:
             self._register(index, step, asked_for)
 
     def _register(self, index: int, step: SearchStep, asked_for: set[str | None]) -> None:
+        """File an uncertain step under its effect. Sets of interchangeable steps are bit masks."""
         if step.is_mortal and step.leaves is not None:
             self._sources.setdefault(None, []).append(step.leaves)
         if not step.writes:
@@ -120,20 +121,20 @@ class Uncertain:
         """Return these values and all values from which steps lead to them."""
         found: dict[str | None, int] = {}
         """For each value, how many increments may still come before it."""
-        every = sum(bits.bit_count() for bits in self._counting.values())
-        left = [(value, every) for value in values]
-        while left:
-            value, count = left.pop()
+        increments = sum(bits.bit_count() for bits in self._counting.values())
+        pending = [(value, increments) for value in values]
+        while pending:
+            value, count = pending.pop()
             if found.get(value, -1) >= count:
                 continue
             found[value] = count
-            left += [(each, count) for each in self._sources.get(value, ())]
+            pending += [(each, count) for each in self._sources.get(value, ())]
             if count and value is not None and is_countable(value):
-                least = int(origin_of(value))
-                left += [
+                origin = int(origin_of(value))
+                pending += [
                     (sum_of(value, -amount), count - 1)
                     for amount, _ in self._counting
-                    if int(value) - amount >= least
+                    if int(value) - amount >= origin
                 ]
         return set(found)
 

@@ -155,10 +155,14 @@ class Zones:
 
 
 def _conflict(zones: Iterable[_Zone]) -> Contradiction | None:
+    """Return a contradiction if two forward zones overlap, or one contains a backward zone."""
     forward: list[_Zone] = []
     backward: list[_Zone] = []
     for zone in zones:
-        (forward if zone.f_s < zone.s_s else backward).append(zone)
+        if zone.f_s < zone.s_s:
+            forward.append(zone)
+        else:
+            backward.append(zone)
     forward.sort(key=_beginning)
     for one, other in pairwise(forward):
         if other.f_s < one.s_s:
@@ -181,13 +185,13 @@ def _of_two(one: _Zone, other: _Zone) -> Contradiction:
 
 
 def _replaced_twice(value: str | None, followers: Sequence[SearchStep]) -> Contradiction:
-    one, other = followers[:2]
-    what = "nothing there" if value is None else f"{value!r} there"
+    first, second = followers[:2]
+    held = "nothing there" if value is None else f"{value!r} there"
     text = (
-        f"{asked(one.operation)} and {asked(other.operation)} both found {what}, and both wrote: "
-        "one of them must have come first."
+        f"{asked(first.operation)} and {asked(second.operation)} both found {held}, "
+        "and both wrote: one of them must have come first."
     )
-    return Contradiction(text, [one.operation, other.operation])
+    return Contradiction(text, [first.operation, second.operation])
 
 
 def _too_early(step: SearchStep, latest: SearchStep) -> Contradiction:

@@ -52,20 +52,20 @@ def check(
         if sample.quiet:
             last_quiet[sample.node] = sample
         for name, value in _above(sample, limits):
-            what = f"{name} of {sample.node} was {value:g}, above its limit of {limits[name]:g}"
-            found.setdefault((sample.node, name, False), _violation(sample, what))
+            text = f"{name} of {sample.node} was {value:g}, above its limit of {limits[name]:g}"
+            found.setdefault((sample.node, name, False), _violation(sample, text))
     for sample in last_quiet.values():
         for name, value in _above(sample, baseline):
-            what = f"{name} of {sample.node} is {value:g} at rest, above {baseline[name]:g}"
-            found.setdefault((sample.node, name, True), _violation(sample, what))
+            text = f"{name} of {sample.node} is {value:g} at rest, above {baseline[name]:g}"
+            found.setdefault((sample.node, name, True), _violation(sample, text))
     return list(found.values())
 
 
-def _above(sample: GaugeSample, most: Mapping[str, float]) -> list[tuple[str, float]]:
+def _above(sample: GaugeSample, limits: Mapping[str, float]) -> list[tuple[str, float]]:
     """Return the gauges of a sample that exceed their limits, in the order of the limits."""
     return [
         (name, sample.gauges[name])
-        for name, limit in most.items()
+        for name, limit in limits.items()
         if sample.gauges.get(name, limit) > limit
     ]
 

@@ -24,11 +24,11 @@ class SeenRing:
 
 def differences(rings: Mapping[str, SeenRing]) -> list[str]:
     """Return the reasons why these nodes do not yet agree on one ring that is not changing."""
-    told = [
+    reasons = [
         f"{node} has a changing ring of epoch {ring.epoch}"
         for node, ring in rings.items()
         if ring.is_changing
     ]
     if len({ring.digest for ring in rings.values()}) > 1:
-        told += [f"{node} has the ring of epoch {ring.epoch}" for node, ring in rings.items()]
-    return told
+        reasons += [f"{node} has the ring of epoch {ring.epoch}" for node, ring in rings.items()]
+    return reasons

@@ -81,27 +81,34 @@ def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
     If there were other changes than the planned ones, nothing is judged: a change may have begun
     although its request failed.
     """
-    if end.rings < 2 * len(changes):
+    planned_rings = 2 * len(changes)  # one ring begins a change, and one ends it
+    if end.rings < planned_rings:
         begun = counted(len(changes), "change was", "changes were")
         text = f"{begun} begun, and only {counted(end.rings, 'ring')} followed the first."
         return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
-    if end.rings > 2 * len(changes):
+    if end.rings > planned_rings:
         return []
     weights: dict[str, float] = {}
-    least, most = dict.fromkeys(end.dropped, 0), dict.fromkeys(end.dropped, 0)
+    dropped_min = dict.fromkeys(end.dropped, 0)
+    dropped_max = dict.fromkeys(end.dropped, 0)
     for number, change in enumerate(changes, 1):
         found = changes[number].before if number < len(changes) else end.replicas
         if found not in (change.after, change.before):
-            text = f"planned were the replicas {_told(change.after)}, and there are {_told(found)}."
+            planned = _listed(change.after)
+            text = f"planned were the replicas {planned}, and there are {_listed(found)}."
             return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
         if found == change.after:
-            weights = {n: w for n, w in (weights | dict(change.weights)).items() if n in found}
+            weights.update(change.weights)
+            weights = {node: weight for node, weight in weights.items() if node in found}
         for node in end.dropped:
-            got = change.receives.get(node, 0)
-            given = change.before.get(node, 0) + got - change.after.get(node, 0)
-            least[node] += 0 if found == change.before else given
-            most[node] += got if found == change.before else given
-    return [*_unfair(weights, end), *_moved(least, most, end)]
+            received = change.receives.get(node, 0)
+            given = change.before.get(node, 0) + received - change.after.get(node, 0)
+            if found == change.before:  # cancelled: the node drops what it had received by then
+                dropped_max[node] += received
+            else:
+                dropped_min[node] += given
+                dropped_max[node] += given
+    return [*_unfair(weights, end), *_moved(dropped_min, dropped_max, end)]
 
 
 def _unfair(weights: Mapping[str, float], end: AtRest) -> list[Violation]:
@@ -109,11 +116,11 @@ def _unfair(weights: Mapping[str, float], end: AtRest) -> list[Violation]:
     found = []
     known = {node: weights.get(node, 1.0) for node in end.replicas}
     for node, fair in _fair(known, sum(end.replicas.values()), end.partitions).items():
-        least = math.floor(fair * (1 - UNFAIR) + ROUNDING)
-        most = math.ceil(fair * (1 + UNFAIR) - ROUNDING)
-        if not least <= end.replicas[node] <= most:
+        low = math.floor(fair * (1 - UNFAIR) + ROUNDING)
+        high = math.ceil(fair * (1 + UNFAIR) - ROUNDING)
+        if not low <= end.replicas[node] <= high:
             replicas = counted(end.replicas[node], "replica", "replicas")
-            text = f"{node} has {replicas}, not {least} to {most}."
+            text = f"{node} has {replicas}, not {low} to {high}."
             found.append(Violation(PLANNED_SHARES, text, at_s=end.at_s, nodes=(node,)))
     return found
 
@@ -129,17 +136,17 @@ def _fair(weights: Mapping[str, float], replicas: int, partitions: int) -> dict[
     return dict.fromkeys(full, float(partitions)) | rest
 
 
-def _moved(least: Replicas, most: Replicas, end: AtRest) -> list[Violation]:
+def _moved(dropped_min: Replicas, dropped_max: Replicas, end: AtRest) -> list[Violation]:
     """Return a violation for each node that dropped more or fewer replicas than planned."""
     found = []
     for node, count in end.dropped.items():
-        if not least[node] <= count <= most[node]:
-            planned = " to ".join(map(str, sorted({least[node], most[node]})))
+        if not dropped_min[node] <= count <= dropped_max[node]:
+            planned = " to ".join(map(str, sorted({dropped_min[node], dropped_max[node]})))
             replicas = counted(count, "replica", "replicas")
             text = f"{node} has let go of {replicas}, and planned were {planned}."
             found.append(Violation(PLANNED_MOVES, text, at_s=end.at_s, nodes=(node,)))
     return found
 
 
-def _told(replicas: Replicas) -> str:
+def _listed(replicas: Replicas) -> str:
     return ", ".join(f"{node} {count}" for node, count in sorted(replicas.items()))

@@ -14,23 +14,20 @@ from chaos.history.violation import UNDISTURBED, Violation
 
 def check(operations: Iterable[Operation]) -> list[Violation]:
     """Return a violation for each key with an operation that failed or has an unknown outcome."""
-    first: dict[str, Operation] = {}
-    counts: dict[str, int] = {}
-    for each in operations:
-        if each.outcome is not OperationOutcome.OK:
-            first.setdefault(each.key, each)
-            counts[each.key] = counts.get(each.key, 0) + 1
-    return [
-        Violation.by(
-            UNDISTURBED,
-            f"{each.client}'s {each.action.value} of {key!r} did not succeed, though nothing was "
-            f"broken: {each.error or each.outcome.value}"
-            + (f"; nor did others of this key: {counts[key] - 1}." if counts[key] > 1 else "."),
-            each,
-            (each,),
+    failures: dict[str, list[Operation]] = {}
+    for operation in operations:
+        if operation.outcome is not OperationOutcome.OK:
+            failures.setdefault(operation.key, []).append(operation)
+    found = []
+    for key, (first, *others) in failures.items():
+        text = (
+            f"{first.client}'s {first.action.value} of {key!r} did not succeed, though nothing was "
+            f"broken: {first.error or first.outcome.value}"
         )
-        for key, each in first.items()
-    ]
+        if others:
+            text += f"; nor did others of this key: {len(others)}"
+        found.append(Violation.by(UNDISTURBED, f"{text}.", first, (first,)))
+    return found
 
 
 def check_transactions(transactions: Iterable[RecordedTransaction]) -> list[Violation]:

@@ -81,44 +81,52 @@ def check(history: EventHistory, *, is_undisturbed: bool = False) -> list[Violat
     return found
 
 
-def _repeated(own: EventSubscription) -> Iterator[str]:
-    for (name, stamp), count in Counter(each[1:] for each in own.heard).items():
+def _repeated(subscription: EventSubscription) -> Iterator[str]:
+    counts = Counter((name, stamp) for _, name, stamp in subscription.heard)
+    for (name, stamp), count in counts.items():
         if count > 1:
             yield f"heard {name} of {stamp} {count} times"
     gone = set[str]()
-    for _, name, stamp in own.heard:
+    for _, name, stamp in subscription.heard:
         if name == EXPIRED:
             gone.add(stamp)
         elif stamp in gone:
             yield f"heard {name} of {stamp} after it had expired"
 
 
-def _silent(sent: Mapping[str, Publication], own: EventSubscription) -> Iterator[str]:
-    heard = set(own.stamps(SET))
-    for stamp, each in sent.items():
-        is_due = each.invoke_s > own.since_s and own.alive_s > each.complete_s + CUT_OFF_S
-        if is_due and each.outcome is OperationOutcome.OK and stamp not in heard:
+def _silent(sent: Mapping[str, Publication], subscription: EventSubscription) -> Iterator[str]:
+    heard = set(subscription.stamps(SET))
+    for stamp, publication in sent.items():
+        is_due = (
+            publication.invoke_s > subscription.since_s
+            and subscription.alive_s > publication.complete_s + CUT_OFF_S
+        )
+        if is_due and publication.outcome is OperationOutcome.OK and stamp not in heard:
             yield f"stayed connected, but never heard of {stamp}"
 
 
-def _out_of_order(history: EventHistory, own: EventSubscription) -> Iterator[str]:
+def _out_of_order(history: EventHistory, subscription: EventSubscription) -> Iterator[str]:
+    """Describe where the events that a subscriber heard differ from the order of commits."""
     committed = history.committed or ()
     places = {stamp: at for at, stamp in enumerate(committed)}
-    for _, name, stamp in own.heard:
+    for _, name, stamp in subscription.heard:
         if stamp not in places:
             yield f"heard {name} of {stamp}, which was never committed"
             return
-    heard = own.stamps(SET)
+    heard = subscription.stamps(SET)
     for before, stamp in pairwise(heard):
         if places[stamp] != places[before] + 1:
             yield f"heard of {stamp} right after {before}, which is not the order of their commits"
-    for stamp in committed[: places[heard[0]]] if heard else ():
-        if history.sent[stamp].invoke_s > own.since_s:
+    if not heard:
+        return
+    for stamp in committed[: places[heard[0]]]:
+        if history.sent[stamp].invoke_s > subscription.since_s:
             yield f"heard of {heard[0]}, but not of the earlier {stamp}"
 
 
-def _not_expired(history: EventHistory, own: EventSubscription) -> Iterator[str]:
-    heard, expired = own.stamps(SET), set(own.stamps(EXPIRED))
+def _not_expired(history: EventHistory, subscription: EventSubscription) -> Iterator[str]:
+    heard = subscription.stamps(SET)
+    expired = set(subscription.stamps(EXPIRED))
     if history.committed and history.committed[-1] in heard:
         for stamp in heard:
             if stamp in history.expired and stamp not in expired:

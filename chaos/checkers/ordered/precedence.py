@@ -37,7 +37,8 @@ class Precedence:
         earlier = self._unsortable()
         if not earlier:
             return []
-        at, walked = next(iter(earlier)), dict[int, None]()
+        at = next(iter(earlier))
+        walked: dict[int, None] = {}
         while at not in walked:
             walked[at] = None
             at = earlier[at]
@@ -52,18 +53,26 @@ class Precedence:
             shortest = shorter
 
     def _unsortable(self) -> dict[int, int]:
-        """Return all that lie in a cycle or behind one, each with such a one before it."""
-        waits = dict.fromkeys(self._later, 0)
+        """Return the vertices that a topological sort leaves over, each with a predecessor.
+
+        These lie in a cycle or behind one, and so does the predecessor.
+        """
+        in_degrees = dict.fromkeys(self._later, 0)
         for later in self._later.values():
-            for each in later:
-                waits[each] += 1
-        free = [each for each, count in waits.items() if not count]
+            for vertex in later:
+                in_degrees[vertex] += 1
+        free = [vertex for vertex, count in in_degrees.items() if not count]
         while free:
-            for each in self._later[free.pop()]:
-                waits[each] -= 1
-                if not waits[each]:
-                    free.append(each)
-        return {each: one for one, count in waits.items() if count for each in self._later[one]}
+            for vertex in self._later[free.pop()]:
+                in_degrees[vertex] -= 1
+                if not in_degrees[vertex]:
+                    free.append(vertex)
+        return {
+            vertex: earlier
+            for earlier, count in in_degrees.items()
+            if count
+            for vertex in self._later[earlier]
+        }
 
     def _shortest_through(self, start: int) -> list[Edge]:
         """Search breadth first; junctions do not count."""

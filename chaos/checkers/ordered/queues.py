@@ -48,8 +48,8 @@ def check(
         healthy: when nothing was broken.
         clocks_s: how far wall clocks may have differed or jumped.
     """
-    queues = [_Queue(some, healthy, clocks_s) for some in _by_key(transactions)]
-    return [found for each in queues for found in islice(each.contradictions(), 1)]
+    queues = [_Queue(of_queue, healthy, clocks_s) for of_queue in _by_key(transactions)]
+    return [found for queue in queues for found in islice(queue.contradictions(), 1)]
 
 
 def not_put_back(
@@ -69,7 +69,8 @@ def not_put_back(
     def is_undone(pop: RecordedTransaction) -> bool:
         last = pop.receipt or pop
         has_crashed = any(
-            n == last.node and 0 <= at - pop.invoke_s < SERVING_S for at, n in crashes
+            node == last.node and 0 <= crash_s - pop.invoke_s < SERVING_S
+            for crash_s, node in crashes
         )
         is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "LOADING ", "EXECABORT "))
         is_refused |= pop.error == HUNG_UP
@@ -77,13 +78,13 @@ def not_put_back(
         return pop.is_dropped or (pop.confirmed_s > 0 and is_known and (has_crashed or is_refused))
 
     found = []
-    for some in _by_key(transactions):
-        pops = [one for one in some if one.steps[0].verb is Verb.POP]
+    for of_queue in _by_key(transactions):
+        pops = [one for one in of_queue if one.steps[0].verb is Verb.POP]
         unknown = [pop for pop in pops if pop.outcome is OperationOutcome.UNKNOWN or pop.is_dropped]
         unknown += [pop for pop in pops if pop.receipt and not pop.receipt.is_ok and is_undone(pop)]
         popped = {*recorded, *(_element(pop) for pop in pops if pop not in unknown)}
         undone = [*filter(is_undone, unknown)]
-        seen = {_element(one): one for one in some[::-1] if one.is_ok}
+        seen = {_element(one): one for one in of_queue[::-1] if one.is_ok}
         missing = [one for element, one in seen.items() if element and element not in popped]
         if len(missing) > len(unknown) - len(undone) and any(p.confirmed_s > 0 for p in pops):
             text = f"too many elements were not put back: {', '.join(map(_element, missing))}"
@@ -103,9 +104,9 @@ def _follows_records(pop: RecordedTransaction, pops: Sequence[RecordedTransactio
 
 def _by_key(transactions: Sequence[RecordedTransaction]) -> list[list[RecordedTransaction]]:
     by_key: dict[str, list[RecordedTransaction]] = {}
-    for one in transactions:
-        if one.steps and one.steps[0].verb in (Verb.PUSH, Verb.POP):
-            by_key.setdefault(one.steps[0].key, []).append(one)
+    for transaction in transactions:
+        if transaction.steps and transaction.steps[0].verb in (Verb.PUSH, Verb.POP):
+            by_key.setdefault(transaction.steps[0].key, []).append(transaction)
     return [*by_key.values()]
 
 
@@ -150,20 +151,26 @@ class _Queue:
         return [self._pushes[_element(pop)], pop] if _element(pop) else [pop]
 
     def _wrong_elements(self) -> Iterator[Violation]:
+        """Yield pops of an element that was never pushed, or that another pop had taken."""
         receipts = {
-            _element(p): p.receipt for p in self._pops[::-1] if p.receipt and p.receipt.is_ok
+            _element(pop): pop.receipt
+            for pop in reversed(self._pops)
+            if pop.receipt and pop.receipt.is_ok
         }
         for pop in self._pops:
-            if not (pop.is_ok and (element := _element(pop))):
+            element = _element(pop)
+            if not pop.is_ok or not element:
                 continue
-            push, other = self._pushes.get(element), self._takers.setdefault(element, pop)
+            push = self._pushes.get(element)
+            receipt = receipts.get(element)
+            other = self._takers.setdefault(element, pop)
             popped = f"{pop.name} popped {element}"
             if push is None or push.invoke_s > pop.complete_s:
                 yield contradiction(QUEUES, f"{popped}, which nobody had pushed", pop)
             elif push.outcome is OperationOutcome.FAILED:
                 text = f"{popped}, though {push.name} was answered as not executed"
                 yield contradiction(QUEUES, text, push, pop)
-            elif (receipt := receipts.get(element)) and receipt.complete_s < pop.invoke_s:
+            elif receipt and receipt.complete_s < pop.invoke_s:
                 text = f"{popped}, though {receipt.name} had recorded it"
                 yield contradiction(QUEUES, text, other, receipt, pop)
             elif self._may_be_undone(other):
@@ -206,21 +213,25 @@ class _Queue:
             yield contradiction(QUEUES, text, push, *self._with_push(proof))
 
     def _is_healthy(self, from_s: float, until_s: float) -> bool:
-        return self._healthy[0] <= from_s and until_s <= self._healthy[1]
+        healthy_from_s, healthy_until_s = self._healthy
+        return healthy_from_s <= from_s and until_s <= healthy_until_s
 
     def _sleepers(self) -> Iterator[Violation]:
-        """Yield pops that waited while an element did, which a pop has returned in the end."""
+        """Yield blocking pops that went on waiting although the queue held an element."""
+        healthy_from_s, healthy_until_s = self._healthy
         blocking = [pop for pop in self._pops if pop.blocks]
         began = [pop.invoke_s for pop in blocking]
-        last = list(accumulate(blocking, _later))
+        last_to_end = list(accumulate(blocking, _later))
         for element, taker in self._takers.items():
             push = self._pushes[element]
-            until_s = min(taker.complete_s, self._healthy[1]) - WAKE_S
-            from_s = max(push.complete_s, self._healthy[0])
+            until_s = min(taker.complete_s, healthy_until_s) - WAKE_S
+            from_s = max(push.complete_s, healthy_from_s)
             if not push.is_ok or from_s > until_s:
                 continue
-            first, stop = bisect_right(began, from_s), bisect_right(began, until_s)
-            for pop in [*last[:first][-1:], *blocking[first:stop]]:
+            first = bisect_right(began, from_s)
+            stop = bisect_right(began, until_s)
+            already_waiting = [last_to_end[first - 1]] if first else []
+            for pop in already_waiting + blocking[first:stop]:
                 if pop.complete_s > max(from_s, pop.invoke_s) + WAKE_S:
                     text = f"{pop.name} slept beside {element} for more than {WAKE_S:g} s"
                     yield contradiction(QUEUES, text, push, pop, taker)

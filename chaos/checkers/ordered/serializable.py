@@ -11,7 +11,7 @@ at any time after it was sent. The others are left out, which contradicts nothin
 
 from bisect import bisect_left
 from collections.abc import Iterable, Iterator, Sequence
-from itertools import pairwise
+from itertools import islice, pairwise
 from typing import Final
 
 import attrs
@@ -60,9 +60,8 @@ def check(
     writers = {(key, element): one for one in transactions for key, element in _appends(one)}
     effective = _effective(transactions, writers)
     reads = [read for one in effective for read in _reads(one)]
-    for found in _contradictions(effective, reads, writers, may_lose=may_lose):
-        return [found]
-    return []
+    contradictions = _contradictions(effective, reads, writers, may_lose=may_lose)
+    return list(islice(contradictions, 1))
 
 
 def _contradictions(
@@ -75,8 +74,8 @@ def _contradictions(
     """Yield contradictions. Each check assumes that those before it have found none."""
     for read in reads:
         yield from _wrong_elements(read, writers)
-    for one in effective:
-        yield from _parts(one, writers)
+    for transaction in effective:
+        yield from _parts(transaction, writers)
     if may_lose:
         return
     longest: dict[str, _Read] = {}
@@ -89,13 +88,13 @@ def _contradictions(
     _add_keys(graph, effective, reads, {k: read.elements for k, read in longest.items()}, writers)
     _add_time(graph, effective)
     if cycle := graph.cycle():
-        by_number = {one.number: one for one in effective}
+        by_number = {transaction.number: transaction for transaction in effective}
         reasons = (
             why.replace("{earlier}", f"T{earlier}").replace("{later}", f"T{later}")
             for earlier, later, why in cycle
         )
         text = f"no order fits: {'; '.join(reasons)}"
-        yield contradiction(SERIALIZABLE, text, *(by_number[edge[0]] for edge in cycle))
+        yield contradiction(SERIALIZABLE, text, *(by_number[earlier] for earlier, _, _ in cycle))
 
 
 def _length(read: _Read) -> int:
@@ -108,13 +107,14 @@ def _appends(one: RecordedTransaction) -> Iterator[tuple[str, str]]:
             yield step.key, step.elements[0]
 
 
-def _reads(one: RecordedTransaction) -> Iterator[_Read]:
-    own: dict[str, tuple[str, ...]] = {}
-    for step in one.steps:
+def _reads(transaction: RecordedTransaction) -> Iterator[_Read]:
+    """Yield the reads of a transaction, each with its own earlier appends to that key."""
+    appended: dict[str, tuple[str, ...]] = {}
+    for step in transaction.steps:
         if step.elements is not None and step.verb is Verb.APPEND:
-            own[step.key] = own.get(step.key, ()) + step.elements
+            appended[step.key] = appended.get(step.key, ()) + step.elements
         elif step.elements is not None and step.verb is Verb.READ:
-            yield _Read(one, step.key, step.elements, own.get(step.key, ()))
+            yield _Read(transaction, step.key, step.elements, appended.get(step.key, ()))
 
 
 def _effective(
@@ -135,14 +135,16 @@ def _effective(
 
 def _wrong_elements(read: _Read, writers: _Writers) -> Iterator[Violation]:
     """Yield what is wrong with a read whatever the other reads are."""
-    reader, seen = read.by, set[str]()
+    reader = read.by
+    seen: set[str] = set()
     if read.found + read.own != read.elements:
         text = f"{reader.name} did not find its own appends at the end of {read.key}"
         yield contradiction(SERIALIZABLE, text, reader)
     for at, element in enumerate(read.elements):
         writer = writers.get((read.key, element))
         if writer is None:
-            why, writer = ", which nobody has appended", reader
+            why = ", which nobody has appended"
+            writer = reader
         elif element in seen:
             why = " twice"
         elif writer.outcome is OperationOutcome.FAILED:
@@ -177,8 +179,9 @@ def _parts(reader: RecordedTransaction, writers: _Writers) -> Iterator[Violation
 
 
 def _fork(one: _Read, other: _Read) -> Violation:
+    """Describe the first element in which two reads of a key differ."""
     pairs = enumerate(zip(one.elements, other.elements, strict=False), 1)
-    at, (this, that) = next((at, pair) for at, pair in pairs if pair[0] != pair[1])
+    at, this, that = next((at, this, that) for at, (this, that) in pairs if this != that)
     text = (
         f"element {at} of {one.key} is {this} for {one.by.name} and {that} for {other.by.name}, "
         "so an append was lost or moved"
@@ -192,10 +195,10 @@ def _unseen(
     """Return, by key, the transactions with an append that no read shows."""
     seen = {(key, element) for key, elements in longest.items() for element in elements}
     unseen: dict[str, dict[int, None]] = {}
-    for one in effective:
-        for key, element in _appends(one):
+    for transaction in effective:
+        for key, element in _appends(transaction):
             if (key, element) not in seen:
-                unseen.setdefault(key, {})[one.number] = None
+                unseen.setdefault(key, {})[transaction.number] = None
     return unseen
 
 
@@ -208,7 +211,9 @@ def _add_keys(
 ) -> None:
     """Order the appends of each key, and put each read between two of them."""
     unseen = _unseen(effective, longest)
-    orders = {key: [writers[key, each].number for each in all_] for key, all_ in longest.items()}
+    orders = {
+        key: [writers[key, each].number for each in elements] for key, elements in longest.items()
+    }
     ends = {key: graph.junction() for key in longest}
     for key, order in orders.items():
         behind = _BEHIND.replace("{key}", key)
@@ -219,7 +224,9 @@ def _add_keys(
             if order:
                 graph.add(order[-1], later, behind)
     for read in reads:
-        key, reader, count = read.key, read.by.number, len(read.found)
+        key = read.key
+        reader = read.by.number
+        count = len(read.found)
         if count:
             graph.add(orders[key][count - 1], reader, _SEEN.replace("{key}", key))
         following = orders[key][count : count + 1]
@@ -231,16 +238,19 @@ def _add_keys(
 
 def _add_time(graph: Precedence, effective: Sequence[RecordedTransaction]) -> None:
     """Put each transaction behind all that were answered when it was sent."""
-    answered = sorted((one for one in effective if one.is_ok), key=lambda one: one.complete_s)
-    numbers = {one.number for one in answered}
-    times = [one.complete_s for one in answered]
+    answered = sorted(
+        (transaction for transaction in effective if transaction.is_ok),
+        key=lambda transaction: transaction.complete_s,
+    )
+    numbers = {transaction.number for transaction in answered}
+    times = [transaction.complete_s for transaction in answered]
     moments = [graph.junction() for _ in answered]
-    for one, moment in zip(answered, moments, strict=True):
-        graph.add(one.number, moment, _ANSWERED)
+    for transaction, moment in zip(answered, moments, strict=True):
+        graph.add(transaction.number, moment, _ANSWERED)
     for earlier, later in pairwise(moments):
         graph.add(earlier, later)
-    for one in effective:
-        if count := bisect_left(times, one.invoke_s):
-            graph.add(moments[count - 1], one.number)
-        if one.after in numbers:
-            graph.add(one.after, one.number, _PIPELINE)
+    for transaction in effective:
+        if count := bisect_left(times, transaction.invoke_s):
+            graph.add(moments[count - 1], transaction.number)
+        if transaction.after in numbers:
+            graph.add(transaction.after, transaction.number, _PIPELINE)

@@ -13,16 +13,16 @@ import attrs
 from chaos.history.operations import Action, Operation, OperationOutcome
 
 
-def plain(operations: Iterable[Operation]) -> list[Operation]:
+def as_sets_and_deletes(operations: Iterable[Operation]) -> list[Operation]:
     """Turn operations into gets, sets, deletes and touches, in the same order."""
-    some = list(operations)
-    left_out = {one.key for one in some if one.action is Action.INCR or one.keep_ttl}
-    return [_plain(one) for one in some if one.key not in left_out]
+    history = list(operations)
+    left_out = {one.key for one in history if one.action is Action.INCR or one.keep_ttl}
+    return [_converted(one) for one in history if one.key not in left_out]
 
 
-def _plain(one: Operation) -> Operation:
-    action = Action.SET if one.action in (Action.ADD, Action.REPLACE) else one.action
-    if one.applied is False:
+def _converted(operation: Operation) -> Operation:
+    action = Action.SET if operation.action in (Action.ADD, Action.REPLACE) else operation.action
+    if operation.applied is False:
         error = "its condition was not met"
-        return attrs.evolve(one, action=action, outcome=OperationOutcome.FAILED, error=error)
-    return one if action is one.action else attrs.evolve(one, action=action)
+        return attrs.evolve(operation, action=action, outcome=OperationOutcome.FAILED, error=error)
+    return operation if action is operation.action else attrs.evolve(operation, action=action)

@@ -33,14 +33,14 @@ Nodes let it win for 10.5 s at most; the rest is for the error of clocks.
 def check(history: KeyHistory) -> list[Violation]:
     """Return every acknowledged write that was lost to an older one, or without any replacement."""
     found: list[Violation] = []
-    some = history.operations
-    told: set[int] = set()
-    for conflict in conflicts(history, some, weight_of, asks):
+    operations = history.operations
+    reported: set[int] = set()
+    for conflict in conflicts(history, operations, weight_of, asks):
         number = conflict.operation.number
-        if conflict.operation.is_write and number not in told:
-            told.add(number)
+        if conflict.operation.is_write and number not in reported:
+            reported.add(number)
             found.append(_lost_at_once(conflict))
-    found += [_lost(one) for one in conflicts(history, some, weight_of_write, _final)]
+    found += [_lost(loss) for loss in conflicts(history, operations, weight_of_write, _final)]
     found += [_lost_at_one(write, read) for write, read in _missed(history)]
     return found
 
@@ -66,7 +66,8 @@ def _final(operation: Operation) -> int:
 
 
 def _lost_at_once(conflict: Conflict) -> Violation:
-    write, earlier = conflict.operation, conflict.floor.operation
+    write = conflict.operation
+    earlier = conflict.floor.operation
     text = (
         f"{asked(write)} was acknowledged at version {write.stamp}, which is not above version "
         f"{conflict.floor.stamp}, although {done(earlier)}, before it began: it is lost to "
@@ -76,7 +77,8 @@ def _lost_at_once(conflict: Conflict) -> Violation:
 
 
 def _lost(conflict: Conflict) -> Violation:
-    read, write = conflict.operation, conflict.floor.operation
+    read = conflict.operation
+    write = conflict.floor.operation
     text = (
         f"{done(write)}, and nothing that could have replaced it explains that in the end "
         f"{answer_of(read)}."

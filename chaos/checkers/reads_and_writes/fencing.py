@@ -20,7 +20,7 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
         is_done = one.is_write and one.outcome is OperationOutcome.OK
         if is_done and one.stamp and one.level == LINEARIZABLE_LEVEL:
             by_key.setdefault(one.key, []).append(one)
-    return [violation for some in by_key.values() for violation in _of_key(some)]
+    return [violation for writes in by_key.values() for violation in _of_key(writes)]
 
 
 def _of_key(writes: list[Operation]) -> list[Violation]:

@@ -85,8 +85,8 @@ class Conflict:
     @property
     def operations(self) -> tuple[Operation, ...]:
         """The operations that contradict each other, in order of invocation."""
-        some = (self.floor.operation, self.floor.below, self.operation, self.source)
-        by_number = {one.number: one for one in some if one is not None}
+        involved = (self.floor.operation, self.floor.below, self.operation, self.source)
+        by_number = {one.number: one for one in involved if one is not None}
         return tuple(by_number[number] for number in sorted(by_number))
 
 
@@ -137,7 +137,8 @@ def conflicts(
         weight: returns how many owners hold what a completed operation wrote or read.
         share: returns how many owners an operation to be checked asks; 0: it is not checked.
     """
-    written, all_ = _Floors(history), _Floors(history)
+    write_floors = _Floors(history)
+    all_floors = _Floors(history)
     by_completion = sorted(operations, key=_completion)
     raised: dict[int, Floor | None] = {}
     excused = excused_misses(history)
@@ -148,14 +149,14 @@ def conflicts(
             done += 1
             floor = raised.get(earlier.number)
             if floor is not None:
-                all_.lift(weight(earlier), floor)
+                all_floors.lift(weight(earlier), floor)
                 if earlier.is_write:
-                    written.lift(weight(earlier), floor)
+                    write_floors.lift(weight(earlier), floor)
         if operation.outcome is not OperationOutcome.OK or operation.number in excused:
             continue
         asked = share(operation)
-        by_write = written.under(asked, operation) if asked else None
-        highest = all_.under(asked, operation) if asked else None
+        by_write = write_floors.under(asked, operation) if asked else None
+        highest = all_floors.under(asked, operation) if asked else None
         if by_write is not None and not _holds(history, operation, by_write):
             yield Conflict(by_write, operation, _source(history, operation))
         if highest is None:
@@ -196,7 +197,8 @@ def _source(history: KeyHistory, operation: Operation) -> Operation | None:
 
 def _first(operation: Operation) -> Floor | None:
     """Return the floor that an operation raises if there was none."""
-    stamp, value = operation.stamp, operation.value
+    stamp = operation.stamp
+    value = operation.value
     if not stamp and not operation.is_write and value is None:
         return None  # absent, or found by a touch
     return Floor(stamp, not stamp, value, operation)
@@ -204,7 +206,8 @@ def _first(operation: Operation) -> Floor | None:
 
 def _lifted(history: KeyHistory, operation: Operation, floor: Floor) -> Floor | None:
     """Return the floor that an operation at or above a floor raises, or None."""
-    stamp, value = operation.stamp, operation.value
+    stamp = operation.stamp
+    value = operation.value
     if operation.found:
         return None
     if stamp:

@@ -16,10 +16,10 @@ from chaos.history.violation import FAILED_NEVER_HAPPENS, NO_INVENTED_VALUE, Vio
 
 def check(operations: Iterable[Operation]) -> list[Violation]:
     """Return every read of a value that no set of its key wrote in time, or only a failed one."""
-    some = list(operations)
-    sets = {one.value: one for one in some if one.action is Action.SET}
-    found = _by_touches(some)
-    for read in some:
+    history = list(operations)
+    sets = {one.value: one for one in history if one.action is Action.SET}
+    found = _by_touches(history)
+    for read in history:
         if (
             read.action is not Action.GET
             or read.outcome is not OperationOutcome.OK
@@ -41,19 +41,21 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
 
 def _by_touches(operations: Iterable[Operation]) -> list[Violation]:
     """Return touches that found a value of a key that no set, or only failed ones, had written."""
-    first: dict[tuple[str, bool], Operation] = {}
+    first_possible: dict[str, Operation] = {}
+    first_failed: dict[str, Operation] = {}
     touches: list[Operation] = []
     for one in operations:
         if one.action is Action.SET:
-            kind = (one.key, one.outcome is OperationOutcome.FAILED)
-            known = first.setdefault(kind, one)
+            first = first_failed if one.outcome is OperationOutcome.FAILED else first_possible
+            known = first.setdefault(one.key, one)
             if one.invoke_s < known.invoke_s:
-                first[kind] = one
+                first[one.key] = one
         elif one.found:
             touches.append(one)
     found: list[Violation] = []
     for touch in touches:
-        written, failed = first.get((touch.key, False)), first.get((touch.key, True))
+        written = first_possible.get(touch.key)
+        failed = first_failed.get(touch.key)
         if written is not None and written.invoke_s < touch.complete_s:
             continue
         if failed is not None and failed.invoke_s < touch.complete_s:

@@ -20,12 +20,12 @@ from chaos.history.violation import READS_NEVER_GO_BACK, Violation
 
 def check(history: KeyHistory) -> list[Violation]:
     """Return every read that answered something older than an earlier, completed read."""
-    is_register = any(one.level == LINEARIZABLE_LEVEL for one in history.operations)
+    is_register = any(operation.level == LINEARIZABLE_LEVEL for operation in history.operations)
 
-    def weight(one: Operation) -> int:
-        may_be_proposal = is_register and (not one.stamp or is_of_register(one.stamp))
-        is_lone_read = one.is_answer and share_of(one) == ONE_OWNER
-        return 0 if may_be_proposal and is_lone_read else weight_of(one)
+    def weight(operation: Operation) -> int:
+        may_be_proposal = is_register and (not operation.stamp or is_of_register(operation.stamp))
+        is_lone_read = operation.is_answer and share_of(operation) == ONE_OWNER
+        return 0 if may_be_proposal and is_lone_read else weight_of(operation)
 
     met = conflicts(history, history.operations, weight, asks)
     return [_below(conflict) for conflict in met if _is_between_reads(conflict)]
@@ -36,9 +36,11 @@ def _is_between_reads(conflict: Conflict) -> bool:
 
 
 def _below(conflict: Conflict) -> Violation:
-    read, before, below = conflict.operation, conflict.floor.operation, conflict.floor.below
-    told = "what it found is older" if read.found else "what it answered is older"
+    read = conflict.operation
+    before = conflict.floor.operation
+    below = conflict.floor.below
+    reason = "what it found is older" if read.found else "what it answered is older"
     if below is not None and conflict.floor.strict:
-        told = f"that one had begun after {done(below)}, and had seen something newer"
-    text = f"{answer_of(read)}, {begun(read)} after {done(before)}; {told}."
+        reason = f"that one had begun after {done(below)}, and had seen something newer"
+    text = f"{answer_of(read)}, {begun(read)} after {done(before)}; {reason}."
     return Violation.by(READS_NEVER_GO_BACK, text, read, conflict.operations)

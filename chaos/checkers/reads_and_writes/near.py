@@ -9,7 +9,7 @@ Such a read proves nothing about what other clients may see. So the other checke
 that its value must have been written.
 """
 
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 
 import attrs
 
@@ -22,7 +22,7 @@ from chaos.history.violation import NEAR_READS, Violation
 
 def check(history: KeyHistory) -> list[Violation]:
     """Return every read from a near cache that was older than promised."""
-    if not any(one.near_s for one in history.operations):
+    if not _has_near_read(history.operations):
         return []
     by_lease = _with(history, map(_begun_earlier, history.operations))
     found = [
@@ -30,17 +30,23 @@ def check(history: KeyHistory) -> list[Violation]:
         *resurrection.check(by_lease),
         *sessions.check(history),
     ]
-    found = [
-        each for each in found if max(each.operations, key=lambda one: one.complete_s).near_s
-    ] or [
-        each
-        for each in linearizability.check(by_lease.operations, clock_error_s=history.clock_error_s)
-        if each.undecided or any(one.near_s for one in each.operations)
-    ]
+    found = [each for each in found if _ends_with_near_read(each)]
+    if not found:
+        unordered = linearizability.check(by_lease.operations, clock_error_s=history.clock_error_s)
+        found = [each for each in unordered if each.undecided or _has_near_read(each.operations)]
     return [
         attrs.evolve(each, property=NEAR_READS, text=f"From a near cache: {each.text}")
         for each in found
     ]
+
+
+def _has_near_read(operations: Iterable[Operation]) -> bool:
+    return any(operation.near_s for operation in operations)
+
+
+def _ends_with_near_read(violation: Violation) -> bool:
+    last = max(violation.operations, key=lambda operation: operation.complete_s)
+    return bool(last.near_s)
 
 
 def _begun_earlier(one: Operation) -> Operation:
@@ -48,5 +54,5 @@ def _begun_earlier(one: Operation) -> Operation:
 
 
 def _with(history: KeyHistory, operations: Iterator[Operation]) -> KeyHistory:
-    some = sorted(operations, key=lambda one: one.invoke_s)
-    return KeyHistory(history.key, some, history.clock_error_s, history.restarts_s)
+    in_order = sorted(operations, key=lambda one: one.invoke_s)
+    return KeyHistory(history.key, in_order, history.clock_error_s, history.restarts_s)

@@ -18,7 +18,7 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
     for one in operations:
         if one.outcome is not OperationOutcome.FAILED:
             by_key.setdefault(one.key, []).append(one)
-    return [violation for some in by_key.values() for violation in _of_key(some)]
+    return [violation for of_key in by_key.values() for violation in _of_key(of_key)]
 
 
 def _of_key(operations: Sequence[Operation]) -> Iterator[Violation]:

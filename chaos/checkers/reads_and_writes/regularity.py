@@ -25,7 +25,8 @@ def check(history: KeyHistory) -> list[Violation]:
 
 
 def _below(conflict: Conflict) -> Violation:
-    read, write = conflict.operation, conflict.floor.operation
-    told = "nothing of that or newer was there" if read.found else "what it missed is newer"
-    text = f"{answer_of(read)}, {begun(read)} after {done(write)}; {told}."
+    read = conflict.operation
+    write = conflict.floor.operation
+    reason = "nothing of that or newer was there" if read.found else "what it missed is newer"
+    text = f"{answer_of(read)}, {begun(read)} after {done(write)}; {reason}."
     return Violation.by(REGULAR_READS, text, read, conflict.operations)

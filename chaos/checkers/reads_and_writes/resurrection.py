@@ -19,8 +19,7 @@ def check(history: KeyHistory) -> list[Violation]:
     """Return every read of a value that had been deleted or had expired before the read began."""
     found: list[Violation] = []
     if history.deletes:
-        some = history.operations
-        found += [_deleted(one) for one in conflicts(history, some, _delete, answers)]
+        found += map(_deleted, conflicts(history, history.operations, _delete, answers))
     found += _after_the_end(history)
     return found
 

@@ -22,19 +22,19 @@ def check(history: KeyHistory) -> list[Violation]:
     for operation in history.operations:
         if not operation.connection:
             sessions.setdefault(operation.client, []).append(operation)
-    for own in sessions.values():
-        if any(map(_is_read_at_one, own)):
-            found += _of_session(history, own)
+    for session in sessions.values():
+        if any(map(_is_read_at_one, session)):
+            found += _of_session(history, session)
     return found
 
 
-def _of_session(history: KeyHistory, own: list[Operation]) -> list[Violation]:
+def _of_session(history: KeyHistory, session: list[Operation]) -> list[Violation]:
     found: dict[int, Violation] = {}
-    for conflict in conflicts(history, own, _seen, _checked):
-        if not _is_own_later_write(conflict, own):
+    for conflict in conflicts(history, session, _seen, _checked):
+        if not _is_own_later_write(conflict, session):
             found[conflict.operation.number] = _below(conflict)
-    for read in filter(_is_read_at_one, own):
-        if violation := _replaced(history, own, read):
+    for read in filter(_is_read_at_one, session):
+        if violation := _replaced(history, session, read):
             found.setdefault(read.number, violation)
     return list(found.values())
 
@@ -54,32 +54,34 @@ def _checked(operation: Operation) -> int:
     return 1 if _is_read_at_one(operation) else 0
 
 
-def _is_own_later_write(conflict: Conflict, own: list[Operation]) -> bool:
+def _is_own_later_write(conflict: Conflict, session: list[Operation]) -> bool:
     """Whether the read answered a write at ONE that the session made after it had seen a register.
 
     An owner that had not heard of the register may have acknowledged that write, with a stamp below
     that of the register.
     """
-    read, before = conflict.operation, conflict.floor.operation
+    read = conflict.operation
+    before = conflict.floor.operation
     return is_of_register(conflict.floor.stamp) and any(
         each.is_write and each.stamp == read.stamp and each.invoke_s >= before.complete_s
-        for each in own
+        for each in session
         if each.level == "ONE" and before.complete_s is not None
     )
 
 
 def _below(conflict: Conflict) -> Violation:
-    read, before = conflict.operation, conflict.floor.operation
+    read = conflict.operation
+    before = conflict.floor.operation
     text = f"{answer_of(read)}, at ONE, after in the same session {done(before)}: that is older."
     return Violation.by(SESSION_GUARANTEES, text, read, conflict.operations)
 
 
-def _replaced(history: KeyHistory, own: list[Operation], read: Operation) -> Violation | None:
+def _replaced(history: KeyHistory, session: list[Operation], read: Operation) -> Violation | None:
     """Judge the read of a value without a version by time: has the session replaced it before?"""
     write = history.sets.get(read.value)
     if write is None or write.stamp or weight_of_write(write) <= ONE_OWNER:
         return None
-    for newer in own:
+    for newer in session:
         is_between = write.complete_s < newer.invoke_s and newer.complete_s < read.invoke_s
         if is_between and weight_of_write(newer) > ONE_OWNER:
             text = (

@@ -44,9 +44,9 @@ def excused_misses(history: KeyHistory) -> set[int]:
     shared = (one for one in history.operations if weight_of(one) > ONE_OWNER)
     at_majority = _Highest((one.complete_s, one.stamp) for one in shared)
     excused: set[int] = set()
-    for own in sessions.values():
-        seen = _Highest((one.invoke_s, _version_seen(history, one)) for one in own)
-        for miss in filter(_is_miss, own):
+    for session in sessions.values():
+        seen = _Highest((one.invoke_s, _version_seen(history, one)) for one in session)
+        for miss in filter(_is_miss, session):
             if seen.before(miss.complete_s) > at_majority.before(miss.invoke_s):
                 excused.add(miss.number)
     return excused
@@ -56,12 +56,12 @@ def _is_miss(one: Operation) -> bool:
     return one.action is Action.GET and one.value is None
 
 
-def _version_seen(history: KeyHistory, one: Operation) -> str:
+def _version_seen(history: KeyHistory, operation: Operation) -> str:
     """Return the highest version of a value that an operation has written, read or found."""
-    if one.value is not None:
-        return history.highest_of(one)
-    if not one.found:
+    if operation.value is not None:
+        return history.highest_of(operation)
+    if not operation.found:
         return ""
-    highest = max(map(history.highest_of, history.sets_before(one)), default="")
+    highest = max(map(history.highest_of, history.sets_before(operation)), default="")
     may_be_raised = any(each.action is Action.EXPIRE for each in history.touches)
     return highest[:_READING_DIGITS] + UNKNOWN_STAMP if may_be_raised else highest

@@ -18,16 +18,16 @@ from chaos.history.violation import APPLIED_ONCE, NO_INVENTED_VALUE, Violation
 
 def check(operations: Iterable[Operation]) -> list[Violation]:
     """Return a violation for every operation whose version contradicts another one of its key."""
-    some = list(operations)
-    sets = {(one.key, one.value): one for one in some if one.action is Action.SET}
+    history = list(operations)
+    sets = {(one.key, one.value): one for one in history if one.action is Action.SET}
     contents: dict[tuple[str, str], Operation] = {}
     first_reads: dict[tuple[str, str], Operation] = {}
     renewing: dict[str, list[Operation]] = {}
-    for one in some:
+    for one in history:
         if one.action is Action.EXPIRE and one.found is not False:
             renewing.setdefault(one.key, []).append(one)
     found: list[Violation] = []
-    for one in some:
+    for one in history:
         if not one.stamp or one.outcome is not OperationOutcome.OK or one.action in LIFE:
             continue
         same = contents.setdefault((one.key, one.stamp), one)

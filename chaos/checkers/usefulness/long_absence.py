@@ -27,16 +27,19 @@ def check_memory(samples: Sequence[MemorySample]) -> list[Violation]:
     """
     found = []
     for node in dict.fromkeys(each.node for each in samples):
-        own = [each for each in samples if each.node == node]
-        start_s, end_s = own[0].at_s, own[-1].at_s
+        of_node = [each for each in samples if each.node == node]
+        start_s = of_node[0].at_s
+        end_s = of_node[-1].at_s
         assert end_s - start_s > UNPURGED_S + 2 * SPAN_S, "the spans follow the start"
-        pace = (_peak(own, start_s, start_s + UNPURGED_S) - _bytes_of(own[0])) / UNPURGED_S
-        earlier = _peak(own, end_s - 2 * SPAN_S, end_s - SPAN_S)
-        later = _peak(own, end_s - SPAN_S, end_s)
-        if later - earlier > GROWTH_SHARE_MAX * pace * SPAN_S:
+        bytes_per_s = (
+            _peak(of_node, start_s, start_s + UNPURGED_S) - _bytes_of(of_node[0])
+        ) / UNPURGED_S
+        earlier = _peak(of_node, end_s - 2 * SPAN_S, end_s - SPAN_S)
+        later = _peak(of_node, end_s - SPAN_S, end_s)
+        if later - earlier > GROWTH_SHARE_MAX * bytes_per_s * SPAN_S:
             text = (
                 f"the memory of {node} does not level off while an owner is away: it was "
-                f"{_bytes_of(own[0]):.0f} bytes at {moment(start_s)}, and has risen from "
+                f"{_bytes_of(of_node[0]):.0f} bytes at {moment(start_s)}, and has risen from "
                 f"{earlier:.0f} to {later:.0f} in the {SPAN_S:g} s before {moment(end_s)}."
             )
             found.append(Violation(LONG_ABSENCE, text, at_s=end_s, nodes=(node,)))

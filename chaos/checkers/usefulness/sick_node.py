@@ -67,7 +67,7 @@ def check_calls(
             continue
         if name := _broken_by(failure, handicaps, owners):
             broken.setdefault(name, []).append(failure)
-    return [_violation(name, some) for name, some in broken.items()]
+    return [_violation(name, calls) for name, calls in broken.items()]
 
 
 def _broken_by(
@@ -83,15 +83,18 @@ def _broken_by(
     return NO_WORSE_THAN_DEAD if failure.key and len(absent) <= HANDICAPS_MAX else ""
 
 
-def _overlap(one: Span, other: Span) -> bool:
-    return one[0] <= other[1] and other[0] <= one[1]
+def _overlap(span: Span, other: Span) -> bool:
+    begin_s, end_s = span
+    other_begin_s, other_end_s = other
+    return begin_s <= other_end_s and other_begin_s <= end_s
 
 
 def _violation(name: str, failures: Sequence[UnservedCall]) -> Violation:
-    first, last = failures[0], failures[-1]
+    first = failures[0]
+    begin_s, _ = first.span
+    _, end_s = failures[-1].span
     text = (
         f"{counted(len(failures), 'call')} failed beside enough healthy replicas, from "
-        f"{moment(first.span[0])} to {moment(last.span[1])}. The first was {first.what}: "
-        f"{first.error}"
+        f"{moment(begin_s)} to {moment(end_s)}. The first was {first.what}: {first.error}"
     )
-    return Violation(name, text, at_s=first.span[0])
+    return Violation(name, text, at_s=begin_s)

@@ -26,7 +26,8 @@ async def take_backup(
     Raises:
         ClusterError: it has failed.
     """
-    reads, invoke_s = keys.read_all(may_expire=False), recorder.history.moment(recorder.now_s())
+    reads = keys.read_all(may_expire=False)
+    invoke_s = recorder.history.moment(recorder.now_s())
     page: dict[str, Any] = {"export": "", "cursor": ""}
     found = dict[str, list[list[str]]]()
     while page["cursor"] is not None:
@@ -35,7 +36,8 @@ async def take_backup(
         for piece in map(piece_in, page["pieces"]):
             members = [[word.decode() for word in each] for each in piece.members]
             found.setdefault(piece.key.decode(), []).extend(members)
-        await trio.sleep(0.0 if place["export"] or page["cursor"] is None else pause_s)
+        is_first_of_several = not place["export"] and page["cursor"] is not None
+        await trio.sleep(pause_s if is_first_of_several else 0.0)
     for read in reads:
         read.learn([_answer(command, found) for command in read.commands])
     recorder.transactions.append(
@@ -56,6 +58,7 @@ def _answer(command: Command, found: Mapping[str, Sequence[Sequence[str]]]) -> A
     if name in ("GET", "MGET"):
         texts = [found[key][0][0] if key in found else None for key in keys]
         return texts if name == "MGET" else texts[0]
-    return [
-        [each[0], each[1:]] if name == "XRANGE" else each[-1] for each in found.get(keys[0], ())
-    ]
+    members = found.get(keys[0], ())
+    if name == "XRANGE":
+        return [[entry_id, fields] for entry_id, *fields in members]
+    return [member[-1] for member in members]

@@ -47,12 +47,15 @@ class Sending:
 
     @property
     def commands(self) -> list[Command]:
-        """The commands that are sent for it."""
-        own = [command for piece in self.pieces for command in piece.commands]
+        """The commands of all pieces: in a script, alone, or between MULTI and EXEC."""
+        commands = [command for piece in self.pieces for command in piece.commands]
         if self.way == SCRIPT:
-            return [["EVAL", _RUN, 0, *(word for each in own for word in (len(each), *each))]]
-        assert self.way != PLAIN or len(own) == 1, "only one command is atomic by itself"
-        return own if self.way == PLAIN else [["MULTI"], *own, ["EXEC"]]
+            arguments = [word for command in commands for word in (len(command), *command)]
+            return [["EVAL", _RUN, 0, *arguments]]
+        if self.way == PLAIN:
+            assert len(commands) == 1, "only one command is atomic by itself"
+            return commands
+        return [["MULTI"], *commands, ["EXEC"]]
 
 
 class OrderedClient:
@@ -132,10 +135,12 @@ class OrderedClient:
 
     async def send(self, *pipeline: Sending, wait_s: float = 0.0) -> RecordedTransaction:
         """Send transactions at once, wait this much longer than usual, and return the last one."""
-        records, popped, self._popped = self._begin(pipeline), self._popped, None
+        records = self._begin(pipeline)
+        popped = self._popped  # the next command that succeeds confirms this pop
+        self._popped = None
         commands = [each.commands for each in pipeline]
         try:
-            sent = [command for some in commands for command in some]
+            sent = [command for batch in commands for command in batch]
             received = await self.link.ask(sent, self.timeout_s + wait_s)
             if reason := self.link.reason_to_repeat(received):
                 raise self._error_of(reason, sent)
@@ -144,8 +149,8 @@ class OrderedClient:
                 self._fail(record, error)
         else:
             answers = iter(received)
-            for sending, record, own in zip(pipeline, records, commands, strict=True):
-                self._end(sending, record, list(islice(answers, len(own))))
+            for sending, record, its_commands in zip(pipeline, records, commands, strict=True):
+                self._end(sending, record, list(islice(answers, len(its_commands))))
         if popped and popped.is_ok and records[0].is_ok:
             popped.confirmed_s = records[0].complete_s
         return records[-1]
@@ -183,7 +188,8 @@ class OrderedClient:
         try:
             if wait_s is not None:
                 await pooled.connect(node)
-            pop, self._popped = await self.pop(key, wait_s), None
+            pop = await self.pop(key, wait_s)
+            self._popped = None
             await trio.sleep(slow_s)
             await (pooled if pop.blocks else self).acknowledge(pop)
         finally:
@@ -206,13 +212,21 @@ class OrderedClient:
 
     async def finish_entry(self, key: str, wait_s: float | None) -> None:
         """Read an entry in a group. It has to be pending until it is acknowledged."""
-        for element in (await self.pop(key, wait_s)).steps[0].elements or ():
-            entry, answers = self.keys.entry_ids[element], list[Any]()
-            claim, ack = f"XCLAIM {key} g {self.name} 0 {entry} JUSTID", f"XACK {key} g {entry}"
-            commands = [*map(str.split, (claim, ack, ack, f"XDEL {key} {entry}"))]
+        pop = await self.pop(key, wait_s)
+        for element in pop.steps[0].elements or ():
+            entry = self.keys.entry_ids[element]
+            dialogue = [
+                (f"XCLAIM {key} g {self.name} 0 {entry} JUSTID", [entry]),
+                (f"XACK {key} g {entry}", 1),
+                (f"XACK {key} g {entry}", 0),
+                (f"XDEL {key} {entry}", 1),
+            ]
+            commands = [command.split() for command, _ in dialogue]
+            expected = [answer for _, answer in dialogue]
+            answers: list[Any] = []
             if not self.keys.may_lose:
                 await self.send(Sending([Piece(commands, (), answers.extend)]))
-            if answers not in ([], [[entry], 1, 0, 1]):
+            if answers and answers != expected:
                 raise self._error_of(answers, commands)
 
     async def _wait_for_ever(self, sending: Sending) -> RecordedTransaction:
@@ -240,7 +254,8 @@ class OrderedClient:
         return self._recorder.history.moment(self._recorder.now_s())
 
     def _begin(self, pipeline: Sequence[Sending]) -> list[RecordedTransaction]:
-        history, records = self._recorder.transactions, list[RecordedTransaction]()
+        history = self._recorder.transactions
+        records: list[RecordedTransaction] = []
         for sending in pipeline:
             record = RecordedTransaction(
                 number=len(history) + 1,
@@ -255,30 +270,34 @@ class OrderedClient:
         return records
 
     def _end(self, sending: Sending, record: RecordedTransaction, answers: list[Any]) -> None:
+        """Record the outcome of a transaction, and give each of its pieces its answers."""
         *queued, last = answers
         commands = sending.commands
-        record.complete_s, record.chain = self._now_s(), self.link.chain
-        own = [last] if sending.way == PLAIN else last
+        record.complete_s = self._now_s()
+        record.chain = self.link.chain
+        results = [last] if sending.way == PLAIN else last
         if isinstance(last, ErrorReply) and not (
             sending.way == PLAIN and last.text.startswith(_ABSENT)
         ):
             self._fail(record, self._error_of(last, commands))
         elif queued and queued != ["OK", *["QUEUED"] * (len(queued) - 1)]:
             self._fail(record, self._error_of(answers, commands))
-        elif own is None and not sending.pieces[0].commands:  # it has watched
+        elif results is None and not sending.pieces[0].commands:  # it has watched
             record.outcome = OperationOutcome.FAILED
-        elif own is None or (queued and any(isinstance(each, ErrorReply) for each in own)):
-            self._fail(record, self._error_of(own, commands))
+        elif results is None or (queued and any(isinstance(each, ErrorReply) for each in results)):
+            self._fail(record, self._error_of(results, commands))
         else:
-            record.outcome, left = OperationOutcome.OK, iter(own)
+            record.outcome = OperationOutcome.OK
+            unread = iter(results)
             self.successes += 1
             for piece in sending.pieces:
-                piece.learn(list(islice(left, len(piece.commands))))
+                piece.learn(list(islice(unread, len(piece.commands))))
 
     def _fail(self, record: RecordedTransaction, error: ClusterError) -> None:
         self._error = error
         record.complete_s = self._now_s()
-        record.error, record.chain = str(error), self.link.chain
+        record.error = str(error)
+        record.chain = self.link.chain
         if error.executed is False:
             record.outcome = OperationOutcome.FAILED
 

@@ -66,7 +66,8 @@ class StampWriter:
 
     async def stamp(self) -> str:
         """Set a new stamp, and return its name."""
-        client, rng = self._client, self._client.rng
+        client = self._client
+        rng = self._client.rng
         await client.connect()
         stamp = client.new_element()
         commands: list[Command] = [
@@ -76,7 +77,8 @@ class StampWriter:
         sent = Publication(connection=(client.name, client.link.count), invoke_s=self._now_s())
         self._history.sent[stamp] = sent
         done = await client.send(Sending([Piece(commands)], rng.choice((TRANSACTION, SCRIPT))))
-        sent.complete_s, sent.outcome = self._now_s(), done.outcome
+        sent.complete_s = self._now_s()
+        sent.outcome = done.outcome
         client.raise_error()
         return stamp
 
@@ -130,8 +132,10 @@ class EventSubscriber:
 
     def has_heard_all_of(self, stamp: str) -> bool:
         """Whether its latest connection has heard that a stamp was set, and has expired."""
-        own = self.own
-        return own is not None and stamp in own.stamps(SET) and stamp in own.stamps(EXPIRED)
+        latest = self.own
+        return (
+            latest is not None and stamp in latest.stamps(SET) and stamp in latest.stamps(EXPIRED)
+        )
 
     async def listen(self, stopping: trio.Event, node: str = "") -> None:
         """Listen at this node or at random ones, and connect again whenever that ends."""
@@ -150,27 +154,31 @@ class EventSubscriber:
         if isinstance(answer, ErrorReply) and answer.text.startswith("OOM "):
             raise Unavailable(answer.text)  # it tries again; at rest, it has to hear the events
         assert answer == ["psubscribe", pattern, 1], answer
-        self.own = own = EventSubscription(client=self._name, since_s=self._now_s())
-        self._history.subscriptions.append(own)
+        self.own = subscription = EventSubscription(client=self._name, since_s=self._now_s())
+        self._history.subscriptions.append(subscription)
         try:
-            await self._hear(own, prefix, stopping)
+            await self._hear(subscription, prefix, stopping)
         except ClusterError:
-            own.lost_s = self._now_s()
+            subscription.lost_s = self._now_s()
             raise
 
-    async def _hear(self, own: EventSubscription, prefix: str, stopping: trio.Event) -> None:
-        asked_s = 0.0
+    async def _hear(
+        self, subscription: EventSubscription, prefix: str, stopping: trio.Event
+    ) -> None:
+        """Record the events of keys with this prefix, and ping the node while it is quiet."""
+        pinged_s = 0.0  # 0 while no ping is unanswered
         while not stopping.is_set():
             with trio.move_on_after(PING_S) as quiet:
                 message = await self._link.receive()
             if not quiet.cancelled_caught and message[0] == "pong":
-                own.alive_s, asked_s = asked_s, 0.0
+                subscription.alive_s = pinged_s
+                pinged_s = 0.0
             elif not quiet.cancelled_caught:
                 *_, channel, name = message
                 if channel.startswith(prefix) and name in (SET, EXPIRED):
-                    own.heard.append((self._now_s(), name, channel.removeprefix(prefix)))
-            elif not asked_s:
-                asked_s = self._now_s()
+                    subscription.heard.append((self._now_s(), name, channel.removeprefix(prefix)))
+            elif not pinged_s:
+                pinged_s = self._now_s()
                 await self._link.send(["PING"])
-            elif self._now_s() > asked_s + SILENT_S:
+            elif self._now_s() > pinged_s + SILENT_S:
                 raise Unavailable("the node does not answer")

@@ -167,7 +167,8 @@ class OrderedKeys:
 
     def rewrite(self, found: dict[str, tuple[str, ...]], elements: Sequence[str]) -> Piece:
         """Append to watched texts by `MSET`, given what they hold."""
-        words, steps = list[str](), list[RecordedStep]()
+        words: list[str] = []
+        steps: list[RecordedStep] = []
         for (key, held), element in zip(found.items(), elements, strict=True):
             words += [key, "".join(f"{each} " for each in (*held, element))]
             steps += self.append(key, element).steps
@@ -187,15 +188,20 @@ class OrderedKeys:
         return Piece([["LRANGE", f"{key}:old", 0, -1], ["LRANGE", key, 0, -1]], [step], learn)
 
     def _read_members(self, key: str) -> Piece:
-        step, (name, *rest) = self.step(Verb.READ, key), _READS[_type_of(key)]
+        """Read a collection, with the elements that were moved out of it, in order of addition."""
+        step = self.step(Verb.READ, key)
+        name, *rest = _READS[_type_of(key)]
 
         def learn(answers: Sequence[Any]) -> None:
             order, old, new = answers
             if _type_of(key) == "bitmap":
-                old, new = self._members_of_bitmap(key, old), self._members_of_bitmap(key, new)
-            members = [each[1][1] if name == "XRANGE" else each for each in (*old, *new)]
-            elements = [each.rstrip(PADDING) for each in members]
-            if name != "XRANGE":  # it has an order of its own
+                old = self._members_of_bitmap(key, old)
+                new = self._members_of_bitmap(key, new)
+            members = [*old, *new]
+            if name == "XRANGE":  # a stream has an order of its own
+                elements = [value.rstrip(PADDING) for _id, (_field, value) in members]
+            else:
+                elements = [member.rstrip(PADDING) for member in members]
                 elements.sort(key=lambda each: (order or "").find(f"{each} "))
             step.elements = tuple(elements)
 
@@ -220,7 +226,8 @@ class OrderedKeys:
 
     def move(self, key: str, rng: random.Random, *, is_alone: bool) -> Piece:
         """Move elements to the second key, if its type can. Some commands do that only alone."""
-        old, ways = f"{key}:old", list[list[Command]]()
+        old = f"{key}:old"
+        ways: list[list[Command]] = []
         match _type_of(key):
             case "list":
                 ways = [[["LMOVE", key, old, "LEFT", "RIGHT"]]]
@@ -234,7 +241,8 @@ class OrderedKeys:
                 ways = [[["ZUNIONSTORE", old, 2, old, key], ["DEL", key]]]
             case "bitmap":
                 ways = [[["BITOP", "OR", old, old, key], ["DEL", key]]]
-        ways += [[["RENAMENX", key, old]]] if is_alone else []
+        if is_alone:
+            ways += [[["RENAMENX", key, old]]]
         return Piece(rng.choice(ways)) if ways else self.read(key)
 
     def read_all(self, *, may_expire: bool = True) -> list[Piece]:
@@ -281,22 +289,31 @@ class OrderedKeys:
         self.queues[key] = None
         if key.startswith(ENTRIES):
             return self._next_entry(key, wait_s)
-        name, step = "RPOP" if _is_mirrored(key) else "LPOP", self.step(Verb.POP, key)
+        name = "RPOP" if _is_mirrored(key) else "LPOP"
+        step = self.step(Verb.POP, key)
 
         def learn(answers: Sequence[Any]) -> None:
-            element = answers[0][1] if answers[0] and wait_s is not None else answers[0]
-            element = json.loads(element)["body"] if element and key.startswith(TASKS) else element
+            element = answers[0]
+            if element and wait_s is not None:
+                _key, element = element  # a blocking pop also names the queue
+            if element and key.startswith(TASKS):
+                element = json.loads(element)["body"]
             step.elements = () if element is None else (element.rstrip(PADDING),)
 
         command = [name, key] if wait_s is None else [f"B{name}", "empty", key, f"{wait_s:g}"]
         return Piece([command], [step], learn)
 
     def _next_entry(self, key: str, wait_s: float | None) -> Piece:
-        step, block = self.step(Verb.POP, key), f"BLOCK {1000 * wait_s:.0f}" if wait_s else ""
+        """Read the next entry of a stream in a consumer group, which counts as a pop."""
+        step = self.step(Verb.POP, key)
+        block = f"BLOCK {1000 * wait_s:.0f}" if wait_s else ""
 
         def learn(answers: Sequence[Any]) -> None:
-            is_empty = answers[0] is None or isinstance(answers[0], ErrorReply)
-            found = {} if is_empty else {x[1][1].rstrip(PADDING): x[0] for x in answers[0][0][1]}
+            streams = answers[0]
+            found = {}
+            if streams is not None and not isinstance(streams, ErrorReply):
+                _key, entries = streams[0]
+                found = {value.rstrip(PADDING): entry_id for entry_id, (_field, value) in entries}
             step.elements = tuple(found)
             self.entry_ids.update(found)
 

@@ -52,6 +52,7 @@ BALLAST_ELEMENTS: Final = 4
 SLEEP_AGAIN_S: Final = 0.3
 SLOW_WORKER_S: Final = 1.0
 DROP_RATE: Final = 0.3
+BALLAST_DROP_EVERY_S: Final = 4.0
 
 
 @attrs.frozen(kw_only=True)
@@ -109,11 +110,17 @@ class OrderedWorker:
 
     async def work(self, stopping: trio.Event) -> None:
         """Call until the event is set. Half of the calls wait for a rush, so that they meet."""
-        plan, rng = self._plan, self._rng
-        rate, began, successes = plan.rate / plan.clients, trio.current_time(), 0
+        plan = self._plan
+        rng = self._rng
+        rate = plan.rate / plan.clients
+        began = trio.current_time()
+        successes = 0
         while True:
-            now, before, successes = trio.current_time(), successes, self._client.successes
-            hurries = before < successes < BEHIND_SHARE * rate * (now - began)
+            now = trio.current_time()
+            has_progressed = self._client.successes > successes
+            successes = self._client.successes
+            is_behind = successes < BEHIND_SHARE * rate * (now - began)
+            hurries = has_progressed and is_behind
             due = now + rng.expovariate(rate * HURRY if hurries else rate)
             if not hurries and rng.getrandbits(1):
                 due = math.ceil(due / RUSH_EVERY_S) * RUSH_EVERY_S + rng.uniform(0.0, RUSH_S)
@@ -152,8 +159,12 @@ class OrderedWorker:
         return self._keys.append(key, self._client.new_element(), self._padding())
 
     def _piece(self) -> Piece:
-        keys, rng = self._keys, self._rng
-        match rng.choices(("append", "read", "texts", "group", "move"), (8, 4, 1, 2, 1))[0]:
+        """Draw one part of a transaction."""
+        keys = self._keys
+        rng = self._rng
+        weights = {"append": 8, "read": 4, "texts": 1, "group": 2, "move": 1}
+        (kind,) = rng.choices(list(weights), list(weights.values()))
+        match kind:
             case "append":
                 return self._append(self._key())
             case "texts":
@@ -204,7 +215,8 @@ class OrderedWorker:
 
     async def _group(self) -> None:
         """Write the own group once more, or end it. A group of one key ends by its expiry."""
-        group, self._own = self._own or self._keys.new_group(self._rng.randint(1, 3)), None
+        group = self._own or self._keys.new_group(self._rng.randint(1, 3))
+        self._own = None
         ends = len(group.written) > self._rng.randrange(GROUP_WRITES)
         value = GONE if ends else self._client.new_element()
         write = self._keys.overwrite(group, value, self._padding())
@@ -216,7 +228,8 @@ class OrderedWorker:
             done.outcome = OperationOutcome.UNKNOWN  # it takes effect at some later time
         elif done.is_ok and not ends:
             self._own = group
-            self._keys.groups.extend([group] if len(group.written) == 1 else [])
+            if len(group.written) == 1:  # others may read it from its first write on
+                self._keys.groups.append(group)
 
     def _queue(self, *kinds: str) -> str:
         kind = self._rng.choice(kinds or ("queue", ENTRIES, TASKS))
@@ -229,7 +242,9 @@ class OrderedWorker:
 
     async def _pop(self) -> None:
         """A worker may record no task, record it at another node, or end after one."""
-        client, rng, queue = self._client, self._rng, self._queue()
+        client = self._client
+        rng = self._rng
+        queue = self._queue()
         if queue.startswith(ENTRIES):
             await client.finish_entry(queue, rng.choice(WAITS_S))
             return
@@ -262,7 +277,8 @@ async def work_slowly(client: OrderedClient, stopping: trio.Event) -> None:
     """
     rng = client.rng
     while not stopping.is_set():
-        queue, wait_s = f"{TASKS}-{client.new_element()}", rng.choice(WAITS_S)
+        queue = f"{TASKS}-{client.new_element()}"
+        wait_s = rng.choice(WAITS_S)
         await trio.sleep(SLEEP_AGAIN_S)
         with suppress(ClusterError):  # it could not connect
             record = None
@@ -282,7 +298,8 @@ async def fill(client: OrderedClient, element_bytes: int, stopping: trio.Event) 
 
     No checker looks at these. They make nodes evict and refuse, and trees grow and shrink.
     """
-    rng, element = client.rng, "b" * element_bytes
+    rng = client.rng
+    element = "b" * element_bytes
     drops: list[Command] = [["DEL", BALLAST], ["PEXPIRE", BALLAST, 50], ["LTRIM", BALLAST, 9, 20]]
     while not stopping.is_set():
         await trio.sleep(BALLAST_EVERY_S)
@@ -292,7 +309,7 @@ async def fill(client: OrderedClient, element_bytes: int, stopping: trio.Event) 
             ["SELECT", client.keys.database],
             ["RPUSH", BALLAST, *[element] * BALLAST_ELEMENTS],
         ]
-        if rng.random() < BALLAST_EVERY_S / 4:
+        if rng.random() < BALLAST_EVERY_S / BALLAST_DROP_EVERY_S:
             commands.append(rng.choice(drops))
         with suppress(ClusterError):  # the connection has ended
             await client.link.open()

@@ -270,7 +270,12 @@ class RedisClient(RecordingClient):
     async def _swap(self, key: str, expected: str | None, value: str | None) -> None:
         """Compare and set by a script; None stands for an absent key."""
         script = await self._script(_SWAP, key)
-        action = Action.ADD if expected is None else Action.REPLACE if value else Action.DELETE
+        if expected is None:
+            action = Action.ADD
+        elif value:
+            action = Action.REPLACE
+        else:
+            action = Action.DELETE
         values = [value] if value else []
         with (
             self._calls(action, [key], ATOMIC, values=values, expected=expected) as call,
@@ -410,17 +415,22 @@ class RedisClient(RecordingClient):
         A message may stand between them; see `_message`.
         """
         with self._message(*proven, **answer) as text:
-            queued, at = list(commands), self._rng.randint(0, len(commands))
+            queued = list(commands)
+            publish_at = self._rng.randint(0, len(commands))
             if text:
-                queued.insert(at, ["PUBLISH", CHANNEL, text])
-            is_watching, self._is_watching = self._is_watching, False
+                queued.insert(publish_at, ["PUBLISH", CHANNEL, text])
+            is_watching = self._is_watching
+            self._is_watching = False
             *noted, answers = await self._ask([["MULTI"], *queued, ["EXEC"]])
             self._expect(noted, ["OK", *["QUEUED"] * len(queued)])
             if self._unless_error(answers) is None:
-                raise (Unavailable if is_watching else self._wrong)("EXEC has answered nil")
-            if text and isinstance(heard := answers.pop(at), ErrorReply):
-                self._recorder.published[text].outcome = _outcome_of(self._error_of(heard))
-                self._recorder.published[text].complete_s = self._recorder.now_s()
+                make_error = Unavailable if is_watching else self._wrong
+                raise make_error("EXEC has answered nil")
+            publish_answer = answers.pop(publish_at) if text else None
+            if isinstance(publish_answer, ErrorReply):
+                publication = self._recorder.published[text]
+                publication.outcome = _outcome_of(self._error_of(publish_answer))
+                publication.complete_s = self._recorder.now_s()
         if any(isinstance(each, ErrorReply) for each in answers):
             raise self._wrong(f"EXEC has answered {answers}, but no command could fail")
         return list(answers)
@@ -436,20 +446,26 @@ class RedisClient(RecordingClient):
         if not is_wanted or self._rng.random() >= PUBLISH_RATE:
             yield ""
             return
-        recorder, text = self._recorder, self.new_value()
-        own = Publication(connection=(self.name, self._link.count), invoke_s=recorder.now_s())
-        recorder.published[text] = own
+        recorder = self._recorder
+        text = self.new_value()
+        publication = Publication(
+            connection=(self.name, self._link.count), invoke_s=recorder.now_s()
+        )
+        recorder.published[text] = publication
         recorder.proofs[text] = _prove(proven, answer)
         try:
             yield text
         except ClusterError as error:
-            own.outcome = _outcome_of(error)
+            publication.outcome = _outcome_of(error)
             raise
         else:
-            if own.complete_s > recorder.now_s() and own.outcome is OperationOutcome.UNKNOWN:
-                own.outcome = OperationOutcome.OK
+            if (
+                publication.complete_s > recorder.now_s()
+                and publication.outcome is OperationOutcome.UNKNOWN
+            ):
+                publication.outcome = OperationOutcome.OK
         finally:
-            own.complete_s = recorder.now_s()
+            publication.complete_s = recorder.now_s()
             recorder.proofs.pop(text, None)
 
     def _end(self, call: RecordedCall, key: str, answer: Any, **fields: Any) -> None:

@@ -30,6 +30,7 @@ REPEATED_IF_FIRST: Final = ("LOADING ", "CLUSTERDOWN ", "TRYAGAIN ")
 """go-redis does if its first answer begins so."""
 
 Command: TypeAlias = Sequence[str | int]
+CRLF: Final = b"\r\n"
 
 
 @attrs.frozen
@@ -88,14 +89,15 @@ class RedisLink:
         if self._stream is not None:
             return
         self.node = node or self._rng.choice(self._nodes())
-        self.port = self._rng.choice(ports) if ports[1:] else ports[0]
+        self.port = self._rng.choice(ports) if len(ports) > 1 else ports[0]
         try:
             dial = self._transport.dial(f"{self.node}:{RESP_PORTS[self.port]}", timeout_s=DIAL_S)
             end = await self._stack.enter_async_context(dial)
         except ConnectionLost as lost:
             await trio.sleep(AGAIN_S)
             raise Unavailable(str(lost)) from None
-        self._stream, self._buffer = MemoryStream(end, self._rng), b""
+        self._stream = MemoryStream(end, self._rng)
+        self._buffer = b""
         self.count += 1
         self.chain = chain_of(MemoryPort.session_of(self._stream.end.peer.remote), 0)
 
@@ -172,19 +174,26 @@ class _Incomplete(Exception):
 
 def _parsed(data: bytes, at: int) -> tuple[Any, int]:
     """Return the answer that begins here, with texts as `str`, and where it ends."""
-    end = data.find(b"\r\n", at)
+    end = data.find(CRLF, at)
     if end < 0:
         raise _Incomplete
-    kind, line, end = chr(data[at]), data[at + 1 : end].decode(), end + 2
-    if kind in "+-":
-        return line if kind == "+" else ErrorReply(line), end
+    kind = chr(data[at])
+    line = data[at + 1 : end].decode()
+    end += len(CRLF)
+    if kind == "+":
+        return line, end
+    if kind == "-":
+        return ErrorReply(line), end
     number = int(line)
-    if kind == ":" or number < 0:
-        return number if kind == ":" else None, end
+    if kind == ":":
+        return number, end
+    if number < 0:  # a negative length means nil
+        return None, end
     if kind == "$":
-        if len(data) < end + number + 2:
+        text_end = end + number
+        if len(data) < text_end + len(CRLF):
             raise _Incomplete
-        return data[end : end + number].decode(), end + number + 2
+        return data[end:text_end].decode(), text_end + len(CRLF)
     assert kind == "*", f"no answer of version 2 begins with {kind!r}"
     items = []
     for _ in range(number):

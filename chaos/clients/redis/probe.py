@@ -19,7 +19,8 @@ def key_of(node: str) -> str:
 
 async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
     """Return the first wrong answer of a node, or an empty text; both links are closed again."""
-    key, script = key_of(node), "return redis.call('incr', KEYS[1])"
+    key = key_of(node)
+    script = "return redis.call('incr', KEYS[1])"
     dialogue: list[tuple[Command, Any]] = [
         (["SET", key, 1], "OK"),
         (["INCR", key], 2),

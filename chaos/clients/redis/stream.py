@@ -111,7 +111,8 @@ class MemoryStream:
         self._unread = data + self._unread
 
     def _take(self, bytes_max: int) -> bytes:
-        data, self._unread = self._unread[:bytes_max], self._unread[bytes_max:]
+        data = self._unread[:bytes_max]
+        self._unread = self._unread[bytes_max:]
         return data
 
     async def _receive(self) -> None:
@@ -121,13 +122,16 @@ class MemoryStream:
             raise self._error(str(lost)) from None
 
     def _add(self, frame: bytes) -> None:
-        number, data = int.from_bytes(frame[:_FIELD_BYTES]), frame[2 * _FIELD_BYTES :]
+        """Take the next frame. A duplicate is ignored; damage or a gap resets the connection."""
+        number = int.from_bytes(frame[:_FIELD_BYTES])
+        data = frame[2 * _FIELD_BYTES :]
         if frame != _frame(number, data) or number > self._received:
             self.end.shut("reset", CLOSE_NORMAL)
             raise self._error("bytes were lost on the way")
         if number == self._received:
             self._received += 1
-            self._unread, self._is_at_end = data, not data
+            self._unread = data
+            self._is_at_end = not data
 
     def _error(self, why: str) -> Exception:
         return (trio.ClosedResourceError if self.is_closed else trio.BrokenResourceError)(why)
@@ -236,7 +240,9 @@ class MemoryPort:
     ) -> None:
         """Run `handle` for each connection. The transport owns them, and runs until all end."""
         del failures
-        serving, open_ends, is_over = trio.CancelScope(), set[Connection](), trio.Event()
+        serving = trio.CancelScope()
+        open_ends: set[Connection] = set()
+        is_over = trio.Event()
 
         async def serve_one(end: Connection) -> None:
             if is_over.is_set():

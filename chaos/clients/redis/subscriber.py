@@ -39,30 +39,34 @@ class Subscriber:
             with suppress(ClusterError):  # the connection has ended, which is always allowed
                 await self._link.open()
                 (answer,) = await self._link.ask([self._command], SILENT_S)
-                assert answer == [self._command[0].lower(), self._command[1], 1], answer
-                own = Subscription(client=self._name, since_s=self._recorder.now_s())
-                self._recorder.subscriptions.append(own)
-                await self._hear(own, stopping)
+                verb, channel = self._command
+                assert answer == [verb.lower(), channel, 1], answer
+                subscription = Subscription(client=self._name, since_s=self._recorder.now_s())
+                self._recorder.subscriptions.append(subscription)
+                await self._hear(subscription, stopping)
             await self._link.close()
 
-    async def _hear(self, own: Subscription, stopping: trio.Event) -> None:
-        recorder, asked_s = self._recorder, 0.0
-        while not (stopping.is_set() and self._is_decided(own)):
+    async def _hear(self, subscription: Subscription, stopping: trio.Event) -> None:
+        """Record messages, and ping a quiet node. Return early if it does not answer."""
+        recorder = self._recorder
+        pinged_s = 0.0  # 0 while no ping is unanswered
+        while not (stopping.is_set() and self._is_decided(subscription)):
             with trio.move_on_after(PING_S) as quiet:
                 message = await self._link.receive()
             if not quiet.cancelled_caught and message[0] == "pong":
-                own.alive_s, asked_s = asked_s, 0.0
+                subscription.alive_s = pinged_s
+                pinged_s = 0.0
             elif not quiet.cancelled_caught:
-                own.heard.append((recorder.now_s(), message[-1]))
+                subscription.heard.append((recorder.now_s(), message[-1]))
                 recorder.heard(message[-1])
-            elif not asked_s:
-                asked_s = recorder.now_s()
+            elif not pinged_s:
+                pinged_s = recorder.now_s()
                 await self._link.send(["PING"])
-            elif recorder.now_s() > asked_s + SILENT_S:
+            elif recorder.now_s() > pinged_s + SILENT_S:
                 return
 
-    def _is_decided(self, own: Subscription) -> bool:
+    def _is_decided(self, subscription: Subscription) -> bool:
         """Whether it has heard all messages, or has stayed connected too long without one."""
         published = self._recorder.published
-        lacked = own.lacks(published)
-        return not lacked or own.alive_s > published[lacked[0]].complete_s + CUT_OFF_S
+        lacked = subscription.lacks(published)
+        return not lacked or subscription.alive_s > published[lacked[0]].complete_s + CUT_OFF_S

@@ -99,7 +99,8 @@ def _occasions(plan: Plan) -> list[tuple[float, str]]:
     found = []
     for step in plan.steps:
         if step.method == "change":
-            found.append((step.at_s, str(step.subjects[1])))
+            _verb, node, *_ = step.subjects
+            found.append((step.at_s, str(node)))
         elif step.method in AWAY:
             times_s = (step.at_s, step.end_s) if step.for_s else (step.at_s,)
             found += [(at_s, str(step.subjects[0])) for at_s in times_s]

@@ -105,7 +105,8 @@ class CountLoad:
     async def set_bit(self, link: RedisLink) -> None:
         """Set the next bit of the bitmap."""
         await self._select(link, 0)
-        key, offset = self._bitmap.name, len(self._bitmap.members)
+        key = self._bitmap.name
+        offset = len(self._bitmap.members)
         bit = self._bitmap.new_member()
         answer = await self._write(link, ["SETBIT", key, offset, 1], bit.addition)
         if answer != 0:

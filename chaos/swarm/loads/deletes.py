@@ -57,6 +57,9 @@ ROOM_SHARE: Final = 3
 not evict must each have another third free beside these values."""
 ROOM_VALUE: Final = "." * 850
 ROOM_RECORD_BYTES: Final = 1_000
+ROUGH_TOMBSTONE_BYTES: Final = 100
+USUAL_REPLICAS: Final = 3
+RESTART_SHARE: Final = 0.5
 
 
 def deleting_loads(rng: random.Random, options: dict[str, Any]) -> list[dict[str, Any]]:
@@ -153,7 +156,8 @@ class Deletes:
                 nursery.start_soon(self._write_and_delete, client.cache)
 
     async def _write_and_delete(self, cache: Cache) -> None:
-        rng, key = self._rng, f"deleted-{next(self._numbers)}"
+        rng = self._rng
+        key = f"deleted-{next(self._numbers)}"
         level = Consistency.LINEARIZABLE if rng.random() < REGISTER_SHARE else Consistency.QUORUM
         written_s = self._world.now_s()
         with suppress(ClusterError):  # a key is judged only if both calls have succeeded
@@ -181,20 +185,23 @@ class Deletes:
 
     async def _outlast_a_node(self, cache: Cache) -> None:
         """Delete keys while a node is away, and fill the others with tombstones."""
-        world, rng = self._world, self._rng
+        world = self._world
+        rng = self._rng
         doomed = {f"doomed-{number}": VALUE for number in range(LAST_KEYS)}
         kept = {f"kept-{number}": VALUE for number in range(LAST_KEYS)}
         written_s = world.now_s()
         await cache.set_many(doomed, consistency="ALL")
-        node, away_s = rng.choice(world.up()), rng.choice(AWAY_S)
+        node = rng.choice(world.up())
+        away_s = rng.choice(AWAY_S)
         cut = world.isolate(node)
         await self._insist(partial(cache.set_many, kept))
         await self._insist(partial(cache.delete_many, doomed))
         self._deleted.update(dict.fromkeys(doomed, _Deleted(written_s, world.now_s())))
-        tombstones = self._plan.options["memory_max_bytes"] / 100 * len(world.up()) / 3
+        tombstones_per_node = self._plan.options["memory_max_bytes"] / ROUGH_TOMBSTONE_BYTES
+        tombstones = tombstones_per_node * len(world.up()) / USUAL_REPLICAS
         await self._flood(cache, tombstones / FLOOD_KEYS)
         await world.sleep(away_s)
-        restarts = world.has_disks and rng.random() < 0.5  # noqa: PLR2004 - one half
+        restarts = world.has_disks and rng.random() < RESTART_SHARE
         if restarts:
             await world.crash(node)
         cut.stop()
@@ -202,7 +209,10 @@ class Deletes:
             await world.restart(node)
         await world.sleep(BACK_S)
         await self._insist(partial(self._read, cache, list(doomed)))
-        if not self._evicts and (lost := sorted(kept.keys() - await cache.get_many(kept))):
+        if self._evicts:
+            return
+        found = await cache.get_many(kept)
+        if lost := sorted(kept.keys() - found):
             self._report(DURABILITY, lost[0], f"{lost[0]} is lost, though nodes may not evict")
 
     async def _insist(self, call: Callable[[], Awaitable[object]]) -> None:

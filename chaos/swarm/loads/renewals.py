@@ -27,14 +27,15 @@ DURATION_S_MAX: Final = 4.0
 
 async def play_late_renewals(world: World, node: str, rng: random.Random) -> None:
     """Write the sessions, cut the node off, renew them, and look at them after their expiry."""
-    names = world.new_client(), world.new_client()
+    user_name = world.new_client()
+    other_name = world.new_client()
     connect = partial(world.client, timeout_s=TIMEOUT_S, patience_s=TIMEOUT_S)
     # Other faults may keep the clients from connecting.
     with trio.move_on_after(DURATION_S_MAX), suppress(ClusterError):
         async with AsyncExitStack() as stack:
-            stack.callback(world.partition(names[1], node).stop)
-            user = await stack.enter_async_context(connect(name=names[0]))
-            other = await stack.enter_async_context(connect(name=names[1]))
+            stack.callback(world.partition(other_name, node).stop)
+            user = await stack.enter_async_context(connect(name=user_name))
+            other = await stack.enter_async_context(connect(name=other_name))
             await _together([partial(_write, user, key, rng) for key in KEYS])
             stack.callback(world.cut(node, "n*").stop)
             await _together([partial(_renew, user, key, rng) for key in KEYS])

@@ -121,7 +121,8 @@ class FullCache:
 
     async def judge(self) -> None:
         """Play the trial on a healthy cluster."""
-        world, rng = self._world, self._rng
+        world = self._world
+        rng = self._rng
         async with world.cache(timeout=TIMEOUT_S) as reader:
             await reader.set_many(dict.fromkeys(OLD_PAGES, PAGE))
             await self.demand_popular_keys(rng.choice(LEVELS), self.push_out_pages)
@@ -139,7 +140,8 @@ class FullCache:
         if level is Consistency.ALL and world.up() != list(world.nodes):
             level = Consistency.QUORUM
         redis_locks = self._names(REDIS_LOCKS if world.has_redis else 0)
-        released, lost_locks = trio.Event(), set[str]()
+        released = trio.Event()
+        lost_locks: set[str] = set()
         async with world.cache(timeout=TIMEOUT_S) as cache, trio.open_nursery() as nursery:
             for name in LOCKS:
                 await nursery.start(_hold, cache, name, released, lost_locks)
@@ -186,7 +188,8 @@ class FullCache:
         """Read the sessions while values that pass for locks fill the whole memory."""
         count = round(FLOOD_OF_A_NODE * await self._nodes_for_each_replica())
         keys = (f"{FLOOD}{number:0{FLOOD_KEY_DIGITS}}" for number in itertools.count())
-        refusals, batch = 0, self._flood_batch
+        refusals = 0
+        batch = self._flood_batch
         for value, ttl_s in itertools.islice(itertools.cycle(FLOOD_VALUES), count // batch):
             try:
                 async with trio.open_nursery() as nursery:

@@ -40,7 +40,8 @@ async def demand_end_of_line(world: World) -> None:
     waits: list[Wait] = []
 
     async def call(cache: Cache) -> None:
-        number, asked_s = len(waits), world.now_s()
+        number = len(waits)
+        asked_s = world.now_s()
         waits.append(Wait(asked_s, math.inf))
         with suppress(Contended):  # it counts as still waiting
             async with cache.lock(NAME, TTL_S, timeout=WAIT_S):

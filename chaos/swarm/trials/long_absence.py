@@ -77,7 +77,8 @@ class LongAbsence:
 
     async def judge(self, *, has_limit: bool, way: str = "") -> None:
         """Play the trial on a healthy cluster; without a `way`, draw how the node goes away."""
-        world, rng = self._world, self._rng
+        world = self._world
+        rng = self._rng
         node = await spare_node(world, rng)
         if node is None:
             return
@@ -100,8 +101,10 @@ class LongAbsence:
 
     async def _work_without(self, away: str, cache: Cache, kept_s: float) -> None:
         """Play the load until memory is level. Report it if a call fails or the time is up."""
-        world, since_s = self._world, self._world.now_s()
-        look_s, number = since_s + kept_s + FIRST_LOOK_S, 0
+        world = self._world
+        since_s = self._world.now_s()
+        look_s = since_s + kept_s + FIRST_LOOK_S
+        number = 0
         while not self._failed:
             await self._play_round(away, cache, number)
             number += 1

@@ -39,7 +39,8 @@ class Trials:
 
     async def judge(self) -> None:
         """Play the trials, unless the run has failed already: they need a healthy cluster."""
-        world, plan = self._world, self._plan
+        world = self._world
+        plan = self._plan
         try:
             if not world.violations:
                 await self._play()
@@ -50,7 +51,9 @@ class Trials:
             world.found(spare_memory.check(world.memory_samples, plan.options["memory_max_bytes"]))
 
     async def _play(self) -> None:
-        world, plan, rng = self._world, self._plan, self._rng
+        world = self._world
+        plan = self._plan
+        rng = self._rng
         if LOCK_LINE in plan.kinds and has_quick_locks(plan.options, plan.sites):
             await demand_end_of_line(world)
         if SPARE in plan.kinds and suits_trial(plan.options):
