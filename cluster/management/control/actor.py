@@ -32,7 +32,9 @@ class ControlActor(Behaviour[ToControl]):
                 assert_never(message)
 
     async def _answer(self, asked: AnswerTopic, reply: Reply[Any]) -> None:
-        topic, arguments, asker = asked.given.topic, asked.given.given, asked.given.asker
+        topic = asked.given.topic
+        arguments = asked.given.given
+        asker = asked.given.asker
         with self._open[asked]:
             try:
                 reply.send(await self._api.answer(topic, arguments, asked.timeout_s, asker))

@@ -387,13 +387,13 @@ class ControlApi(ControlAccess):
         """
         ring = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
         members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
-        held = await ask(self._node.refs.replicator, GetReplicatorStatistics(), timeout_s)
-        voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
+        statistics = await ask(self._node.refs.replicator, GetReplicatorStatistics(), timeout_s)
+        recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
         silent = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
         own = next((each for each in members if each.id == self._node.node_id), None)
-        reason = self._reason(ring, voting, silent)
-        unsafe = await self._unsafe_reason(ring, members, voting, timeout_s)
-        markers = held["records_tombstones"] + held["records_gone"]
+        reason = self._reason(ring, recovery, silent)
+        unsafe_reasons = await self._unsafe_reason(ring, members, recovery, timeout_s)
+        markers = statistics["records_tombstones"] + statistics["records_gone"]
         return {
             "node": self._node.node_id,
             "boot": 0 if own is None else own.boot,
@@ -405,31 +405,32 @@ class ControlApi(ControlAccess):
             "protocol": PROTOCOL_VERSION,
             "ready": not reason,
             "reason": reason,
-            "safe_to_restart": not unsafe,
-            "unsafe_reason": "; ".join(unsafe),
-            "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
+            "safe_to_restart": not unsafe_reasons,
+            "unsafe_reason": "; ".join(unsafe_reasons),
+            "unsafe_lasts": bool(unsafe_reasons)
+            and all(each in LASTING for each in unsafe_reasons),
             "ending": self._drain.ending or self.events.over,
             "role": self._role(ring),
             "silent": silent_rows(silent),
             "ring": ring_head(ring.view),
             "members": len(members),
             "members_alive": sum(each.state == STATE_ALIVE for each in members),
-            "warming": voting.recovering,
+            "warming": recovery.recovering,
             "partitions": 0 if ring.view is None else ring.view.virtual_nodes,
             "replication_factor": self._config.replication_factor,
-            "partitions_without_quorum": voting.without_quorum,
-            "keys": max(0, held["records"] - markers - held["records_reserved"]),
+            "partitions_without_quorum": recovery.without_quorum,
+            "keys": max(0, statistics["records"] - markers - statistics["records_reserved"]),
             "keyspace_events": text_of(setting_of(self._config.notify_keyspace_events or "")),
-            "ordered_records": held["records_reserved"],
-            "records": held["records"],
-            "bytes": held["records_bytes"],
-            "memory_bytes": held["records_held_bytes"],
+            "ordered_records": statistics["records_reserved"],
+            "records": statistics["records"],
+            "bytes": statistics["records_bytes"],
+            "memory_bytes": statistics["records_held_bytes"],
             "memory_max": total_of(self.registry, "memory_limit_bytes"),
-            "too_small": voting.is_too_small,
-            "tombstone_bytes": held["records_marker_bytes"],
+            "too_small": recovery.is_too_small,
+            "tombstone_bytes": statistics["records_marker_bytes"],
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
             "disk": await self._disk(timeout_s),
-            "loss": voting.loss and attrs.asdict(voting.loss),
+            "loss": attrs.asdict(recovery.loss) if recovery.loss else None,
             "placement": PLACEMENT_VERSION,
             "wall_ms": self._node.environment.machine_ms(),
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),

@@ -95,20 +95,21 @@ class DrainTopic:
         }
         if not others:
             return ""
-        node, limit_s = self._node, min(timeout_s / 2, ANSWER_TIMEOUT_S)
-        asked = connect(
+        node = self._node
+        limit_s = min(timeout_s / 2, ANSWER_TIMEOUT_S)
+        connecting = connect(
             *others.values(), timeout=limit_s, environment=node.environment, token=node.token()
         )
         try:
-            async with asked as cache:
+            async with connecting as cache:
                 for each in others:
                     status = await cache.control("status", node=each)
                     if status.get("ending"):  # nodes of the first release do not have this field
                         return f"{each} is shutting down, too"
-                    seen = (await cache.control("members", node=each))["members"]
-                    reached = {one["id"] for one in seen if one["state"] == STATE_ALIVE}
-                    if missed := sorted(others.keys() - reached):
-                        return f"{each} cannot reach {', '.join(missed)}"
+                    rows = (await cache.control("members", node=each))["members"]
+                    reached = {row["id"] for row in rows if row["state"] == STATE_ALIVE}
+                    if unreached := sorted(others.keys() - reached):
+                        return f"{each} cannot reach {', '.join(unreached)}"
         except ClusterError as error:
             return str(error)
         return ""

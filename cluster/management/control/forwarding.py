@@ -78,40 +78,40 @@ async def pass_on(
         ClusterError: the member cannot be reached, or does not answer.
     """
     given = Arguments(topic, arguments, asker)
-    wanted = given.text(MEMBER)
+    member_id = given.text(MEMBER)
     is_limited = bool(asker.key_prefixes) and permission_of_topic(topic).keys is not Keys.NONE
     if is_limited and topic not in ROWS:
-        raise Forbidden(f"{asker.name} may see some keys only: ask {wanted} itself")
+        raise Forbidden(f"{asker.name} may see some keys only: ask {member_id} itself")
     members = await ask(node.refs.peers, GetMembers(), timeout_s)
-    member = next((each for each in members if each.id == wanted), None)
+    member = next((each for each in members if each.id == member_id), None)
     if member is None:
-        raise InvalidValue(f"{topic}: there is no member {wanted!r:.80}")
+        raise InvalidValue(f"{topic}: there is no member {member_id!r:.80}")
     address = member.address
     if member.state != STATE_ALIVE:
         raise Unavailable(
-            f"{topic}: {node.node_id} sees {wanted} as {member.state}; if it runs, ask it at "
+            f"{topic}: {node.node_id} sees {member_id} as {member.state}; if it runs, ask it at "
             f"{address}"
         )
-    rest = {name: each for name, each in given.as_scalars().items() if name != MEMBER}
-    if not (is_limited or (topic == "slow_requests" and Scope.ADMIN not in asker.scopes)):
-        return await ask_member(node, wanted, address, topic, rest, timeout_s)
+    forwarded = {name: each for name, each in given.as_scalars().items() if name != MEMBER}
+    hides_clients = topic == "slow_requests" and Scope.ADMIN not in asker.scopes
+    if not (is_limited or hides_clients):
+        return await ask_member(node, member_id, address, topic, forwarded, timeout_s)
     limit = given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
-    rest["limit"] = ROWS_MAX  # most rows may be about other keys
-    body = await ask_member(node, wanted, address, topic, rest, timeout_s)
+    forwarded["limit"] = ROWS_MAX  # most rows may be about other keys
+    body = await ask_member(node, member_id, address, topic, forwarded, timeout_s)
     return permitted(topic, body, asker, limit)
 
 
 def permitted(topic: str, body: Mapping[str, Any], asker: Identity, limit: int) -> dict[str, Any]:
     """The answer with the first rows about keys that an identity may see."""
     field = ROWS[topic]
-    rows = [
-        row | {"client": ""} if "client" in row and Scope.ADMIN not in asker.scopes else row
-        for row in body[field]
-        if all(
-            _bytes_of(key).startswith(asker.key_prefixes or b"")
-            for key in row.get("keys") or [row.get("key", "")]
-        )
-    ]
+    prefixes = asker.key_prefixes or (b"",)
+    rows = []
+    for row in body[field]:
+        keys = row.get("keys") or [row.get("key", "")]
+        if all(_bytes_of(key).startswith(prefixes) for key in keys):
+            hides_client = "client" in row and Scope.ADMIN not in asker.scopes
+            rows.append(row | {"client": ""} if hides_client else row)
     return {**body, field: rows[:limit]}
 
 

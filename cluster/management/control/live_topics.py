@@ -103,7 +103,7 @@ class LiveTopics:
         chains = tuple(each.chain for each in found)
         addresses = await ask(self._node.refs.front_door, GetClientAddresses(chains), timeout_s)
         is_admin = Scope.ADMIN in given.asker.scopes
-        sees = _sees(given)
+        may_see = _sees(given)
         rows = [
             {
                 "took_s": round(each.took_s, 6),
@@ -119,13 +119,14 @@ class LiveTopics:
                 "client": (each.client or addresses.get(each.chain, "")) if is_admin else "",
             }
             for each in found
-            if all(map(sees, each.keys or [b""]))
+            if all(map(may_see, each.keys or [b""]))
         ]
         return {"node": self._node.node_id, "requests": rows[:limit]}
 
     async def _hot_keys(self, given: Arguments, timeout_s: float) -> Any:
         """The keys that clients use most at this node: estimates from a sample."""
-        limit, sees = _limit(given), _sees(given)
+        limit = _limit(given)
+        may_see = _sees(given)
         found = await ask(self._node.refs.front_door, GetHotKeys(ROWS_MAX), timeout_s)
         rows = [
             {
@@ -134,15 +135,16 @@ class LiveTopics:
                 "writes_per_s": round(each.writes_per_s, 2),
             }
             for each in found
-            if sees(each.key)
+            if may_see(each.key)
         ]
         return {"node": self._node.node_id, "keys": rows[:limit]}
 
     async def _large_keys(self, given: Arguments, timeout_s: float) -> Any:
         """The largest records of this node, and keys of the ordered databases that it reports."""
-        limit, sees = _limit(given), _sees(given)
+        limit = _limit(given)
+        may_see = _sees(given)
         found = await self._largest.find(timeout_s)
-        rows = [{"key": text_or_b64(key), "bytes": size} for size, key in found if sees(key)]
+        rows = [{"key": text_or_b64(key), "bytes": size} for size, key in found if may_see(key)]
         return {"node": self._node.node_id, "keys": rows[:limit], "gaps": [*self._largest.gaps]}
 
     async def _clients(self, _: Arguments, timeout_s: float) -> Any:
@@ -220,30 +222,36 @@ class LargestKeys:
             Timeout: the search is not complete yet.
         """
         now = self._node.environment.now
-        until = now() + timeout_s / 2
+        deadline = now() + timeout_s / 2
         async with self._searching:
             if now() > self._began + SEARCH_AGE_S:
-                self._began, self._found, self._partition = now(), [], 0
-                self._cursors, self.gaps = None, []
+                self._began = now()
+                self._found = []
+                self._partition = 0
+                self._cursors = None
+                self.gaps = []
             while (partition := self._partition) is not None:
-                if now() >= until:
-                    done = 100 * partition // self._partitions
-                    text = f"large_keys: {done} % of the keys are searched: ask again"
+                if now() >= deadline:
+                    percent = 100 * partition // self._partitions
+                    text = f"large_keys: {percent} % of the keys are searched: ask again"
                     raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
-                over = self._found[-1][0] if len(self._found) == ROWS_MAX else 0
-                request = FindLargeKeys(partition, ROWS_MAX, over)
+                size_to_beat = 0
+                if len(self._found) == ROWS_MAX:
+                    size_to_beat, _ = self._found[-1]
+                request = FindLargeKeys(partition, ROWS_MAX, size_to_beat)
                 page: LargeKeys = await ask(self._node.refs.replicator, request, timeout_s)
                 self._found = sorted([*self._found, *page.keys], reverse=True)[:ROWS_MAX]
                 self._partition = page.partition
-            while self._cursors != {}:
-                if now() >= until:
+            while self._cursors is None or self._cursors:  # None: that search has not begun
+                if now() >= deadline:
                     self._began = now()  # a large database takes longer than `SEARCH_AGE_S`
                     text = "large_keys: the ordered databases are being searched: ask again"
                     raise Timeout(text).with_detail(FailureDetail.UNFINISHED)
                 try:
                     await self._search_ordered(timeout_s / 3)
                 except ClusterError as error:
-                    self._cursors = dict([*(self._cursors or {}).items()][1:])
+                    pending = list((self._cursors or {}).items())
+                    self._cursors = dict(pending[1:])  # skip the database that has failed
                     self.gaps.append(str(error))
             return self._found
 

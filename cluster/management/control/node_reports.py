@@ -44,17 +44,16 @@ async def reports_of(
         each.address: each.reason
         for each in await ask(node.refs.peers, GetUnreachable(), timeout_s)
     }
-    reports = {
-        each.id: NodeReport(
-            running=RingMember(each.id, each.address, each.weight, each.zone),
-            silent=""
-            if each.state == STATE_ALIVE
-            else reasons.get(each.address, f"{node.node_id} sees it as {each.state}"),
-        )
-        for each in members
-        if each.id in wanted
-    }
-    there = [each for each, known in reports.items() if not known.silent]
+    reports: dict[NodeId, NodeReport] = {}
+    for member in members:
+        if member.id not in wanted:
+            continue
+        why_silent = ""
+        if member.state != STATE_ALIVE:
+            why_silent = reasons.get(member.address, f"{node.node_id} sees it as {member.state}")
+        running = RingMember(member.id, member.address, member.weight, member.zone)
+        reports[member.id] = NodeReport(running=running, silent=why_silent)
+    reachable = [node_id for node_id, report in reports.items() if not report.silent]
     limit_s = min(timeout_s / 2, ANSWER_TIMEOUT_S)
 
     async def ask_one(each: NodeId) -> None:
@@ -67,15 +66,15 @@ async def reports_of(
         except ClusterError as error:
             reports[each] = attrs.evolve(reports[each], silent=str(error))
         else:
-            reports[each] = _told(reports[each], status)
+            reports[each] = _with_status(reports[each], status)
 
     async with trio.open_nursery() as nursery:
-        for each in there:
+        for each in reachable:
             nursery.start_soon(ask_one, each)
     return reports
 
 
-def _told(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
+def _with_status(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:
     """Add the node's own status to a report."""
     placement = status.get("placement")
     unfit = ""

@@ -118,6 +118,7 @@ class Overview:
             return self._body | {"history": [shown(each, self._replicas) for _, each in samples]}
 
     async def _gather(self, timeout_s: float) -> dict[str, Any]:
+        """Ask all members for their reports, and return the body of `overview`."""
         members = (await self._answer("members", {}, timeout_s))["members"]
         self._watched = {each["id"]: self._watched.get(each["id"], _Watched()) for each in members}
         self._forget_the_future()
@@ -137,8 +138,8 @@ class Overview:
             partitions = await self._answer("partitions", {}, timeout_s)
         self._replicas = replicas_per_key(ring)
         self._combine(changed)
-        last = self._events[-1]["number"] if self._events else 0
-        events = await self._answer("events", {"after": last}, timeout_s)
+        last_event = self._events[-1]["number"] if self._events else 0
+        events = await self._answer("events", {"after": last_event}, timeout_s)
         self._events.extend(events["events"])
         environment = self._node.environment
         samples = {node_id: [*each.samples.values()] for node_id, each in self._watched.items()}
@@ -150,7 +151,8 @@ class Overview:
         summary = summary_of(rows, is_changing=bool(ring["change"]))
         if summary["keys"] is not None and ordered is not None:
             summary["keys"] += sum(each.get("keys", 0) for each in databases)
-            summary["is_estimate"] |= not ordered.body or any("error" in each for each in databases)
+            if not ordered.body or any("error" in each for each in databases):
+                summary["is_estimate"] = True
         return {
             "cluster": self._cluster_name,
             "node": self._node.node_id,
@@ -187,11 +189,13 @@ class Overview:
         self, row: Mapping[str, Any], answers: dict[str, Answer], timeout_s: float
     ) -> None:
         """Ask a member for its report."""
-        node_id, environment = row["id"], self._node.environment
+        node_id = row["id"]
+        environment = self._node.environment
         member = SurveyedMember(node_id, row["address"], row["role"] == "owner", row["state"])
         watched = self._watched[node_id]
         arguments = {"after": max(watched.samples, default=0)}
-        sent_s, began = environment.machine_ms() / 1000, environment.now()
+        sent_s = environment.machine_ms() / 1000
+        began = environment.now()
         try:
             if node_id == self._node.node_id:
                 body = await self._answer("report", arguments, timeout_s)
@@ -245,7 +249,8 @@ def shown(sample: Sample, replicas: int) -> dict[str, Any]:
         sample: the sum of their samples.
         replicas: how many nodes own each key.
     """
-    seconds, reads = max(1e-3, sample.seconds), sample.hits + sample.misses
+    seconds = max(1e-3, sample.seconds)
+    reads = sample.hits + sample.misses
     return {
         "at_ms": sample.number * STEP_S * 1000,
         "requests_per_s": round(sample.asked(replicas) / seconds, 2),
@@ -310,17 +315,19 @@ def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[
     owners = [each for each in rows if each["copies"]]
     counted = [each for each in owners if each.get("keys") is not None and not each["warming"]]
     partitions = sum(each["primaries"] for each in rows)
-    whole = [each["keys"] for each in counted if each["copies"] == partitions]
-    keys = max(whole, default=None)
-    if counted and not whole:
-        held, replicas = (sum(each[name] for each in counted) for name in ("keys", "copies"))
+    complete_counts = [each["keys"] for each in counted if each["copies"] == partitions]
+    keys = max(complete_counts, default=None)
+    if counted and not complete_counts:
+        held = sum(each["keys"] for each in counted)
+        replicas = sum(each["copies"] for each in counted)
         keys = round(held * partitions / replicas)
     is_partial = len(counted) < len(owners) or any(each["hints"] for each in up)
+    silent_owners = [each for each in owners if each["error"]]
     return {
-        "nodes": len(up) + sum(bool(each["error"]) for each in owners),
+        "nodes": len(up) + len(silent_owners),
         "nodes_up": len(up),
         "keys": keys,
-        "is_estimate": not whole and (is_partial or is_changing),
+        "is_estimate": not complete_counts and (is_partial or is_changing),
         "releases": sorted({each["release"] for each in up}),
     }
 
@@ -348,7 +355,8 @@ def row_of(
     }
     if answer.body is None:
         return body
-    status, recent = answer.body["status"], list(samples)[-RECENT:]
+    status = answer.body["status"]
+    recent = list(samples)[-RECENT:]
     latency: Buckets = tuple(each for sample in recent for each in sample.latency)
     seconds = sum(each.seconds for each in recent)
     requests = sum(each.asked(replicas_per_key(ring)) for each in recent)

@@ -53,7 +53,7 @@ COUNT_ASKS_MAX: Final = 8
 """Most slices for one page of counts. In a short page, owners count at nearly the same time."""
 
 
-TURN: Final = "/"
+CURSOR_SEPARATOR: Final = "/"
 """In a cursor, separates the number of the prefix from the position there."""
 FIRST_CURSOR: Final = "0."
 """The cursor at the start of a scan."""
@@ -126,33 +126,37 @@ class RecordTopics:
         """A page of this node's own keys: `cursor`, `limit`, `prefix`, `match` (a glob)."""
         limit = given.whole("limit", KEYS_LIMIT_DEFAULT, 1, LONG_PAGE_KEYS_MAX)
         prefix, match = given.raw("prefix"), given.raw("match")
-        like, part = matcher_of(match), literal_of(match)
+        matches = matcher_of(match)
+        literal = literal_of(match)
         # An identity that may see only some keys gets the keys of one permitted prefix after the
         # other. So not even a cursor reveals another key.
         prefixes = given.asker.within(prefix)
-        turn, cursor = flush_of(given, len(prefixes))
-        keys, pages = list[bytes](), list[RecordPage]()
-        until = trio.current_time() + SEARCH_SHARE * timeout_s
+        prefix_index, cursor = parse_cursor(given, len(prefixes))
+        keys = list[bytes]()
+        pages = list[RecordPage]()
+        deadline = trio.current_time() + SEARCH_SHARE * timeout_s
         for _ in range(KEYS_ASKS_MAX if prefixes else 0):
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
             size = SLICE_KEYS if match else room
-            request = ScanKeys(cursor, size, prefixes[turn], part, given.flag("claims"))
-            pages.append(await self._ask(request, timeout_s))
-            found, cursor = pages[-1].keys, pages[-1].cursor
+            request = ScanKeys(cursor, size, prefixes[prefix_index], literal, given.flag("claims"))
+            page = await self._ask(request, timeout_s)
+            pages.append(page)
             if match:
-                found, cursor = await self._matching(pages[-1], like, room, until)
+                found, cursor = await self._matching(page, matches, room, deadline)
+            else:
+                found, cursor = page.keys, page.cursor
             keys += found
-            if not cursor and turn + 1 < len(prefixes):
-                turn += 1
+            if not cursor and prefix_index + 1 < len(prefixes):
+                prefix_index += 1
                 cursor = FIRST_CURSOR
-            if not cursor or len(keys) >= limit or trio.current_time() >= until:
+            if not cursor or len(keys) >= limit or trio.current_time() >= deadline:
                 break
         if len(keys) > LISTED_KEYS_MAX and sum(map(len, keys)) > LONG_PAGE_BYTES_MAX:
             raise InvalidValue(f"keys: with keys this long, limit is 1 to {LISTED_KEYS_MAX}")
-        cursor = f"{turn}{TURN}{cursor}" if turn and cursor else cursor
-        shown = bytes.decode if b"".join(keys).isascii() else text_or_b64  # thrice as fast
-        return {"keys": [*map(shown, keys)], "cursor": cursor or None, **state_of(pages)}
+        as_json = bytes.decode if b"".join(keys).isascii() else text_or_b64  # thrice as fast
+        next_cursor = format_cursor(prefix_index, cursor)
+        return {"keys": [*map(as_json, keys)], "cursor": next_cursor, **state_of(pages)}
 
     async def _key_counts(self, given: Arguments, timeout_s: float) -> Any:
         """Number and digest of this node's own keys in each of some partitions."""
@@ -165,18 +169,18 @@ class RecordTopics:
         return {"counts": [[*each] for page in pages for each in page.counts], **state_of(pages)}
 
     async def _matching(
-        self, page: RecordPage, like: Callable[[bytes], bool], room: int, until: float
+        self, page: RecordPage, matches: Callable[[bytes], bool], room: int, deadline: float
     ) -> tuple[list[bytes], str]:
         """The first keys of a slice that match, at most `room`, and the cursor after them."""
         found: list[bytes] = []
         for at in range(0, len(page.keys), KEYS_AT_ONCE):
-            some = page.keys[at : at + KEYS_AT_ONCE]
-            found += filter(like, some)
+            batch = page.keys[at : at + KEYS_AT_ONCE]
+            found += filter(matches, batch)
             if len(found) > room:
                 return found[:room], self._cursor_after(found[room - 1])
             await trio.lowlevel.checkpoint()
-            if trio.current_time() >= until:
-                return found, self._cursor_after(some[-1])
+            if trio.current_time() >= deadline:
+                return found, self._cursor_after(batch[-1])
         return found, page.cursor
 
     def _cursor_after(self, key: bytes) -> str:
@@ -196,15 +200,22 @@ class RecordTopics:
         return await ask(self._node.refs.replicator, request, timeout_s)
 
 
-def flush_of(given: Arguments, prefixes: int) -> tuple[int, str]:
+def format_cursor(prefix_index: int, position: str | None) -> str | None:
+    """Return the cursor for a position within a permitted prefix; None after the last page."""
+    if not position:
+        return None
+    return f"{prefix_index}{CURSOR_SEPARATOR}{position}" if prefix_index else position
+
+
+def parse_cursor(given: Arguments, prefix_count: int) -> tuple[int, str]:
     """Parse the cursor of a page: the number of the permitted prefix, and the position there."""
-    turn, between, cursor = given.text("cursor").rpartition(TURN)
-    if not between:
-        return 0, cursor
-    turns = [str(each) for each in range(prefixes)]
-    if turn not in turns:
+    index, separator, position = given.text("cursor").rpartition(CURSOR_SEPARATOR)
+    if not separator:
+        return 0, position
+    valid_indexes = [str(each) for each in range(prefix_count)]
+    if index not in valid_indexes:
         raise InvalidValue(f"{given.topic}: no cursor of these pages: {given.text('cursor')!r:.80}")
-    return turns.index(turn), cursor
+    return valid_indexes.index(index), position
 
 
 def matcher_of(pattern: bytes) -> Callable[[bytes], bool]:

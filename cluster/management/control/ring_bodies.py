@@ -53,7 +53,8 @@ def partitions_body(status: RingStatus) -> dict[str, Any]:
     Owners are positions in `members`, the primary first. `target` has the owners after the change
     that is under way, or is None.
     """
-    view, body = status.view, ring_body(status, None)
+    view = status.view
+    body = ring_body(status, None)
     if view is None:
         return {**body, "members": [], "owners": [], "target": None}
     zones = {each.id: each.zone for each in (*view.members, *view.target)}
@@ -84,13 +85,14 @@ def _change_body(view: RingView, status: RingStatus) -> dict[str, Any]:
         current, target = view.owner_sets[group]
         if current != target:
             moving.update({each: partitions for each in target if each not in view.placeholders})
-    left = {
-        each.id: moving[each.id]
-        if status.unsynced.get(each.id, -1) < 0
-        else status.unsynced[each.id]
-        for each in view.target
-    }
-    before, after = ({each.id for each in members} for members in (view.members, view.target))
+    left = {}
+    for member in view.target:
+        unsynced = status.unsynced.get(member.id)
+        if unsynced is None or unsynced < 0:  # its progress is not known yet
+            unsynced = moving[member.id]
+        left[member.id] = unsynced
+    before = {each.id for each in view.members}
+    after = {each.id for each in view.target}
     removed = {_names(view)[each] for each in view.removed} - after
     return {
         "text": change_text(view),

@@ -140,12 +140,13 @@ class RingTopics:
         Only ring members decide, and the one that is asked drives the change to its end.
         """
         known = await ask(self._node.refs.peers, GetMembers(), timeout_s)
-        there = [each for each in known if each.state == STATE_ALIVE and view.member(each.id)]
-        if not there:
+        alive = (each for each in known if each.state == STATE_ALIVE)
+        member = next((each for each in alive if view.member(each.id)), None)
+        if member is None:
             raise Unavailable("no member of the ring can be reached")
-        node, arguments = self._node, given.as_scalars()
+        arguments = given.as_scalars()
         return await ask_member(
-            node, there[0].id, there[0].address, given.topic, arguments, timeout_s
+            self._node, member.id, member.address, given.topic, arguments, timeout_s
         )
 
 
@@ -168,8 +169,8 @@ def _weights(given: Arguments) -> dict[str, float | None]:
     """The new weight of each node; None for the weight with which it runs."""
     try:
         return {
-            name: None if said is None else float(said)
-            for name, said in given.pairs("weights").items()
+            name: None if weight is None else float(weight)
+            for name, weight in given.pairs("weights").items()
         }
     except (TypeError, ValueError):
         raise InvalidValue(f"{given.topic}: weights are numbers, such as n1=2.0") from None

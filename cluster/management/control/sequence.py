@@ -59,16 +59,24 @@ def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
         until_ms = given.whole("until_ms", NUMBER_MAX, 0, NUMBER_MAX)
         holds = sorted({*holds, *holds_between(source, since_ms / 1000, until_ms / 1000)})
     parts: dict[str, list[TraceRecord]] = {"records": [], "answers": [], "related": []}
-    for record in (TraceRecord(*each[2]) for each in calls[chain].entries):
-        other = "answers" if record.kind == "note" and not record.chain_id else "related"
-        if record.type != "Key":
-            parts["records" if record.chain_id == chain else other].append(record)
-    parts["holds"] = [TraceRecord(*each[2]) for each in holds]
+    for _, _, fields in calls[chain].entries:
+        record = TraceRecord(*fields)
+        if record.type == "Key":
+            continue
+        if record.chain_id == chain:
+            parts["records"].append(record)
+        elif record.kind == "note" and not record.chain_id:
+            parts["answers"].append(record)
+        else:
+            parts["related"].append(record)
+    parts["holds"] = [TraceRecord(*fields) for _, _, fields in holds]
     return {
         "chain": f"{chain:x}",
         "node": trace.node,
         "anchor_s": trace.anchor_s,
-        **{name: [*map(trace_row, some[-TRACE_RECORDS_MAX:])] for name, some in parts.items()},
+        **{
+            name: [*map(trace_row, records[-TRACE_RECORDS_MAX:])] for name, records in parts.items()
+        },
         "left_off": max(0, len(parts["records"]) - TRACE_RECORDS_MAX),
     }
 
@@ -207,7 +215,7 @@ def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
             for row in body.get(field, ())
         ]
         return sorted(
-            {(it["anchor_s"] + row["at"], it["node"], record_of(row)) for it, row in rows}
+            {(body["anchor_s"] + row["at"], body["node"], record_of(row)) for body, row in rows}
         )
 
     holds = heapq.nlargest(HOLDS_MAX, entries("holds"), key=_length_of)

@@ -32,17 +32,17 @@ def as_consequence(situation: Situation) -> str:
     """Return the advice for a finding that a fault has caused: it names the first remedy."""
     assert situation.is_broken, "there is a cause"
     if situation.strays:
-        first = f"give up the cluster of {named((each.id for each in situation.strays), ', ')}"
+        remedy = f"give up the cluster of {named((each.id for each in situation.strays), ', ')}"
     elif situation.refusals:
-        what = "secret" if _differ_in_secrets(situation.refusals) else "options"
-        first = f"correct the {what} of {named(odd_nodes(situation), ', ') or 'the nodes'}"
+        setting = "secret" if _differ_in_secrets(situation.refusals) else "options"
+        remedy = f"correct the {setting} of {named(odd_nodes(situation), ', ') or 'the nodes'}"
     elif situation.cuts:
-        first = _mending(situation.cuts)
+        remedy = _mending(situation.cuts)
     elif silent := situation.that_are(Presence.SILENT):
-        first = f"look for {named(silent, ', ')}"
+        remedy = f"look for {named(silent, ', ')}"
     else:
-        first = f"start {named(situation.that_are(Presence.DOWN), ', ')} again"
-    return f"this follows from the above: first {first}"
+        remedy = f"start {named(situation.that_are(Presence.DOWN), ', ')} again"
+    return f"this follows from the above: first {remedy}"
 
 
 def when_settled(situation: Situation, advice: str) -> str:
@@ -188,22 +188,25 @@ def _has_node_without_cuts(situation: Situation) -> bool:
 
 def _for_refusals(situation: Situation) -> str:
     """Return the advice about members that refuse each other; it names the odd ones, if any."""
-    refusals, odd = situation.refusals, odd_nodes(situation)
+    refusals = situation.refusals
+    odd = odd_nodes(situation)
     involved = {node_id for each in refusals for node_id in (each.source, each.target)}
-    few, others = named(odd, ", "), named(sorted(involved.difference(odd)), ", ")
+    odd_names, others = named(odd, ", "), named(sorted(involved.difference(odd)), ", ")
     if _differ_in_secrets(refusals):
-        giving = f"give {few} the secret of {others}" if odd else f"give {others} the same secret"
+        remedy = (
+            f"give {odd_names} the secret of {others}" if odd else f"give {others} the same secret"
+        )
         opening = "nodes refuse each other:"
         if _has_node_without_cuts(situation):  # the refusals may be from before a correction
             opening = "wait a minute, since other nodes accept both sides; if this stays,"
         return (
-            f"{opening} {giving}, in the secret_file that --auth-file names; "
+            f"{opening} {remedy}, in the secret_file that --auth-file names; "
             "restart no node: they reload that file, and connect again within a minute"
         )
     if not odd:
         return joined(CORRECTING_OPTIONS, RESTARTING_FOR_OPTIONS)
     return joined(
-        f"{CORRECTING_OPTIONS}, on {few}", RESTARTING_FOR_OPTIONS, f"leave {others} running"
+        f"{CORRECTING_OPTIONS}, on {odd_names}", RESTARTING_FOR_OPTIONS, f"leave {others} running"
     )
 
 
@@ -218,10 +221,10 @@ def sides_of(cuts: Sequence[Cut]) -> dict[str, list[str]]:
     sides = {}
     while pairs:
         counts = Counter(node_id for pair in pairs for node_id in pair)
-        one = max(sorted(counts), key=counts.__getitem__)
-        own = {pair for pair in pairs if one in pair}
-        sides[one] = sorted(node_id for pair in own for node_id in pair - {one})
-        pairs -= own
+        most_cut = max(sorted(counts), key=counts.__getitem__)
+        its_pairs = {pair for pair in pairs if most_cut in pair}
+        sides[most_cut] = sorted(node_id for pair in its_pairs for node_id in pair - {most_cut})
+        pairs -= its_pairs
     return sides
 
 
@@ -283,9 +286,11 @@ def for_strays(situation: Situation) -> str:
     """Return the advice about nodes that have formed a second cluster."""
     ids = ", ".join(each.id for each in situation.strays)
     home = situation.with_ring[0]
-    holders = {x.status["ring"]["digest"]: x for x in situation.strays if x.status["records"]}
-    exports = [_copying("export", x.target, x.id) for x in holders.values()]
-    imports = [_copying("import", home.target, x.id) for x in holders.values()]
+    holders = {
+        node.status["ring"]["digest"]: node for node in situation.strays if node.status["records"]
+    }
+    exports = [_copying("export", node.target, node.id) for node in holders.values()]
+    imports = [_copying("import", home.target, node.id) for node in holders.values()]
     them = "it" if len(situation.strays) == 1 else "them"
     disks = " an empty --data-dir," if any(each.has_disk for each in situation.strays) else ""
     options = f"--seed {shlex.quote(home.address)},{disks} and no --bootstrap-expect"

@@ -77,7 +77,8 @@ def database_text(row: Mapping[str, Any]) -> str:
     """Describe one of the ordered databases in the answer to `databases`."""
     label = database_label(row["database"])
     if "error" in row:
-        return f"database {label}: {'lost pages' if row['is_damaged'] else row['error']}"
+        problem = "lost pages" if row["is_damaged"] else row["error"]
+        return f"database {label}: {problem}"
     keys = "1 key" if row["keys"] == 1 else f"{row['keys']} keys"
     return f"database {label}: {keys}, led by {row['leader']}"
 
@@ -95,5 +96,6 @@ def time_text(wall_ms: int) -> str:
 def span_text(losses: Sequence[Mapping[str, int]]) -> str:
     """Return the span of time that covers the `loss` of each of some nodes, in whole seconds."""
     from_ms = min(each["from_ms"] for each in losses)
-    until = time_text(max(each["until_ms"] for each in losses) + 999)
+    until_ms = max(each["until_ms"] for each in losses)
+    until = time_text(until_ms + 999)  # rounds up
     return f"from {time_text(from_ms)} to {until}" if from_ms else f"at any time up to {until}"

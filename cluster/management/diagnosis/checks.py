@@ -96,27 +96,30 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
             advice.format(named(off, ", ")),
             headline=nodes_that(off, "has a wrong clock", "have wrong clocks"),
         )
-    advice, headline = advice.format("all machines"), "The clocks of the nodes differ"
+    advice = advice.format("all machines")
+    headline = "The clocks of the nodes differ"
     offsets = {each.member.id: _offset_ms(each) for each in answered}
-    doubt_ms = sum(sorted(each.took_s * 500 for each in answered)[-2:])
+    one_way_ms = sorted(each.took_s * 1000 / 2 for each in answered)
+    uncertainty_ms = sum(one_way_ms[-2:])
     spread_ms = max(offsets.values()) - min(offsets.values())
-    seen = f"{spread_ms:.0f} ms apart at most (give or take {doubt_ms:.0f} ms)"
-    is_off = spread_ms - doubt_ms > limit_ms
+    seen = f"{spread_ms:.0f} ms apart at most (give or take {uncertainty_ms:.0f} ms)"
+    is_off = spread_ms - uncertainty_ms > limit_ms
     wrong = f"{seen}: {_who_is_off(offsets, limit_ms)}" if is_off else ""
     return judged("clocks agree", wrong, advice, seen, headline=headline)
 
 
 def _who_is_off(offsets: Mapping[str, float], limit_ms: float) -> str:
     """Name the nodes whose clocks are wrong if most agree, else those with the extreme clocks."""
-    middle_ms = sorted(offsets.values())[(len(offsets) - 1) // 2]
+    median_ms = sorted(offsets.values())[(len(offsets) - 1) // 2]
     wrong = {
-        node_id: offset_ms - middle_ms
+        node_id: offset_ms - median_ms
         for node_id, offset_ms in offsets.items()
-        if abs(offset_ms - middle_ms) > limit_ms
+        if abs(offset_ms - median_ms) > limit_ms
     }
     if 2 * len(wrong) >= len(offsets) or not wrong:
-        first, last = min(offsets, key=offsets.__getitem__), max(offsets, key=offsets.__getitem__)
-        return f"{first} is behind, {last} is ahead"
+        earliest = min(offsets, key=offsets.__getitem__)
+        latest = max(offsets, key=offsets.__getitem__)
+        return f"{earliest} is behind, {latest} is ahead"
     texts = (
         f"{node_id} is {'ahead of' if off_ms > 0 else 'behind'} the others"
         for node_id, off_ms in wrong.items()
@@ -139,10 +142,12 @@ def _releases(situation: Situation) -> Finding:
         "releases work together, but not for ever"
     )
     counts = Counter(versions.values())
-    few = [node_id for node_id, each in versions.items() if 2 * counts[each] < len(versions)]
+    minority = [node_id for node_id, each in versions.items() if 2 * counts[each] < len(versions)]
     headline = "Nodes have different releases"
-    if 0 < len(few) < len(versions):
-        headline = nodes_that(few, "has another release", "have another release") + " than the rest"
+    if 0 < len(minority) < len(versions):
+        headline = (
+            nodes_that(minority, "has another release", "have another release") + " than the rest"
+        )
     return judged(
         "one release",
         grouped(versions) if len(distinct) > 1 else "",
@@ -182,5 +187,8 @@ _OPENNESS: Final = {
 """Advice for each field of the status in which nodes report open access."""
 
 
-def _texts(said: str | Sequence[str] | None) -> Sequence[str]:
-    return [said] if isinstance(said, str) and said else said or ()
+def _texts(field: str | Sequence[str] | None) -> Sequence[str]:
+    """Return the texts in a field of `status`, which has none, one or several."""
+    if not field:
+        return ()
+    return [field] if isinstance(field, str) else field

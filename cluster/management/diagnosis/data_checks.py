@@ -104,41 +104,44 @@ def _losses(situation: Situation) -> Finding:
     """
     check = "no writes were lost"
     nodes = situation.nodes
-    spans = [(each, loss) for each in nodes if (loss := each.status.get("loss"))]
-    counts = [
+    losses = [(each, loss) for each in nodes if (loss := each.status.get("loss"))]
+    legacy_counts = [
         (each, count)
         for each in nodes
         if "loss" not in each.status and (count := each.metric("possible_data_loss_total"))
     ]
-    lost = [*((each, loss["partitions"]) for each, loss in spans), *counts]
+    lost = [*((each, loss["partitions"]) for each, loss in losses), *legacy_counts]
     if not lost:
         return judged(check, "", "", "as far as the nodes know", headline="")
-    part = max(count / max(count, each.partitions) for each, count in lost)
-    ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in spans]
-    ages_s += [each.uptime_s for each, _ in counts]
+    lost_share = max(count / max(count, each.partitions) for each, count in lost)
+    ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in losses]
+    ages_s += [each.uptime_s for each, _ in legacy_counts]
     seen = []
     advice = "find out why these owners exited, and write again what can be written again; "
-    if spans:
+    if losses:
         seen.append(
-            f"if they were made {span_text([loss for _, loss in spans])}: too many of their owners "
-            f"had restarted at once, according to {named((each.id for each, _ in spans), ', ')}"
+            f"if they were made {span_text([loss for _, loss in losses])}: too many of their "
+            "owners had restarted at once, according to "
+            f"{named((each.id for each, _ in losses), ', ')}"
         )
         advice += (
             "the disks have all earlier writes, so import no backup"
-            if not counts and all(loss["from_ms"] for _, loss in spans)
+            if not legacy_counts and all(loss["from_ms"] for _, loss in losses)
             else "import --skip-existing adds the missing keys of a backup, and deleted ones too"
         )
         advice += " (docs/alerts/HyperCacheDataLoss.md); then run hypercache acknowledge-loss"
     else:
         advice += "nothing else brings it back"
-    if counts:
-        names = named((f"{each.id} {age_text(each.uptime_s)} ago" for each, _ in counts), ", ")
+    if legacy_counts:
+        names = named(
+            (f"{each.id} {age_text(each.uptime_s)} ago" for each, _ in legacy_counts), ", "
+        )
         seen.append(
             "for good: too many of their owners had restarted at once when these nodes started: "
             f"{names}"
         )
-    wrong = "; ".join(f"writes to {share_text(part)} may be lost {each}" for each in seen)
-    headline = f"Writes to {share_text(part)} may be lost"
+    wrong = "; ".join(f"writes to {share_text(lost_share)} may be lost {each}" for each in seen)
+    headline = f"Writes to {share_text(lost_share)} may be lost"
     advice = when_settled(situation, advice)
     return judged(check, wrong, advice, headline=headline, is_warning=min(ages_s) > LOSS_TOLD_S)
 
@@ -147,16 +150,11 @@ def _memory(situation: Situation) -> Finding:
     """Check whether nodes evict values or refuse writes because memory is full, or soon will."""
     nodes = situation.nodes
     evicted = sum(each.metric("evicted_total") for each in nodes)
-    share = _evicted_share(nodes)
+    evicted_share = _evicted_share(nodes)
     too_small = situation.too_small
     full = [each for each in nodes if _is_nearly_full(each) or each.id in too_small]
     refused = sum(each.in_an_hour("full_refusals_total") for each in full)
-    seen = [
-        f"{each.id} uses {size_text(memory_of(each.status))} of "
-        f"{size_text(int(each.memory_size_bytes))}"
-        + (f", {size_text(gone)} of it for keys that are gone" if (gone := _gone(each)) else "")
-        for each in full
-    ]
+    seen = [_memory_use_text(each) for each in full]
     headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
     if evicted:
         headline = "Keys were evicted for lack of memory"
@@ -164,11 +162,13 @@ def _memory(situation: Situation) -> Finding:
         headline = "Writes are refused for lack of memory"
         seen.insert(0, f"nodes refuse writes, {refused:.0f} in an hour")
     if evicted:
-        seen.insert(0, f"{evicted:.0f} values were evicted so far, {share_text(share)} in an hour")
-    more = "add nodes (hypercache plan join), or raise --memory-max on all nodes"
+        seen.insert(
+            0, f"{evicted:.0f} values were evicted so far, {share_text(evicted_share)} in an hour"
+        )
+    more_memory = "add nodes (hypercache plan join), or raise --memory-max on all nodes"
     if any(map(_gone, full)):
-        more += ", or --tombstone-bytes-max"
-    advice = f"let values live shorter (--ttl); {with_restarts(situation, more)}"
+        more_memory += ", or --tombstone-bytes-max"
+    advice = f"let values live shorter (--ttl); {with_restarts(situation, more_memory)}"
     if any(map(_gone, full)):
         advice = f"keys that are gone are purged within minutes while all owners run; else {advice}"
     if full and {each.id for each in full} <= set(situation.low_limits):
@@ -181,8 +181,16 @@ def _memory(situation: Situation) -> Finding:
         advice,
         "as far as --memory-max goes",
         headline=headline,
-        is_warning=refused < 1 and share < EVICTED_SHARE_MAX,
+        is_warning=refused < 1 and evicted_share < EVICTED_SHARE_MAX,
     )
+
+
+def _memory_use_text(node: NodeAnswers) -> str:
+    used = size_text(memory_of(node.status))
+    text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
+    if gone_bytes := _gone(node):
+        text += f", {size_text(gone_bytes)} of it for keys that are gone"
+    return text
 
 
 def _for_low_limits(situation: Situation, small: Sequence[str]) -> str:
@@ -238,16 +246,16 @@ def _disks(situation: Situation) -> Finding:
     behind = {each.id: each.metric("journal_behind_seconds") for each in nodes}
     failures = {each.id: (each.status.get("disk") or {}).get("failure") for each in nodes}
     late = situation.late_disks
-    seen = [
-        f"{node} has not saved its changes for {age_text(behind[node])}"
-        + (f": {failures[node]}" if failures[node] else ", as its disk is too slow")
-        for node in late
-    ]
+    seen = []
+    for node in late:
+        cause = f": {failures[node]}" if failures[node] else ", as its disk is too slow"
+        seen.append(f"{node} has not saved its changes for {age_text(behind[node])}{cause}")
     advice, headlines = [], []
     if late:
         headlines.append(nodes_that(late, "is not saving to disk", "are not saving to disk"))
         advice.append(for_late_disks(situation, late))
-    if slow := {each.id: took_s for each in nodes if (took_s := _sync_s(each)) > SYNC_S_MAX}:
+    sync_s = {each.id: _sync_s(each) for each in nodes}
+    if slow := {node: took_s for node, took_s in sync_s.items() if took_s > SYNC_S_MAX}:
         seen += [f"a sync takes about {took_s:.1f} s on {node}" for node, took_s in slow.items()]
         headlines.append(nodes_that(slow, "has a slow disk", "have slow disks"))
         advice.append(

@@ -73,10 +73,11 @@ def named(nodes: Iterable[str], between: str = "; ") -> str:
 
 def grouped(by_node: Mapping[str, str]) -> str:
     """Return each of the values that nodes have reported, with the ids of these nodes."""
-    return "; ".join(
-        f"{value}: {named((node_id for node_id in by_node if by_node[node_id] == value), ', ')}"
-        for value in sorted(set(by_node.values()))
-    )
+    groups = []
+    for value in sorted(set(by_node.values())):
+        node_ids = [node_id for node_id, reported in by_node.items() if reported == value]
+        groups.append(f"{value}: {named(node_ids, ', ')}")
+    return "; ".join(groups)
 
 
 def share_text(part: float) -> str:
@@ -117,11 +118,14 @@ def judged(
         passed: the headline if there is no problem; empty: the name of the check.
         is_warning: whether the problem only deserves a look.
     """
-    return Finding(
-        check,
-        ok=not wrong or is_warning,
-        seen=wrong or well,
-        advice=advice if wrong else "",
-        is_warning=bool(wrong) and is_warning,
-        headline=headline if wrong else passed or check[0].upper() + check[1:],
-    )
+    if wrong:
+        return Finding(
+            check,
+            ok=is_warning,
+            seen=wrong,
+            advice=advice,
+            is_warning=is_warning,
+            headline=headline,
+        )
+    headline = passed or check[0].upper() + check[1:]
+    return Finding(check, ok=True, seen=well, advice="", is_warning=False, headline=headline)

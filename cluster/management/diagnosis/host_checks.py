@@ -29,25 +29,29 @@ def check_hosts(situation: Situation) -> Iterator[Finding]:
     survey = situation.survey
     if not survey.partitions:
         return
-    known = _hosts(survey.statuses)
+    host_by_node = _hosts(survey.statuses)
     ids = [each["id"] for each in survey.partitions["members"]]
-    hosts = [known.get(node_id, node_id) for node_id in ids]
-    rows = Counter(map(frozenset, survey.partitions["owners"]))
-    available = len({hosts[at] for row in rows for at in row})
+    hosts = [host_by_node.get(node_id, node_id) for node_id in ids]
+    owner_sets = Counter(map(frozenset, survey.partitions["owners"]))
+    available = len({hosts[at] for owner_set in owner_sets for at in owner_set})
     crowded = set[str]()
     partitions = 0
-    for row, count in rows.items():
-        owners_by_host = Counter(hosts[at] for at in row)
-        if len(owners_by_host) < min(len(row), available):
+    for owner_set, count in owner_sets.items():
+        owners_by_host = Counter(hosts[at] for at in owner_set)
+        if len(owners_by_host) < min(len(owner_set), available):
             partitions += count
             crowded.update(host for host, owners in owners_by_host.items() if owners > 1)
-    places = named(
-        f"{host} has {named((x for x in ids if known.get(x) == host), ', ')}"
-        for host in sorted(crowded)
-    )
+    places = []
+    for host in sorted(crowded):
+        residents = [node_id for node_id in ids if host_by_node.get(node_id) == host]
+        places.append(f"{host} has {named(residents, ', ')}")
+    wrong = ""
+    if places:
+        total = owner_sets.total()
+        wrong = f"{partitions} of {total} partitions have owners on one host: {named(places)}"
     yield judged(
         "owners are on different hosts",
-        places and f"{partitions} of {rows.total()} partitions have owners on one host: {places}",
+        wrong,
         with_restarts(
             situation,
             "give each node the name of its host as --zone, and then apply that by hypercache "

@@ -52,7 +52,9 @@ def _refusals(situation: Situation) -> Finding:
 
 def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
     """Return the refusals in the latest samples, for the nodes that have any."""
-    counts = {it.id: sum(each.shed or 0 for each in it.samples[-samples:]) for it in nodes}
+    counts = {
+        node.id: sum(sample.shed or 0 for sample in node.samples[-samples:]) for node in nodes
+    }
     return {node_id: count for node_id, count in counts.items() if count}
 
 
@@ -101,12 +103,12 @@ def _share_max(node: NodeAnswers) -> float:
 
 def _containers(situation: Situation) -> Finding:
     """Check whether processes come near the memory limit at which they are killed."""
-    seen = {
-        each.id: f"{each.id} takes {size_text(resident)} of {size_text(limit)}"
-        for each in situation.nodes
-        if (limit := int(each.metric("container_memory_bytes")))
-        and (resident := int(each.metric("resident_memory_bytes"))) > _share_max(each) * limit
-    }
+    seen = {}
+    for node in situation.nodes:
+        limit = int(node.metric("container_memory_bytes"))
+        resident = int(node.metric("resident_memory_bytes"))
+        if limit and resident > _share_max(node) * limit:
+            seen[node.id] = f"{node.id} takes {size_text(resident)} of {size_text(limit)}"
     return judged(
         "nodes fit into their containers",
         named(seen.values()),

@@ -35,6 +35,7 @@ def _crashes(situation: Situation) -> Iterator[Finding]:
 
 
 def _late_probes(situation: Situation) -> Iterator[Finding]:
+    """Check for nodes and links whose probes often have to be repeated."""
     places = situation.late_places
     if not places:
         return
@@ -49,9 +50,9 @@ def _late_probes(situation: Situation) -> Iterator[Finding]:
         f"{each.probes} probes {each.text} had to be repeated in {age_text(LATE_PROBES_S)}"
         for each in places
     )
-    told = advice.for_late_answers(situation)
+    remedy = advice.for_late_answers(situation)
     check = "probes are answered in time"
-    yield judged(check, named(seen), told, headline=headline, is_warning=True)
+    yield judged(check, named(seen), remedy, headline=headline, is_warning=True)
 
 
 def _clients(situation: Situation) -> Iterator[Finding]:

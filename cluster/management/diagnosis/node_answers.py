@@ -176,4 +176,8 @@ class NodeAnswers:
         """Return the series of a metric with these labels; a node that lacks it has none."""
         assert name in METRICS, "nodes report the listed ones"
         family = self.stats.get("metrics", {}).get(f"hypercache_dist_{name}", {"series": ()})
-        return [x for x in family["series"] if all(x["labels"][k] == v for k, v in labels.items())]
+        return [
+            series
+            for series in family["series"]
+            if all(series["labels"][label] == value for label, value in labels.items())
+        ]

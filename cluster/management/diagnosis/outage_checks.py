@@ -83,8 +83,8 @@ def _links(situation: Situation) -> Finding:
     sides = advice.sides_of(situation.cuts)
     headline = "Some nodes cannot reach each other"
     if len(sides) == 1:
-        [(one, others)] = sides.items()
-        headline = f"Node {one} is cut off from {named(others, ', ')}"
+        [(isolated, others)] = sides.items()
+        headline = f"Node {isolated} is cut off from {named(others, ', ')}"
     if odd := advice.odd_nodes(situation):
         headline = nodes_that(odd, "is shut out by the others", "are shut out by the others")
     elif situation.refusals:
@@ -106,13 +106,14 @@ def _cut_text(cut: Cut) -> str:
 
 
 def _members(situation: Situation) -> Finding:
+    """Check that all members answer, except those that are away and own no keys."""
     check = "members answer"
     statuses = situation.survey.statuses
     if not statuses:
         wrong = "no member is known"
         return judged(check, wrong, "name a node by --target", headline="No node answers")
     dismissed = situation.that_are(Presence.DISMISSED)
-    missed = [x for x in statuses if x.body is None and x.member.id not in dismissed]
+    missed = [each for each in statuses if each.body is None and each.member.id not in dismissed]
     wrong = named(_absence(situation, each) for each in missed)
     silent = situation.that_are(Presence.SILENT)
     down = situation.that_are(Presence.DOWN)
@@ -129,12 +130,12 @@ def _members(situation: Situation) -> Finding:
         for node_id in down
         if (successor := situation.successor_of(node_id))
     )
-    told = advice.joined(
+    remedy = advice.joined(
         named(successors),
         advice.for_absent(situation, silent, down),
         advice.for_replacing(situation),
     )
-    return judged(check, wrong, told, well, headline=headline)
+    return judged(check, wrong, remedy, well, headline=headline)
 
 
 def _absence(situation: Situation, silent: Answer) -> str:
@@ -157,18 +158,18 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     That is to be expected behind a forwarded port.
     """
     hidden = situation.that_are(Presence.HIDDEN)
-    told = (
+    remedy = (
         f"do not restart {named(hidden, ', ')}: mend the network from here, ask from another "
         "machine, or give a busy node a longer --timeout"
     )
     if refusing := situation.that_are(Presence.REFUSING):
         hidden += refusing
-        told = advice.as_consequence(situation)
+        remedy = advice.as_consequence(situation)
     predicate = "cannot be reached from here"
     return judged(
         check,
         seen,
-        told,
+        remedy,
         headline=nodes_that(hidden, predicate, predicate),
         is_warning=any(each.member.target for each in situation.survey.statuses),
     )
@@ -180,15 +181,18 @@ def _after(address: str, reason: str) -> str:
 
 
 def _targets(situation: Situation) -> Finding:
+    """Check that all addresses of `--target` answer."""
     unreachable = {each.member.address: each for each in situation.survey.unreachable}
-    starting = advice.for_addresses(situation, {at: each.cause for at, each in unreachable.items()})
-    told = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
+    starting = advice.for_addresses(
+        situation, {address: each.cause for address, each in unreachable.items()}
+    )
+    remedy = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
     if not situation.survey.statuses:
-        told = f"check --target, and name all nodes with it; if none answers, {starting}"
+        remedy = f"check --target, and name all nodes with it; if none answers, {starting}"
     return judged(
         "targets answer",
         named(f"{target}: {_after(target, each.error)}" for target, each in unreachable.items()),
-        told,
+        remedy,
         headline="A target does not answer" if len(unreachable) == 1 else "Targets do not answer",
     )
 
@@ -210,16 +214,16 @@ def _change(situation: Situation) -> Finding:
     away = sorted({node for change in changes for node in change.get("waits_for", ())})
     disks = sorted({node for change in changes for node in change.get("waits_for_disks", ())})
     joining = {node for change in changes for node in change.get("join", ())}
-    told = waiting_advice(away)
+    remedy = waiting_advice(away)
     if disks and not away:
-        told = advice.for_disks_in_change(disks)
+        remedy = advice.for_disks_in_change(disks)
     if away and joining.issuperset(away):
-        told = "wait: a change is cancelled when a node that joins has been away for 10 s"
+        remedy = "wait: a change is cancelled when a node that joins has been away for 10 s"
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
     return judged(
         "a change of the ring goes on",
         f"{texts}: {waiting_text(away, disks)}" if away or disks else "",
-        _unless_caused(situation, told),
+        _unless_caused(situation, remedy),
         f"under way: {texts}" if texts else "none is under way",
         headline="A ring change is stuck",
         passed="No ring change is stuck",
@@ -262,20 +266,20 @@ def _for_waiting(situation: Situation) -> str:
 def _quorums(situation: Situation) -> Finding:
     """Check that every node finds a majority of the owners of every key."""
     check = "keys can be read and written"
-    told = _for_waiting(situation)
+    remedy = _for_waiting(situation)
     if not situation.with_ring:
         wrong = "no key can be read or written: no node has a ring yet"
-        return judged(check, wrong, told, headline="The cluster has not formed yet")
-    parts = {each.id: _part_without_quorum(each) for each in situation.with_ring}
-    affected = [node_id for node_id, part in parts.items() if part]
-    wrong = named(f"{x} finds no majority for {_part_text(parts[x])}" for x in affected)
-    headline = f"{_part_text(min(parts.values())).capitalize()} are unavailable at QUORUM"
-    if len(affected) < len(parts):
+        return judged(check, wrong, remedy, headline="The cluster has not formed yet")
+    shares = {each.id: _part_without_quorum(each) for each in situation.with_ring}
+    affected = [node_id for node_id, share in shares.items() if share]
+    wrong = named(f"{each} finds no majority for {_part_text(shares[each])}" for each in affected)
+    headline = f"{_part_text(min(shares.values())).capitalize()} are unavailable at QUORUM"
+    if len(affected) < len(shares):
         headline = nodes_that(affected, "cannot serve all keys", "cannot serve all keys")
-        told += "; meanwhile the other nodes serve them"
-    elif any(x.is_owner and x.id not in situation.recovering for x in situation.with_ring):
-        told += "; meanwhile --consistency ONE reads from the remaining replicas"
-    return judged(check, wrong, told, "all of them, at QUORUM", headline=headline)
+        remedy += "; meanwhile the other nodes serve them"
+    elif any(each.is_owner and each.id not in situation.recovering for each in situation.with_ring):
+        remedy += "; meanwhile --consistency ONE reads from the remaining replicas"
+    return judged(check, wrong, remedy, "all of them, at QUORUM", headline=headline)
 
 
 def _part_text(part: float) -> str:

@@ -139,12 +139,12 @@ class Situation:
     def replaceable(self) -> str:
         """The id of the only missed owner, if it can be replaced without loss; else empty."""
         members = len(self.ring.get("nodes", ()))
-        is_agreed = members - 1 >= quorum(max(1, members))
+        has_majority_without_it = members - 1 >= quorum(max(1, members))
         is_busy = self.ring.get("change") or self.recovering
         has_other_faults = self.strays or self.cuts or self.failing_disks
         if len(self.missed) != 1 or is_busy or has_other_faults:
             return ""
-        return self.missed[0] if is_agreed and self.replicas > 1 else ""
+        return self.missed[0] if has_majority_without_it and self.replicas > 1 else ""
 
     @property
     def leaders(self) -> set[str]:
@@ -163,7 +163,10 @@ class Situation:
         """By member that crashes again and again: the most crashes that another node has seen."""
         seen = [each.by_label("member_recent_crashes", "node") for each in self.nodes]
         members = [each.member.id for each in self.survey.statuses]
-        counts = {x: int(max((each.get(x, 0) for each in seen), default=0)) for x in members}
+        counts = {
+            node_id: int(max((each.get(node_id, 0) for each in seen), default=0))
+            for node_id in members
+        }
         return {
             node_id: count
             for node_id, count in counts.items()
@@ -197,10 +200,10 @@ class Situation:
         """The seeds that nodes cannot connect to, without the addresses of known members."""
         members = {each.member.address for each in self.survey.statuses}
         return [
-            Cut.of(node, address, address)
+            Cut.of(node, row["address"], row["address"])
             for node in self.nodes
             for row in node.status.get("silent", ())
-            if row["seed"] and (address := row["address"]) not in members
+            if row["seed"] and row["address"] not in members
         ]
 
     @property
@@ -314,7 +317,8 @@ def _size_of(node: NodeAnswers) -> tuple[int, int]:
 
 def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:
     """Whether the rings of two nodes differ, and neither is just an earlier one of the other."""
-    ring, other_ring = one.status["ring"], other.status["ring"]
+    ring = one.status["ring"]
+    other_ring = other.status["ring"]
     if ring["digest"] == other_ring["digest"]:
         return False
     if ring["epoch"] == other_ring["epoch"]:
@@ -325,6 +329,7 @@ def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:
 
 
 def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, Any]) -> Presence:
+    """Classify a member that has not answered, by what the other nodes know of it."""
     member = silent.member
     if any(each.state_of(member.id) == ALIVE for each in nodes):
         return Presence.HIDDEN

@@ -57,13 +57,15 @@ def _warning(
 
 def _failures(situation: Situation) -> Finding:
     """Check how many requests did not reach their level."""
-    seen = [
-        f"{each.id}: {failed:.0f} of {asked:.0f} attempts ended as Unavailable or Timeout since "
-        f"its start {age_text(each.uptime_s)} ago"
-        for each in situation.nodes
-        if (failed := each.metric("quorum_failures_total"))
-        > FAILED_SHARE_MAX * (asked := each.metric("operations_total"))
-    ]
+    seen = []
+    for node in situation.nodes:
+        failed = node.metric("quorum_failures_total")
+        attempts = node.metric("operations_total")
+        if failed > FAILED_SHARE_MAX * attempts:
+            seen.append(
+                f"{node.id}: {failed:.0f} of {attempts:.0f} attempts ended as Unavailable or "
+                f"Timeout since its start {age_text(node.uptime_s)} ago"
+            )
     advice = (
         "run the doctor again: if these numbers grow, look for slow nodes; if not, this was an "
         "earlier outage"
@@ -103,12 +105,12 @@ def _suspicions(situation: Situation) -> Finding:
 
 def _hints(situation: Situation) -> Finding:
     """Check for hints that wait although all members can be reached."""
-    seen = [
-        f"{each.id} has kept some for {age_text(age_s)}"
-        for each in situation.nodes
-        if (age_s := each.metric("hints_oldest_age_seconds")) > HINT_AGE_S_MAX
-        and all(row["state"] == ALIVE for row in each.members.get("members", ()))
-    ]
+    seen = []
+    for node in situation.nodes:
+        age_s = node.metric("hints_oldest_age_seconds")
+        members = node.members.get("members", ())
+        if age_s > HINT_AGE_S_MAX and all(row["state"] == ALIVE for row in members):
+            seen.append(f"{node.id} has kept some for {age_text(age_s)}")
     syncing = when_settled(situation, "hypercache sync repairs its replicas without hints")
     advice = f"look for a node that is full or slow, or whose clock is wrong; {syncing}"
     well = "no hints wait for reachable nodes"
@@ -135,13 +137,13 @@ def _comparisons(situation: Situation) -> Finding:
 
 def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
     """Check whether nodes will soon refuse connections."""
-    seen = [
-        f"{each.id} has {count:.0f} of {most:.0f} of kind {kind}"
-        for each in nodes
-        for kind, most in each.by_label("connections_max", "kind").items()
-        if (count := each.by_label("connections", "kind").get(kind, 0.0))
-        > CONNECTIONS_SHARE_MAX * most
-    ]
+    seen = []
+    for node in nodes:
+        counts = node.by_label("connections", "kind")
+        for kind, limit in node.by_label("connections_max", "kind").items():
+            count = counts.get(kind, 0.0)
+            if count > CONNECTIONS_SHARE_MAX * limit:
+                seen.append(f"{node.id} has {count:.0f} of {limit:.0f} of kind {kind}")
     advice = (
         "let programs keep one client for each process, add nodes, or let these open more files "
         "(docs/operating/sizing.md#memory)"

@@ -139,7 +139,8 @@ def parts_of(data: Stored, begin: int = len(START)) -> Iterator[ExportPart | Dam
         if isinstance(found, Damage):
             yield found
             continue
-        at, begin = begin, found.end
+        at = begin
+        begin = found.end
         try:
             part = _part_of(found)
         except InvalidEntryError:

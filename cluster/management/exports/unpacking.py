@@ -40,7 +40,8 @@ def unpacked(
     if data[: len(GZIP_START)] != GZIP_START:
         yield data
         return
-    pieces, start = _pieces(data, warn), b""
+    pieces = _pieces(data, warn)
+    start = b""
     for piece in pieces:
         start += piece
         if len(start) >= START_BYTES:

@@ -167,7 +167,8 @@ def make_app(
     control: ControlAccess, data: DataEndpoints, node: NodeContext | None = None
 ) -> Starlette:
     """Create the HTTP application of one node; with `node`, requests for data are traced."""
-    pages, batches = _ControlEndpoints(control), BatchEndpoints(control, data)
+    pages = _ControlEndpoints(control)
+    batches = BatchEndpoints(control, data)
     by_method: Mapping[str, Page] = {"GET": data.get, "PUT": data.put, "DELETE": data.delete}
     by_path: Mapping[str, Page] = {
         f"{INCREMENT_PATH}{{key}}": data.increment,
@@ -179,7 +180,7 @@ def make_app(
         DELETE_MANY_PATH: batches.delete_many,
         **BrowsingEndpoints(control, data, batches).pages,
     }
-    own: Mapping[str, Page] = {
+    special_pages: Mapping[str, Page] = {
         "/readyz": pages.readyz,
         "/metrics": pages.metrics,
         "/internal/get": pages.internal_get,
@@ -191,27 +192,30 @@ def make_app(
     probe_gate = _Gate(REQUESTS_MAX, kept)
     access = control.access_control
     data_gate = _Gate(DATA_REQUESTS_MAX, kept, access.turns)
-    flights = HttpInFlight(
+    in_flight = HttpInFlight(
         access.usages, access.turns, control.registry, WAIT_S, data.value_bytes_max
     )
-    routes, log = [], ThrottledLog()
-    for each in ENDPOINTS:
-        timeout_s = time_limit(each.topic, control.timeout_s)
-        if each.is_data:
-            own_page = _shown(by_path.get(each.path) or by_method[each.method])
-            page = flights.guard(data_gate.guard(own_page))
+    routes = []
+    log = ThrottledLog()
+    for endpoint in ENDPOINTS:
+        timeout_s = time_limit(endpoint.topic, control.timeout_s)
+        if endpoint.is_data:
+            data_page = _shown(by_path.get(endpoint.path) or by_method[endpoint.method])
+            page = in_flight.guard(data_gate.guard(data_page))
             if node is not None:
-                page = _as_call(page, f"{each.method} {each.path}", node)
+                page = _as_call(page, f"{endpoint.method} {endpoint.path}", node)
             timeout_s *= 2  # the client may need it for connecting, and again for the operation
-        elif each.path in PROBES:
-            page = probe_gate.guard(own[each.path])
+        elif endpoint.path in PROBES:
+            page = probe_gate.guard(special_pages[endpoint.path])
         else:
-            page = gate.guard(_shown(own.get(each.path) or pages.topic(each, timeout_s)))
-        page = _answered(pages.guarded(each, page), timeout_s, log)
-        if each.path == "/healthz":  # does no work; a node that fails it is killed
+            page = gate.guard(
+                _shown(special_pages.get(endpoint.path) or pages.topic(endpoint, timeout_s))
+            )
+        page = _answered(pages.guarded(endpoint, page), timeout_s, log)
+        if endpoint.path == "/healthz":  # does no work; a node that fails it is killed
             page = pages.healthz
-        path = each.path.replace("{key}", "{key:any}")
-        routes.append(Route(path, page, methods=[each.method]))
+        path = endpoint.path.replace("{key}", "{key:any}")
+        routes.append(Route(path, page, methods=[endpoint.method]))
     routes += console_routes()
     # Starlette raises these itself for an unknown path or method.
     return Starlette(routes=routes, exception_handlers={HTTPException: _refused})
@@ -258,14 +262,17 @@ class _ControlEndpoints:
 
         async def guarded(request: Request) -> ASGIApp:
             if endpoint.method != "GET" and "origin" in request.headers:
-                own = (endpoint.topic or endpoint.path) in CONSOLE_ORDERS
-                if not own or not web_names.is_own_page(request.scope["scheme"], request.headers):
+                is_console_order = (endpoint.topic or endpoint.path) in CONSOLE_ORDERS
+                if not is_console_order or not web_names.is_own_page(
+                    request.scope["scheme"], request.headers
+                ):
                     raise HTTPException(403, "no web page may do this")
             if not permission.is_open:
                 principal = request.state.principal = await principal_of_request(
                     request, access_control
                 )
-                scheme, headers = request.scope["scheme"], request.headers
+                scheme = request.scope["scheme"]
+                headers = request.headers
                 if principal.claim is ANONYMOUS and (name := web_names.foreign(scheme, headers)):
                     access_control.forbidden(principal, "read as a web page")
                     raise HTTPException(403, _FOREIGN.format(name, shlex.quote(name)))
@@ -273,9 +280,9 @@ class _ControlEndpoints:
                     access_control.forbidden(principal, "read as a part of a web page")
                     raise HTTPException(403, "no page of another site may have this in it")
                 if not endpoint.topic:  # else `answer_to` checks the permission
-                    what = f"{endpoint.method} {endpoint.path}"
+                    action = f"{endpoint.method} {endpoint.path}"
                     needed = permission_for(request, permission)
-                    access_control.check(principal, what, needed, keys_of(request, endpoint))
+                    access_control.check(principal, action, needed, keys_of(request, endpoint))
             return await page(request)
 
         return guarded
@@ -457,7 +464,8 @@ def _tenant_of(request: Request) -> str:
 
 def _as_call(page: Page, name: str, node: NodeContext) -> Page:
     """The page as one call in traces, with all requests that it makes."""
-    actor, now = f"/{node.node_id}/http", node.environment.now
+    actor = f"/{node.node_id}/http"
+    now = node.environment.now
 
     def end(request: Request, call: Call) -> None:
         if CONSOLE_PATHS in name:
@@ -550,5 +558,9 @@ async def _refused(request: Request, error: Exception) -> Response:
 
 def _methods_of(request: Request) -> list[str]:
     """All methods of a path. Each has its own route, and Starlette only names that of the first."""
-    found = (route for route in request.app.routes if route.matches(request.scope)[0] != Match.NONE)
-    return sorted({method for route in found for method in route.methods})
+    methods = set()
+    for route in request.app.routes:
+        match, _ = route.matches(request.scope)
+        if match != Match.NONE:
+            methods.update(route.methods)
+    return sorted(methods)

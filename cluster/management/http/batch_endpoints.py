@@ -37,9 +37,10 @@ from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import error_body, text_or_b64
 from cluster.management.control.api import ControlAccess
 from cluster.management.control.record_topics import (
+    FIRST_CURSOR,
     KEYS_LIMIT_DEFAULT,
-    TURN,
-    flush_of,
+    format_cursor,
+    parse_cursor,
 )
 from cluster.management.http.data_endpoints import DataEndpoints, level_of, ttl_of
 from cluster.management.http.request import arguments_of, query_of
@@ -116,25 +117,30 @@ class BatchEndpoints:
         """
         # As in the topic `keys`: one permitted prefix after the other.
         prefixes = given.asker.within(prefix)
-        turn, cursor = flush_of(given, len(prefixes))
+        prefix_index, cursor = parse_cursor(given, len(prefixes))
         if not prefixes:
             return ClusterKeys([], None, {}, 1.0)
-        page = await KeyListing(self._ask, self._poll, prefixes[turn], match).page(cursor, limit)
+        page = await KeyListing(self._ask, self._poll, prefixes[prefix_index], match).page(
+            cursor, limit
+        )
         counts = page.counts()
-        keys, after, partition = sorted(counts, key=page.place), page.after, page.partition
+        keys = sorted(counts, key=page.place)
+        after = page.after
+        partition = page.partition
         if len(keys) > keys_max:
             del keys[keys_max:]
-            partition = page.place(keys[-1])[1]
+            _, partition, _ = page.place(keys[-1])
             after = f"{partition:x}.{keys[-1].hex()}"
         gone = await self._absent([key for key in keys if counts[key] < page.witnesses])
-        done = (turn + partition / page.partitions) / len(prefixes)
-        if not after and turn + 1 < len(prefixes):
-            turn, after = turn + 1, "0."
+        progress = (prefix_index + partition / page.partitions) / len(prefixes)
+        if not after and prefix_index + 1 < len(prefixes):
+            prefix_index += 1
+            after = FIRST_CURSOR
         return ClusterKeys(
             [key for key in keys if key not in gone],
-            (f"{turn}{TURN}{after}" if turn else after) if after else None,
+            format_cursor(prefix_index, after),
             dict(page.silent),
-            done,
+            progress,
         )
 
     async def _ask(self, topic: str, node: str | None = None, **arguments: Any) -> Any:
@@ -144,11 +150,14 @@ class BatchEndpoints:
 
     async def _absent(self, keys: Sequence[bytes]) -> set[bytes]:
         """Read keys, a few at a time since their values may be large; returns the absent ones."""
-        cache, absent = await self._data.cache(), set(keys)
+        cache = await self._data.cache()
+        absent = set(keys)
         for at in range(0, len(keys), CHECKED_AT_ONCE):
-            some = keys[at : at + CHECKED_AT_ONCE]
+            batch = keys[at : at + CHECKED_AT_ONCE]
             try:
-                absent.difference_update(await cache.get_many(some, consistency=Consistency.QUORUM))
+                absent.difference_update(
+                    await cache.get_many(batch, consistency=Consistency.QUORUM)
+                )
             except BatchError as error:
                 raise next(iter(error.errors.values())) from None
         return absent
@@ -159,29 +168,30 @@ class BatchEndpoints:
         given.allow("keys", "consistency")
         level = level_of(given) or self._data.read_level
         keys = _keys(given)
-        results, left = _refused(request, Scope.READ, keys)
-        cache, room = await self._data.cache(), ANSWER_BYTES_MAX
-        count = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
-        most = MORE_AFTER_SMALL * count
-        while left and room > 0:
-            some, left = left[:count], left[count:]
-            values, errors = await _outcome(cache.get_many(some, consistency=level))
-            if sum(map(len, values.values())) <= SMALL_BYTES * len(some):
-                count = min(2 * count, most)
-            for key in some:
+        results, unread = _refused(request, Scope.READ, keys)
+        cache = await self._data.cache()
+        room_bytes = ANSWER_BYTES_MAX
+        batch_size = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
+        batch_size_max = MORE_AFTER_SMALL * batch_size
+        while unread and room_bytes > 0:
+            batch, unread = unread[:batch_size], unread[batch_size:]
+            values, errors = await _outcome(cache.get_many(batch, consistency=level))
+            if sum(map(len, values.values())) <= SMALL_BYTES * len(batch):
+                batch_size = min(2 * batch_size, batch_size_max)
+            for key in batch:
                 if key in errors:
                     results[key] = error_body(errors[key])
                 elif key not in values:
                     results[key] = {"error": "NotFound", "message": "no such key"}
-                elif len(values[key]) <= room:
-                    room -= len(values[key])
+                elif len(values[key]) <= room_bytes:
+                    room_bytes -= len(values[key])
                     results[key] = _shown(values[key])
                     await trio.lowlevel.checkpoint()  # converting a value may take milliseconds
                 else:
-                    left.append(key)
-                    room = 0
+                    unread.append(key)
+                    room_bytes = 0
         text = f"an answer has at most {ANSWER_BYTES_MAX} bytes of values: get this key separately"
-        results |= {key: error_body(ValueTooLarge(text)) for key in left}
+        results |= {key: error_body(ValueTooLarge(text)) for key in unread}
         return _answer(keys, results)
 
     async def set_many(self, request: Request) -> Response:

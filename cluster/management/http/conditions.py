@@ -53,8 +53,11 @@ class Conditions:
 
     def matches(self, *tags: str) -> bool:
         """Whether `If-Match` holds for a key with these tags, or for an absent key without any."""
-        wanted = self.match
-        return wanted is None or (bool(tags) and (wanted.any or not wanted.strong.isdisjoint(tags)))
+        if self.match is None:
+            return True
+        if not tags:
+            return False
+        return self.match.any or not self.match.strong.isdisjoint(tags)
 
     def is_new(self, *tags: str) -> bool:
         """Whether `If-None-Match` holds: the header lists none of the key's tags."""
@@ -70,21 +73,27 @@ def tags_of(stamp: Stamp) -> tuple[str, str]:
 
 
 def _tags(headers: Headers, name: str) -> _Tags | None:
+    """Parse the entity tags of a conditional header; None if the request lacks it."""
     lines = headers.getlist(name)
     if not lines:
         return None
     text = ", ".join(lines).strip(_BETWEEN)
     if text == ANY:
         return _Tags(any=True, strong=frozenset(), weak=frozenset())
-    tags: tuple[set[str], set[str]] = set(), set()
+    strong: set[str] = set()
+    weak: set[str] = set()
     at = 0
     while at < len(text):
         found = _TAG.match(text, at)
-        if found is None or len(tags[0]) + len(tags[1]) >= TAGS_MAX:
+        if found is None or len(strong) + len(weak) >= TAGS_MAX:
             raise InvalidValue(
                 f'{name} is *, or up to {TAGS_MAX} versions in quotes, such as "<stamp>", with '
                 f"commas between them, not {text!r:.80}"
             )
-        tags[bool(found[1])].add(found[2])
+        weak_mark, tag = found.groups()
+        if weak_mark:
+            weak.add(tag)
+        else:
+            strong.add(tag)
         at = found.end()
-    return _Tags(any=False, strong=frozenset(tags[0]), weak=frozenset(tags[1]))
+    return _Tags(any=False, strong=frozenset(strong), weak=frozenset(weak))

@@ -58,14 +58,17 @@ class DataEndpoints:
             raise InvalidKey("the key is missing; /v1/cache without a / at its end lists keys")
         given = Arguments("get", query_of(request))
         given.allow("consistency")
-        key, level = key_of(request, CACHE_PATH), level_of(given) or self.read_level
+        key = key_of(request, CACHE_PATH)
+        level = level_of(given) or self.read_level
         conditions = Conditions.of(request.headers)
-        entry = await (await self.cache()).get_entry(key, consistency=level)
+        cache = await self.cache()
+        entry = await cache.get_entry(key, consistency=level)
         if entry is None:
             raise HTTPException(404, "no such key")
         accept = ", ".join(request.headers.getlist("accept"))
         body, content_type = body_of_value(entry.value, accept)
-        tag = tags_of(entry.stamp)[content_type == JSON]
+        plain_tag, json_tag = tags_of(entry.stamp)
+        tag = json_tag if content_type == JSON else plain_tag
         headers = {
             "cache-control": "no-cache",  # caches have to ask whether it is still valid
             "etag": f'"{tag}"',
@@ -74,7 +77,7 @@ class DataEndpoints:
         }
         if entry.expires_at is not None:
             headers["x-hypercache-expires"] = f"{entry.expires_at:.3f}"
-        if not conditions.matches(*tags_of(entry.stamp)):
+        if not conditions.matches(plain_tag, json_tag):
             raise _not_met()
         if not conditions.is_new(tag):
             return Response(status_code=NOT_MODIFIED, headers=headers)
@@ -85,11 +88,13 @@ class DataEndpoints:
         """Set a key if the conditions are met."""
         given = Arguments("put", query_of(request))
         given.allow("ttl", "consistency")
-        key, ttl = key_of(request, CACHE_PATH), ttl_of(given)
+        key = key_of(request, CACHE_PATH)
+        ttl = ttl_of(given)
         conditions, level = _conditions(request, given)
         body = await body_of(request, self.value_bytes_max)
         value = await value_of_body(request.headers, body)
-        is_as_sent = body_of_value(value, "")[0] == body
+        stored_body, _ = body_of_value(value, accept="")
+        is_as_sent = stored_body == body
         cache = await self.cache()
         if not conditions:
             new = await cache.set(key, value, ttl, consistency=level or self.write_level)
@@ -135,17 +140,21 @@ class DataEndpoints:
         given = await _posted("touch", request)
         given.allow("ttl", "consistency")
         given.need("ttl")
-        key, level = key_of(request, TOUCH_PATH), level_of(given) or self.write_level
+        key = key_of(request, TOUCH_PATH)
+        level = level_of(given) or self.write_level
         ttl = given.number("ttl", 0.0, TTL_S_MIN, TTL_S_MAX)
-        return _changed(await (await self.cache()).touch(key, ttl, consistency=level))
+        cache = await self.cache()
+        return _changed(await cache.touch(key, ttl, consistency=level))
 
     async def expire(self, request: Request) -> Response:
         """Set when a key expires: some time from now, or never."""
         given = await _posted("expire", request)
         given.allow("ttl", "consistency")
         given.need("ttl")
-        key, level = key_of(request, EXPIRE_PATH), level_of(given) or self.write_level
-        return _changed(await (await self.cache()).expire(key, ttl_of(given), consistency=level))
+        key = key_of(request, EXPIRE_PATH)
+        level = level_of(given) or self.write_level
+        cache = await self.cache()
+        return _changed(await cache.expire(key, ttl_of(given), consistency=level))
 
 
 async def _posted(topic: str, request: Request) -> Arguments:
@@ -179,7 +188,8 @@ def level_of(given: Arguments) -> Consistency | None:
 
 def _conditions(request: Request, given: Arguments) -> tuple[Conditions, Consistency | None]:
     """The conditions and the consistency level of a write."""
-    conditions, level = Conditions.of(request.headers), level_of(given)
+    conditions = Conditions.of(request.headers)
+    level = level_of(given)
     if conditions and level not in (None, Consistency.LINEARIZABLE):
         text = f"{given.topic}: with a condition it is LINEARIZABLE; leave consistency"
         raise InvalidValue(text)

@@ -2,6 +2,7 @@
 
 import re
 from collections.abc import Sequence
+from http import HTTPStatus
 from typing import Any, Final
 
 from cluster.gateway.topics import BASE64, Parameter, Schema
@@ -81,46 +82,67 @@ def openapi() -> dict[str, Any]:
 
 
 def _operation(endpoint: Endpoint) -> dict[str, Any]:
-    failed = {JSON: {"schema": {"$ref": "#/components/schemas/Error"}}}
-    done: dict[str, Any] = {"description": "Done."}
-    if endpoint.status == 200:  # noqa: PLR2004 - the only one with a body
-        done["content"] = {endpoint.content: {}}
-    responses: dict[str, Any] = {str(endpoint.status): done}
-    member = (_MEMBER,) if endpoint.topic else ()
-    failures = {*_ALWAYS, *endpoint.failures, *((400, 503) if member else ())}
-    for code in sorted(failures):
-        content = {} if code == 304 else {"content": failed}  # noqa: PLR2004 - the code itself
-        responses[str(code)] = {"description": _STATUS[code], **content}
-    fields = None if endpoint.body is None else (*endpoint.body, *member)
-    taken = {"POST": {JSON: {"schema": _object(fields)}}, "PUT": {endpoint.content: {}}}
-    needs_body = endpoint.method == "PUT" or any(each.required for each in fields or ())
-    body = {"requestBody": {"required": needs_body, "content": taken.get(endpoint.method)}}
+    """Return the Operation Object of OpenAPI for an endpoint."""
     words = re.findall(r"\w+", endpoint.path)
     if endpoint.method not in ("GET", "POST"):
         words.insert(0, endpoint.method.lower())
-    schema = {"type": "string", "minLength": 1}
-    key = Parameter("key", "the key, percent-encoded", required=True, place="path", schema=schema)
-    parameters = (
-        *((key,) if endpoint.has_key else ()),
-        *endpoint.parameters,
-        *(member if endpoint.method == "GET" else ()),
-    )
-    return {
-        **(body if endpoint.method in taken else {}),
+    operation: dict[str, Any] = {}
+    if endpoint.method in ("POST", "PUT"):
+        operation["requestBody"] = _request_body(endpoint)
+    return operation | {
         "summary": endpoint.summary,
         "operationId": "_".join(words),
-        "parameters": [
-            {
-                "name": each.name,
-                "in": each.place,
-                "required": each.required,
-                "description": each.help,
-                "schema": each.as_json(),
-            }
-            for each in parameters
-        ],
-        "responses": responses,
+        "parameters": _parameters(endpoint),
+        "responses": _responses(endpoint),
     }
+
+
+def _request_body(endpoint: Endpoint) -> dict[str, Any]:
+    if endpoint.method == "PUT":
+        return {"required": True, "content": {endpoint.content: {}}}
+    fields = endpoint.body
+    if fields is not None and endpoint.topic:
+        fields = (*fields, _MEMBER)
+    is_required = any(each.required for each in fields or ())
+    return {"required": is_required, "content": {JSON: {"schema": _object(fields)}}}
+
+
+def _parameters(endpoint: Endpoint) -> list[dict[str, Any]]:
+    parameters = list(endpoint.parameters)
+    if endpoint.has_key:
+        schema = {"type": "string", "minLength": 1}
+        key = Parameter(
+            "key", "the key, percent-encoded", required=True, place="path", schema=schema
+        )
+        parameters.insert(0, key)
+    if endpoint.topic and endpoint.method == "GET":
+        parameters.append(_MEMBER)
+    return [
+        {
+            "name": each.name,
+            "in": each.place,
+            "required": each.required,
+            "description": each.help,
+            "schema": each.as_json(),
+        }
+        for each in parameters
+    ]
+
+
+def _responses(endpoint: Endpoint) -> dict[str, Any]:
+    success: dict[str, Any] = {"description": "Done."}
+    if endpoint.status == HTTPStatus.OK:  # the only success with a body
+        success["content"] = {endpoint.content: {}}
+    responses = {str(endpoint.status): success}
+    codes = {*_ALWAYS, *endpoint.failures}
+    if endpoint.topic:  # the member that is named may be unknown or unreachable
+        codes |= {HTTPStatus.BAD_REQUEST, HTTPStatus.SERVICE_UNAVAILABLE}
+    for code in sorted(codes):
+        failure: dict[str, Any] = {"description": _STATUS[code]}
+        if code != HTTPStatus.NOT_MODIFIED:
+            failure["content"] = {JSON: {"schema": {"$ref": "#/components/schemas/Error"}}}
+        responses[str(code)] = failure
+    return responses
 
 
 def _object(fields: Sequence[Parameter] | None) -> Schema:

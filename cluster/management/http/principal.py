@@ -28,11 +28,11 @@ async def principal_of_request(request: Request, access_control: AccessControl) 
         Overloaded: too many attempts from this address have failed.
         Unavailable: the token verifier does not answer.
     """
-    said = request.headers.getlist("authorization")
-    kind, _, token = said[0].strip().partition(" ") if said else (BEARER, "", "")
-    if not access_control.authority.is_open and (
-        len(said) > 1 or kind.lower() != BEARER or len(token) > TOKEN_CHARS_MAX
-    ):
+    headers = request.headers.getlist("authorization")
+    authorization = headers[0].strip() if headers else BEARER
+    scheme, _, token = authorization.partition(" ")
+    is_malformed = len(headers) > 1 or scheme.lower() != BEARER or len(token) > TOKEN_CHARS_MAX
+    if is_malformed and not access_control.authority.is_open:
         raise Unauthorized("show a token as in: Authorization: Bearer TOKEN")
     names: tuple[str, ...] = request.scope.get("certificate_names", ())
     client = request.client

@@ -10,6 +10,7 @@ import re
 from email.message import Message
 from typing import Final
 
+import attrs
 import msgpack
 import trio
 from starlette.datastructures import Headers
@@ -84,13 +85,17 @@ def body_of_value(value: bytes | str, accept: str) -> tuple[bytes, str]:
         accept: the client's `Accept` header; if it is empty, the client accepts every type.
     """
     if isinstance(value, Packed):
-        body, own = bytes(value), MSGPACK
+        body = bytes(value)
+        own_type = MSGPACK
+    elif isinstance(value, str):
+        body = value.encode()
+        own_type = TEXT
     else:
-        body, own = (value.encode(), TEXT) if isinstance(value, str) else (value, BYTES)
-    if weight_of(JSON, accept) <= weight_of(own.partition(";")[0], accept):
-        return body, own
-    converted = as_json(body) if own is MSGPACK else body
-    return (body, own) if converted is None else (converted, JSON)
+        body, own_type = value, BYTES
+    if weight_of(JSON, accept) <= weight_of(own_type.partition(";")[0], accept):
+        return body, own_type
+    converted = as_json(body) if own_type is MSGPACK else body
+    return (body, own_type) if converted is None else (converted, JSON)
 
 
 def weight_of(kind: str, accept: str) -> float:
@@ -146,6 +151,14 @@ def _charset(declared: str) -> str:
     return known
 
 
+@attrs.define
+class _OpenContainer:
+    """A list or map that is being read. In a map, keys and values both count as items."""
+
+    items_left: int
+    is_map: bool = False
+
+
 async def checked(body: bytes) -> Packed:
     """Check every item of a msgpack value, a few at a time, without building the value.
 
@@ -154,27 +167,27 @@ async def checked(body: bytes) -> Packed:
     """
     _reader(body).skip()  # quickly finds truncated or too deeply nested values
     reader = _reader(body)
-    rows = [[1, 0]]  # items to come in each open list; 1 if keys and values alternate
+    stack = [_OpenContainer(items_left=1)]
     looked_at = 0
-    while rows:
-        row = rows[-1]
-        if not row[0]:
-            rows.pop()
+    while stack:
+        container = stack[-1]
+        if not container.items_left:
+            stack.pop()
             continue
-        row[0] -= 1
+        container.items_left -= 1
         kind = body[reader.tell()]
         if kind not in _LISTS and kind not in _MAPS:
             reader.unpack()
         elif body.startswith(HEADS, reader.tell()):
             reader.read_map_header()
             reader.skip()
-            rows.append([1, 0])
-        elif row[1] and row[0] % 2:
+            stack.append(_OpenContainer(items_left=1))
+        elif container.is_map and container.items_left % 2 == 1:
             raise ValueError("a key of a map is a list or a map")
         elif kind in _LISTS:
-            rows.append([reader.read_array_header(), 0])
+            stack.append(_OpenContainer(reader.read_array_header()))
         else:
-            rows.append([2 * reader.read_map_header(), 1])
+            stack.append(_OpenContainer(2 * reader.read_map_header(), is_map=True))
         looked_at += 1
         if looked_at % ITEMS_AT_ONCE == 0:
             await trio.lowlevel.checkpoint()

@@ -67,25 +67,33 @@ class BrowsedDatabases:
         is_glob = bool(_PATTERN.search(search))
         glob = search if is_glob else search + b"*"
         if ordered := _ORDERED_CURSOR.fullmatch(given.text("cursor")):
-            return await self._ordered_page(int(ordered[1]), ordered[2], glob, given, database)
+            cursor_database, position = ordered.groups()
+            return await self._ordered_page(int(cursor_database), position, glob, given, database)
         if database is not None and database in ORDERED:
             return await self._ordered_page(database, "", glob, given, database)
         if database is None:
-            prefix, match = b"", search and b"*" + glob
+            prefix = b""
+            match = b"*" + glob if search else b""
+        elif is_glob:
+            prefix = prefix_of(database)
+            match = prefix + glob
         else:
-            front = prefix_of(database)
-            prefix, match = (front, front + glob) if is_glob else (front + search, b"")
+            prefix = prefix_of(database) + search
+            match = b""
         page = await self._batches.page(given, prefix, match, LISTED_KEYS_MAX, PAGE_KEYS_MAX)
-        like, found = matcher_of(glob), dict[str, list[Any]]()
+        matches = matcher_of(glob)
+        found = dict[str, list[Any]]()
         for at, key in enumerate(page.keys):
-            if is_glob and not at % KEYS_AT_ONCE:
+            if is_glob and at % KEYS_AT_ONCE == 0:
                 await trio.lowlevel.checkpoint()
             number = database_of(key)
             if number is not None and database in (None, number):
                 name = key.removeprefix(prefix_of(number))
-                if like(name):
+                if matches(name):
                     found.setdefault(str(number), []).append(text_or_b64(name))
-        cursor = page.cursor or (await self._ordered_after(0) if database is None else None)
+        cursor = page.cursor
+        if cursor is None and database is None:  # the ordered databases follow
+            cursor = await self._ordered_after(0)
         return {"keys": found, "cursor": cursor, "done": page.done, "databases": self.count}
 
     async def _ordered_page(
@@ -93,7 +101,8 @@ class BrowsedDatabases:
     ) -> dict[str, Any]:
         """A page of an ordered database. In a list of all, these follow the other keys."""
         keys, after = await self._ordered.page(number, glob, start, given.asker)
-        cursor, done = after and f"ordered-{number}-{after.hex()}", 1.0
+        cursor = after and f"ordered-{number}-{after.hex()}"
+        done = 1.0
         if after is None and database is None:
             cursor = await self._ordered_after(number)
         elif after is not None and database is not None:

@@ -88,11 +88,14 @@ class BrowsingEndpoints:
         keys = [self._key(request, given, name) for name in _names(given)]
         if (database := self._database(given)) in ORDERED:
             pieces = await self._ordered.samples(database, _names(given), DESCRIBED_BYTES_MAX)
-            return JSONResponse({"results": [each and self._summary_of(each) for each in pieces]})
+            summaries = [self._summary_of(piece) if piece else None for piece in pieces]
+            return JSONResponse({"results": summaries})
         count = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
-        results, room = list[Any](), DESCRIBED_BYTES_MAX
+        results = list[Any]()
+        room = DESCRIBED_BYTES_MAX
         while len(results) < len(keys) and room > 0:
-            for record in await self._databases.records(keys[len(results) :][:count]):
+            unread = keys[len(results) :]
+            for record in await self._databases.records(unread[:count]):
                 if isinstance(record, bytes):
                     room -= len(record)
                     results.append(self._summary(record))
@@ -149,16 +152,17 @@ class BrowsingEndpoints:
         return Response(status_code=204)
 
     async def _edit(self, key: bytes, stamp: Stamp | None, source: object) -> None:
+        """Replace a value by its edited text, if it still has this stamp; its expiry stays."""
         if stamp is None or not isinstance(source, str):
             raise InvalidValue("change: source is a string, and needs the stamp of the value")
         record = await self._record(key)
         if rec.value_stamp_of(record) != stamp:
             raise _changed()
-        value, cache = edited(record, source), await self._data.cache()
-        if (
-            await cache.replace(key, value, self._left_s(rec.expiry_of(record)), expected=stamp)
-            is None
-        ):
+        value = edited(record, source)
+        cache = await self._data.cache()
+        ttl_s = self._left_s(rec.expiry_of(record))
+        new_stamp = await cache.replace(key, value, ttl_s, expected=stamp)
+        if new_stamp is None:
             raise _changed()
 
     def _database(self, given: Arguments) -> int:

@@ -40,15 +40,17 @@ class BrowsedOrdered:
         self, database: int, glob: bytes, cursor: str, asker: Identity
     ) -> tuple[list[Any], bytes | None]:
         """Some keys that match a glob, and the cursor of the next ones; None: there are none."""
-        start, is_seen, like = cursor_in(cursor), seen_by(asker, database, b""), matcher_of(glob)
+        start = cursor_in(cursor)
+        may_see = seen_by(asker, database, b"")
+        matches = matcher_of(glob)
         page = await self._reader.at_last_commit(
-            database, lambda snapshot: snapshot.keys(start, is_seen), self._timeout_s
+            database, lambda snapshot: snapshot.keys(start, may_see), self._timeout_s
         )
         found = []
         for at, key in enumerate(page.keys):
-            if not at % KEYS_AT_ONCE:
+            if at % KEYS_AT_ONCE == 0:
                 await trio.lowlevel.checkpoint()
-            if like(key):
+            if matches(key):
                 found.append(text_or_b64(key))
         return found, page.cursor
 
@@ -58,7 +60,8 @@ class BrowsedOrdered:
         """A few members of the first keys, until these have so many bytes; None: it is absent."""
 
         def read(snapshot: Snapshot) -> Loading[list[KeyPiece | None]]:
-            pieces, room = list[KeyPiece | None](), bytes_max
+            pieces = list[KeyPiece | None]()
+            room = bytes_max
             while len(pieces) < len(keys) and room > 0:
                 piece = yield from snapshot.first_piece(keys[len(pieces)], SAMPLE_WEIGHT)
                 pieces.append(piece)
@@ -75,7 +78,7 @@ class BrowsedOrdered:
 
 
 def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
-    """As `readable.summary_of`; the bytes of members that the piece lacks are estimated."""
+    """Return type and size of an ordered key; members that the piece lacks are estimated."""
     size = sum(len(word) for each in piece.members for word in each)
     return {
         "type": "sorted set" if piece.type_name == "zset" else piece.type_name,
@@ -85,7 +88,7 @@ def summary_of_piece(piece: KeyPiece) -> dict[str, Any]:
 
 
 def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
-    """As `readable.content_of`."""
+    """Return the value of an ordered key for the console, in the form of `readable.content_of`."""
     if piece.type_name == STREAM:
         entries = [b" ".join(words) for _, *words in piece.members]
         content = _content_of(body_of_collection(entries)) if entries else {"rows": []}

@@ -65,15 +65,18 @@ def content_of(record: bytes) -> dict[str, Any]:
 
     `source` is None if the value cannot be edited.
     """
-    value, members = rec.value_of(record), _collection(record)
+    value = rec.value_of(record)
+    members = _collection(record)
     is_large = len(value) > SHOWN_BYTES_MAX
     source = None if is_large else _source(record, members)
     if members is not None:
         return {**_rows(members), "source": source}
     if _encoding(record) != rec.MSGPACK:
         text = _beginning(value, is_text=_encoding(record) == rec.STR)
+    elif is_large:
+        text = None
     else:
-        text = None if is_large else source or _as_python(record)
+        text = source or _as_python(record)
     if text is not None:
         return {"text": text, "is_cut": is_large, "source": source}
     shown = b64encode(value[:BINARY_BYTES_MAX]).decode()
@@ -133,24 +136,26 @@ def _as_python(record: bytes) -> str | None:
 
 def _rows(members: Collection) -> dict[str, Any]:
     """The first members of a collection, in the order in which Redis clients expect them."""
-    whole: list[tuple[bytes, ...]]
+    all_rows: list[tuple[bytes, ...]]
     if isinstance(members, SortedSet):
         ranked = sorted((score, name) for name, score in members.items())
-        whole = [(name, repr(score).removesuffix(".0").encode()) for score, name in ranked]
+        all_rows = [(name, repr(score).removesuffix(".0").encode()) for score, name in ranked]
     elif isinstance(members, Hash):
-        whole = sorted(members.items())
+        all_rows = sorted(members.items())
     elif isinstance(members, Set):
-        whole = [(name,) for name in sorted(members)]
+        all_rows = [(name,) for name in sorted(members)]
     else:
-        whole = [(b"%d" % at, item) for at, item in enumerate(members)]
-    rows, room, is_cut = list[Any](), SHOWN_BYTES_MAX, False
-    for row in whole[:ROWS_MAX]:
-        if room <= 0:
+        all_rows = [(b"%d" % at, item) for at, item in enumerate(members)]
+    rows = list[Any]()
+    room_bytes = SHOWN_BYTES_MAX
+    is_cut = False
+    for row in all_rows[:ROWS_MAX]:
+        if room_bytes <= 0:
             break
         rows.append([_cell(each) for each in row])
-        room -= sum(min(len(each), CELL_BYTES_MAX) for each in row)
+        room_bytes -= sum(min(len(each), CELL_BYTES_MAX) for each in row)
         is_cut |= max(map(len, row)) > CELL_BYTES_MAX
-    return {"rows": rows, "is_cut": is_cut or len(rows) < len(whole)}
+    return {"rows": rows, "is_cut": is_cut or len(rows) < len(all_rows)}
 
 
 def _cell(data: bytes) -> str | dict[str, str]:

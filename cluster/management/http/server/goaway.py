@@ -20,6 +20,11 @@ PREFACE: Final = b"PRI * HTTP/2.0\r\n\r\nSM\r\n\r\n"
 
 _HEAD_BYTES: Final = 9
 """Size of a frame's head: 3 bytes of length, type, flags, 4 bytes of stream id."""
+_LENGTH: Final = slice(0, 3)
+_TYPE: Final = 3
+_STREAM_ID: Final = slice(5, _HEAD_BYTES)
+_STREAM_ID_MASK: Final = 0x7FFFFFFF
+"""The highest bit is reserved."""
 _GOAWAY: Final = 7
 _ERROR_CODE: Final = slice(_HEAD_BYTES + 4, _HEAD_BYTES + 8)
 """Position of the error code in a GOAWAY, after the last stream id."""
@@ -51,7 +56,8 @@ class GoawayFilter:
 
     def passed(self, data: bytes) -> bytes:
         """Filter received bytes; returns those for h2."""
-        data, self._held = self._held + data, b""
+        data = self._held + data
+        self._held = b""
         pieces = []
         at = frames = 0
         self.has_more = False
@@ -73,10 +79,10 @@ class GoawayFilter:
         """Recognise the next frame; returns False if too few bytes of it have arrived."""
         if len(head) < _HEAD_BYTES:
             return False
-        size_bytes = int.from_bytes(head[:3], "big")
-        stream_id = int.from_bytes(head[5:_HEAD_BYTES], "big") & 0x7FFFFFFF
+        size_bytes = int.from_bytes(head[_LENGTH], "big")
+        stream_id = int.from_bytes(head[_STREAM_ID], "big") & _STREAM_ID_MASK
         self._is_dropped = False
-        if head[3] == _GOAWAY and size_bytes in _SIZES and not stream_id:
+        if head[_TYPE] == _GOAWAY and size_bytes in _SIZES and not stream_id:
             if len(head) < _ERROR_CODE.stop:
                 return False
             self._is_dropped = not any(head[_ERROR_CODE])

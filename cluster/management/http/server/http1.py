@@ -67,6 +67,7 @@ async def serve_http1(http_connection: HttpConnection, app: ASGIApp, received: b
 async def _next_request(
     http_connection: HttpConnection, connection: h11.Connection, received: bytes
 ) -> h11.Request | None:
+    """Read the head of the next request; None if the connection ends, or the head is refused."""
     while not (received := received.lstrip(b"\r\n")):  # some clients end a body with a line break
         with http_connection.quiet(http_connection.keep_alive_s):
             received = await http_connection.receive(HEAD_PIECE_BYTES)
@@ -76,17 +77,19 @@ async def _next_request(
         if not received:
             return None
     http_connection.hear()
-    status, words = _HEAD_TIMEOUT, "the head of the request was not complete in time"
+    status = _HEAD_TIMEOUT
+    message = "the head of the request was not complete in time"
     with http_connection.quiet(HEAD_S):
         try:
             event = await _read_head(http_connection, connection, received)
         except h11.RemoteProtocolError as error:
-            status, words = error.error_status_hint, f"this is no HTTP request: {error!s:.100}"
+            status = error.error_status_hint
+            message = f"this is no HTTP request: {error!s:.100}"
         else:
             return event if isinstance(event, h11.Request) else None
     if status in (_ADDRESS_TOO_LONG, _HEAD_TOO_LARGE):
-        words = f"a head has {HEAD_BYTES_MAX} bytes at most, and {HEAD_LINES_MAX} lines"
-    refusal = JSONResponse({"error": "BadRequest", "message": words}, status)
+        message = f"a head has {HEAD_BYTES_MAX} bytes at most, and {HEAD_LINES_MAX} lines"
+    refusal = JSONResponse({"error": "BadRequest", "message": message}, status)
     await answer(
         http_connection,
         refusal,
@@ -101,21 +104,21 @@ async def _read_head(
     http_connection: HttpConnection, connection: h11.Connection, received: bytes
 ) -> Any:
     """Read the next event. Percent-encode a request line that is not all ASCII, as h11 requires."""
-    head, first = b"", True
+    head, is_in_request_line = b"", True
     while True:
         head += received
         end = _END_OF_HEAD.search(head)
         if head.count(b"\n", 0, end.end() if end else len(head)) > HEAD_LINES_MAX:
             raise h11.RemoteProtocolError("too many headers", _HEAD_TOO_LARGE)
-        if first:
-            begin, newline, rest = received.partition(b"\n")
-            received = percent_encoded(begin) + newline + rest
-            first = not newline
+        if is_in_request_line:
+            line, newline, rest = received.partition(b"\n")
+            received = percent_encoded(line) + newline + rest
+            is_in_request_line = not newline
         connection.receive_data(received)  # no data means the end
         try:
             event = connection.next_event()
         except h11.RemoteProtocolError as error:
-            if first and error.error_status_hint == _HEAD_TOO_LARGE:
+            if is_in_request_line and error.error_status_hint == _HEAD_TOO_LARGE:
                 raise h11.RemoteProtocolError(str(error), _ADDRESS_TOO_LONG) from None
             raise
         if event is not h11.NEED_DATA:

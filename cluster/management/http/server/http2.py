@@ -123,7 +123,8 @@ class _Connection:
             self._unsent = trio.Event()
             data = self.h2.data_to_send()
             if self._last_call:
-                data, self._last_call = data + self._last_call, b""
+                data = data + self._last_call
+                self._last_call = b""
             if data:
                 try:
                     await self._http_connection.send(data)
@@ -180,29 +181,33 @@ class _Connection:
                     self._exchanges[event.stream_id].end()
             case StreamReset():
                 now = trio.current_time()
-                gained = (now - self._reset_at) * RESETS_PER_S
-                self._resets, self._reset_at = max(0.0, self._resets - gained) + 1, now
+                forgiven = (now - self._reset_at) * RESETS_PER_S
+                self._resets = max(0.0, self._resets - forgiven) + 1
+                self._reset_at = now
                 if event.stream_id in self._exchanges:
                     self._exchanges[event.stream_id].scope.cancel("the client takes it back")
             case WindowUpdated() | RemoteSettingsChanged():
                 self.window.unpark_all()
 
     def _begin(self, event: RequestReceived, nursery: trio.Nursery) -> None:
-        fields = {bytes(name): bytes(value) for name, value in event.headers if name[:1] == b":"}
-        method, path = fields.get(b":method", b""), fields.get(b":path")
+        """Start the task that answers a new request."""
+        pseudo_headers = {
+            bytes(name): bytes(value) for name, value in event.headers if name[:1] == b":"
+        }
+        method, path = pseudo_headers.get(b":method", b""), pseudo_headers.get(b":path")
         if path is None:  # CONNECT has no path
             self.h2.reset_stream(event.stream_id, ErrorCodes.REFUSED_STREAM)
             return
         if self._http_connection.is_late and self._exchanges and self._last_call is None:
             self._last_call = LAST_CALL
-        headers = [(bytes(name), bytes(value)) for name, value in event.headers]
-        headers = [each for each in headers if each[0][:1] != b":"]
-        if b":authority" in fields:
-            headers = [(b"host", fields[b":authority"]), *(h for h in headers if h[0] != b"host")]
-        waits = any(
+        headers = [(bytes(name), bytes(value)) for name, value in event.headers if name[:1] != b":"]
+        if b":authority" in pseudo_headers:
+            headers = [(name, value) for name, value in headers if name != b"host"]
+            headers.insert(0, (b"host", pseudo_headers[b":authority"]))
+        expects_continue = any(
             name == b"expect" and value.lower() == b"100-continue" for name, value in headers
         )
-        exchange = _Http2Exchange(self, event.stream_id, waits=waits)
+        exchange = _Http2Exchange(self, event.stream_id, waits=expects_continue)
         self._exchanges[event.stream_id] = exchange
         self._http_connection.work()
         scope = {**scope_of("2", method, path, headers), **self._http_connection.scope}
@@ -244,7 +249,7 @@ class _Http2Exchange:
         self.stream_id: Final = stream_id
         self.scope: Final = trio.CancelScope()
         self._body = bytearray()
-        self._owed = 0
+        self._unacknowledged_bytes = 0
         """Received bytes that the application has not read yet, as flow control counts them."""
         self._news: Final = trio.lowlevel.ParkingLot()
         self._waits = waits
@@ -257,7 +262,7 @@ class _Http2Exchange:
         """Add a piece of the body; `size` is what it counts for flow control."""
         self._waits = False
         self._body += data
-        self._owed += size
+        self._unacknowledged_bytes += size
         self._news.unpark_all()
 
     def end(self) -> None:
@@ -270,7 +275,7 @@ class _Http2Exchange:
 
     @property
     def unread(self) -> bool:
-        return not self._waits and (not self._ended or self._owed > 0)
+        return not self._waits and (not self._ended or self._unacknowledged_bytes > 0)
 
     async def receive(self) -> bytes | None:
         connection = self._connection
@@ -285,12 +290,13 @@ class _Http2Exchange:
             with suppress(ProtocolError, KeyError):  # the stream was reset a moment ago
                 connection.h2.increment_flow_control_window(more_bytes, self.stream_id)
             connection.flush()
-        while not self._owed:
+        while not self._unacknowledged_bytes:
             if self._ended:
                 return None
             await self._news.park()
-        data, self._body = bytes(self._body), bytearray()
-        self._settle()
+        data = bytes(self._body)
+        self._body = bytearray()
+        self._acknowledge()
         return data
 
     async def wait_gone(self) -> None:
@@ -303,7 +309,8 @@ class _Http2Exchange:
             )
 
     async def send(self, data: bytes, *, last: bool) -> None:
-        h2, connection = self._connection.h2, self._connection
+        h2 = self._connection.h2
+        connection = self._connection
         rest = memoryview(data)
         with _gone_if_closed():
             while rest:
@@ -329,16 +336,17 @@ class _Http2Exchange:
             return window
         raise Disconnected(f"the client accepted no bytes for {UNTAKEN_S:g} s")
 
-    def _settle(self) -> None:
+    def _acknowledge(self) -> None:
         """Allow the client to send as many bytes again."""
-        owed, self._owed = self._owed, 0
-        self._connection.h2.acknowledge_received_data(owed, self.stream_id)
+        size = self._unacknowledged_bytes
+        self._unacknowledged_bytes = 0
+        self._connection.h2.acknowledge_received_data(size, self.stream_id)
         self._connection.flush()
 
     def close(self, *, complete: bool) -> None:
         """End the exchange. If the client is still sending the request, refuse the rest of it."""
         with suppress(ProtocolError):
-            self._settle()
+            self._acknowledge()
             if not complete:
                 self._connection.h2.reset_stream(self.stream_id, ErrorCodes.INTERNAL_ERROR)
             elif not self._ended:  # RFC 9113, section 8.1
