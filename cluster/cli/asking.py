@@ -177,7 +177,8 @@ class Question:
         return self.answers()
 
     async def _ask(self, member: SurveyedMember) -> None:
-        sent_s, start = self._shell.wall_s(), trio.current_time()
+        sent_s = self._shell.wall_s()
+        start = trio.current_time()
         try:
             body = await ask_member(self._shell, member, self._topic, **self._arguments)
         except ClusterError as error:
@@ -217,12 +218,13 @@ async def first_answer(
     refusals = [_refusal(target, outcomes[target]) for target in shell.options.targets]
     reasons = "; ".join(refusals)
     if any(not isinstance(each, ClusterError) for each in outcomes.values()):
-        what, advice = "no node serves keys", "; hypercache status says what it waits for"
-    else:
-        what, advice = "no node answers", ""
-    if not advice and is_silence(reasons):
-        advice = "; start one (hypercache dev), or name one that runs with --target"
-    raise Unavailable(f"{what}; {reasons}{advice}")
+        raise Unavailable(
+            f"no node serves keys; {reasons}; hypercache status says what it waits for"
+        )
+    message = f"no node answers; {reasons}"
+    if is_silence(reasons):
+        message += "; start one (hypercache dev), or name one that runs with --target"
+    raise Unavailable(message)
 
 
 _FINAL: Final = (InvalidKey, InvalidValue, Unauthorized, Forbidden)

@@ -216,8 +216,8 @@ def _module_of(command: str) -> str:
 
     known = [*PROGRAMS, *(name for names in MODULES.values() for name in names)]
     near = difflib.get_close_matches(command.lower(), known, n=1)
-    advice = command_for(command) or (near and f"did you mean {near[0]}?")
-    advice = advice or "hypercache --help lists all"
+    guess = f"did you mean {near[0]}?" if near else ""
+    advice = command_for(command) or guess or "hypercache --help lists all"
     raise ConfigError(f"there is no command {command!r:.80}; {advice}")
 
 

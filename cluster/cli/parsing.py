@@ -80,34 +80,45 @@ class Command:
         Raises:
             ConfigError: one line that names the mistake.
         """
-        at = arguments.index("--") if "--" in arguments else len(arguments)
+        dashes_at = arguments.index("--") if "--" in arguments else len(arguments)
         options, operands = self._parser(add_help=False), self._parser(add_help=False)
+        flags = []
+        places = []
         for names, details in self.arguments:
-            (options if names[0].startswith("-") else operands).add_argument(*names, **details)
+            if names[0].startswith("-"):
+                options.add_argument(*names, **details)
+                flags.append(names[0])
+            else:
+                operands.add_argument(*names, **details)
+                places.append(details)
         options.add_argument(*HELP, action="store_true", help="show this help and exit")
         self._add_shared(options)
-        if any(each in HELP for each in arguments[:at]):  # before missing options are reported
+        if any(
+            each in HELP for each in arguments[:dashes_at]
+        ):  # before missing options are reported
             whole = self._parser(parents=[options, operands], add_help=False)
             write(sys.stdout, whole.format_help())
             raise SystemExit(0)
-        parsed, rest = options.parse_known_args(arguments[:at])
-        unknown = next(filter(_LOOKS_LIKE_AN_OPTION.fullmatch, rest), "")
+        parsed, words = options.parse_known_args(arguments[:dashes_at])
+        unknown = next(filter(_LOOKS_LIKE_AN_OPTION.fullmatch, words), "")
         if unknown:
-            flags = [names[0] for names, _ in self.arguments if names[0].startswith("-")]
-            flags += [each.flag for each in options_of(ClientOptions) if self.run is not None]
+            if self.run is not None:
+                flags += [each.flag for each in options_of(ClientOptions)]
             refuse_foreign_option(unknown, flags)
-            near = similar(unknown.partition("=")[0], flags)
             name = unknown.partition("=")[0]  # the option's value may be a secret
+            near = similar(name, flags)
             hint = f"; write {self.after_dashes} after --, as in: -- {name}"
             raise ConfigError(f"{self.name}: there is no option {name}{near or hint}")
-        rest += arguments[at + 1 :]
-        places = [details for names, details in self.arguments if not names[0].startswith("-")]
-        if len(rest) > len(places) and not any(each.get("nargs") in ("+", "*") for each in places):
-            word = f"{rest[len(places)]!r:.80}"
+        words += arguments[dashes_at + 1 :]
+        takes_any_number = any(each.get("nargs") in ("+", "*") for each in places)
+        if len(words) > len(places) and not takes_any_number:
+            word = f"{words[len(places)]!r:.80}"
             why = f"{word} is one word too many" if places else f"takes options only, not {word}"
-            more = f"; {self.instead}" if self.instead else f" (try hypercache {self.name} --help)"
-            raise ConfigError(f"{self.name}: {why}{more}")
-        return operands.parse_args(["--", *rest] if rest else [], parsed)
+            advice = (
+                f"; {self.instead}" if self.instead else f" (try hypercache {self.name} --help)"
+            )
+            raise ConfigError(f"{self.name}: {why}{advice}")
+        return operands.parse_args(["--", *words] if words else [], parsed)
 
     def refuse_idle(self, given: Container[str]) -> None:
         """Refuse a client option that was given but that this command would ignore.

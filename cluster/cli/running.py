@@ -59,9 +59,9 @@ def run(
 def _encryption(options: ClientOptions) -> ssl.SSLContext | None:
     """Return the TLS settings for connections; None: they are plain."""
     if options.tls_ca is None:
-        alone = "--tls-cert" if options.tls_cert else "--tls-key" if options.tls_key else ""
-        if alone:
-            raise ConfigError(f"{alone}: needs --tls-ca, the authorities of the nodes, or system")
+        if options.tls_cert or options.tls_key:
+            flag = "--tls-cert" if options.tls_cert else "--tls-key"
+            raise ConfigError(f"{flag}: needs --tls-ca, the authorities of the nodes, or system")
         return None
     if options.tls_key and not options.tls_cert:
         raise ConfigError("--tls-key: needs --tls-cert, the certificate that it belongs to")

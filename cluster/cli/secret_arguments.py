@@ -22,7 +22,8 @@ def hide_argument(secret: str) -> None:
         return
     import ctypes  # noqa: PLC0415 - for those who write a secret there
 
-    shown, hidden = ctypes.string_at(start, end - start), secret.encode(errors="surrogateescape")
+    shown = ctypes.string_at(start, end - start)
+    hidden = secret.encode(errors="surrogateescape")
     at = shown.find(hidden)
     while at >= 0:
         ctypes.memset(start + at, ord("*"), len(hidden))

@@ -179,12 +179,12 @@ def client_options(flags: Mapping[str, Any], environment: Mapping[str, str]) -> 
         raise ConfigError("--url and --target both name nodes: give one of them")
     if "url" not in flags and environment.get("HYPERCACHE_TARGET", "").strip():
         raise ConfigError("HYPERCACHE_URL and HYPERCACHE_TARGET both name nodes: unset one of them")
-    said: dict[str, Any] = {"targets": url.nodes, "token": url.token or options.token}
+    from_url: dict[str, Any] = {"targets": url.nodes, "token": url.token or options.token}
     if url.is_encrypted:
-        said["tls_ca"] = url.tls_ca or options.tls_ca or ""
+        from_url["tls_ca"] = url.tls_ca or options.tls_ca or ""
     if url.tls_cert and "tls_cert" not in flags:
-        said |= {"tls_cert": url.tls_cert, "tls_key": url.tls_key or None}
-    return attrs.evolve(options, **{name: said[name] for name in said if name not in flags})
+        from_url |= {"tls_cert": url.tls_cert, "tls_key": url.tls_key or None}
+    return attrs.evolve(options, **{name: from_url[name] for name in from_url if name not in flags})
 
 
 class AskNode(Protocol):

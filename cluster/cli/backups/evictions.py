@@ -62,8 +62,10 @@ class EvictionWatch:
         """Count the evictions since `begin`."""
         self._after = await self._counts()
         for owner in self._before.keys() & self._after.keys():
-            before, after = self._before[owner], self._after[owner]
-            self.evicted += after.evicted - (before.evicted if before.boot == after.boot else 0)
+            before = self._before[owner]
+            after = self._after[owner]
+            baseline = before.evicted if before.boot == after.boot else 0  # a restart resets it
+            self.evicted += after.evicted - baseline
 
     def warning(self, written: int) -> str:
         """Return a warning for an import that has written so many keys; empty: none was evicted."""

@@ -62,8 +62,11 @@ def place_in(data: Stored, prefix: bytes) -> Place:
         ConfigError: it is one of other keys.
     """
     check_start(data)
-    place, keys, is_begun = Place(), 0, False
-    listed, incomplete = set[bytes](), list[int]()
+    place = Place()
+    keys = 0
+    is_begun = False
+    listed = set[bytes]()
+    incomplete = list[int]()
     for part in parts_of(data):
         if isinstance(part, Damage):
             break
@@ -71,7 +74,8 @@ def place_in(data: Stored, prefix: bytes) -> Place:
             raise ConfigError("export: --resume needs the --prefix that it was begun with")
         keys += len(part.keys) + sum(each.is_last for each in part.pieces)
         listed.update(part.keys)
-        incomplete += filter(None, [part.incomplete])
+        if part.incomplete:
+            incomplete.append(part.incomplete)
         if part.cursor:  # before the first one it begins again, with new commits of databases
             place = Place(part.end, keys, part.cursor, listed, incomplete)
             listed = set()
@@ -172,10 +176,12 @@ class Exporter:
         return following[0] if following else None
 
     async def _copy(self, page: ListedPage, retry: Retry) -> None:
+        """Write those keys of a page that the page before did not have, and then its cursor."""
         place = self.place
         new = [key for key in page.keys if key not in place.listed]
         while new:
-            new = new[await retry(partial(self._copy_some, new)) :]
+            copied = await retry(partial(self._copy_some, new))
+            new = new[copied:]
         place.cursor, place.listed = page.after, set(page.keys)
         if page.after is not None:
             self._writer.put(cursor=page.after)

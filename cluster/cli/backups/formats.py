@@ -48,11 +48,16 @@ class ExportWriter:
         """
         if self._is_lines:
             data = b"".join(map(line_of, fields.get("keys", ()), fields.get("records", ())))
-            data += b"".join(line_of_piece(fields["database"], x) for x in fields.get("pieces", ()))
+            data += b"".join(
+                line_of_piece(fields["database"], piece) for piece in fields.get("pieces", ())
+            )
         else:
-            data = b"" if self._end else START_ORDERED if has_ordered else START
+            header = START_ORDERED if has_ordered else START
+            data = header if self._end == 0 else b""
             data += frame_of(self._end + len(data), **fields)
         self._end += len(data)
         if self._gzip is not None:
-            data = self._gzip.compress(data) + (self._gzip.flush() if "total" in fields else b"")
+            data = self._gzip.compress(data)
+            if "total" in fields:
+                data += self._gzip.flush()
         self._write(data)

@@ -24,15 +24,23 @@ from cluster.redis.core.commands.cell import MEMBERS_MAX
 from cluster.redis.core.ordered.commands.layout import LONG_KEY_BYTES_MAX
 from cluster.redis.port.keyspace import database_of, prefix_of
 
-_TYPES: Final = {
-    b"string": (b"STRLEN", b"GET key"),
-    b"list": (b"LLEN", b"LRANGE key 0 -1"),
-    b"hash": (b"HLEN", b"HGETALL key"),
-    b"set": (b"SCARD", b"SMEMBERS key"),
-    b"zset": (b"ZCARD", b"ZRANGE key 0 -1 WITHSCORES"),
-    b"stream": (b"XLEN", b"XINFO STREAM key FULL COUNT 0"),
+_SIZE_COMMANDS: Final = {
+    b"string": b"STRLEN",
+    b"list": b"LLEN",
+    b"hash": b"HLEN",
+    b"set": b"SCARD",
+    b"zset": b"ZCARD",
+    b"stream": b"XLEN",
 }
-"""The commands that give the size and the value of each type."""
+_VALUE_COMMANDS: Final = {
+    b"string": b"GET key",
+    b"list": b"LRANGE key 0 -1",
+    b"hash": b"HGETALL key",
+    b"set": b"SMEMBERS key",
+    b"zset": b"ZRANGE key 0 -1 WITHSCORES",
+    b"stream": b"XINFO STREAM key FULL COUNT 0",
+}
+"""The command that reads each type; the word `key` stands for the key."""
 _OF_QUEUES: Final = (b"_kombu.binding.", b"rq:queue", b"dramatiq:", b"huey.redis.", b"bull:")
 _NEEDS_ORDER: Final = "needs an ordered database: import with --database 16, or --ordered"
 MEMBER_BYTES: Final = 1024
@@ -84,7 +92,8 @@ class RedisCopy:
             raise ConfigError(f"import: --database needs one source: add to the URL one of {used}")
         (answer,) = await self._link.ask([(b"PEXPIRETIME", b"")])
         self._has_expiretime = isinstance(answer, int)
-        total, seen = sum(sizes.values()), 0
+        total = sum(sizes.values())
+        seen = 0
         for database, size in sizes.items():
             number = database if target is None else target
             if number >= len(port.databases):
@@ -99,7 +108,8 @@ class RedisCopy:
             cursor = None
             while cursor != b"0":
                 scan = (b"SCAN", cursor or b"0", b"COUNT", b"%d" % LISTED_KEYS_MAX)
-                cursor, keys = _required((await self._link.ask([scan]))[0], "SCAN")
+                (answer,) = await self._link.ask([scan])
+                cursor, keys = _required(answer, "SCAN")
                 await self._copy([key for key in dict.fromkeys(keys) if self._is_wanted(key)])
                 seen += len(keys)
                 self._show(total, max(0, total - seen), "")
@@ -121,10 +131,17 @@ class RedisCopy:
         if b"# Keyspace" in info:
             expiring = re.search(rb"(subexpiry|keys_with_volatile_items)=[1-9]", info)
             self._may_fields_expire = expiring is not None
-            sizes = {int(a): int(b) for a, b in re.findall(rb"(?m)^db(\d+):keys=(\d+)", info)}
-            if only is None or only in sizes:
-                return sizes if only is None else {only: sizes[only]}
-        sizes = {}  # not all users may ask for INFO
+            rows = re.findall(rb"(?m)^db(\d+):keys=(\d+)", info)
+            sizes = {int(database): int(keys) for database, keys in rows}
+            if only is None:
+                return sizes
+            if only in sizes:
+                return {only: sizes[only]}
+        return await self._probe_sizes(only)
+
+    async def _probe_sizes(self, only: int | None) -> dict[int, int]:
+        """Ask each database for its number of keys: not all users may ask for INFO."""
+        sizes = {}
         for database in range(PROBED_MAX) if only is None else (only,):
             answer = await self._select(database)
             if only is None and isinstance(answer, SourceRefusal):
@@ -132,7 +149,8 @@ class RedisCopy:
                     raise Forbidden(f"{answer.text}; end the URL with /0 for database 0 alone")
                 break
             _required(answer, "SELECT")
-            sizes[database] = _required((await self._link.ask([(b"DBSIZE",)]))[0], "DBSIZE")
+            (answer,) = await self._link.ask([(b"DBSIZE",)])
+            sizes[database] = _required(answer, "DBSIZE")
         return {database: size for database, size in sizes.items() if size}
 
     async def _select(self, database: int) -> Any:
@@ -153,7 +171,8 @@ class RedisCopy:
         if not is_ordered and key.startswith(_OF_QUEUES):
             self.advice.add(f"the task queue in database {self._database} {_NEEDS_ORDER}")
         bytes_max = LONG_KEY_BYTES_MAX if is_ordered else KEY_BYTES_MAX
-        if (size := len(key if is_ordered else name)) > bytes_max or not name:
+        size = len(key if is_ordered else name)
+        if size > bytes_max or not name:
             self._leave_out(key, f"a key has 1 to {bytes_max} bytes, not {size}")
         elif not is_ordered and database_of(name) != self._target:
             self._leave_out(key, "nodes keep such names for other databases and for scripts")
@@ -170,22 +189,24 @@ class RedisCopy:
                 self._leave_out(key, kind.text)
             elif kind == b"none":
                 self._importer.done.expired += 1
-            elif kind in _TYPES:
+            elif kind in _VALUE_COMMANDS:
                 kinds[key] = kind
             else:
                 self._leave_out(key, f"nodes have no type {kind.decode(errors='replace')}")
-        some, bytes_in_some = dict[bytes, bytes](), 0
-        sizes = await self._link.ask([(_TYPES[kind][0], key) for key, kind in kinds.items()])
+        batch = dict[bytes, bytes]()
+        batch_bytes = 0
+        sizes = await self._link.ask([(_SIZE_COMMANDS[kind], key) for key, kind in kinds.items()])
         for (key, kind), size in zip(kinds.items(), sizes, strict=True):
             if why := await self._objection(key, kind, size):
                 self._leave_out(key, why)
                 continue
-            some[key] = kind
-            bytes_in_some += size if kind == b"string" else size * MEMBER_BYTES
-            if bytes_in_some >= PART_BYTES:
-                await self._copy_values(some)
-                some, bytes_in_some = {}, 0
-        await self._copy_values(some)
+            batch[key] = kind
+            batch_bytes += size if kind == b"string" else size * MEMBER_BYTES
+            if batch_bytes >= PART_BYTES:
+                await self._copy_values(batch)
+                batch = {}
+                batch_bytes = 0
+        await self._copy_values(batch)
 
     async def _objection(self, key: bytes, kind: bytes, size: int | SourceRefusal) -> str:
         """Return why a key cannot be copied; empty if it can."""
@@ -206,24 +227,31 @@ class RedisCopy:
 
     async def _copy_values(self, kinds: dict[bytes, bytes]) -> None:
         """Read and store the values of keys with these types."""
-        importer, commands = self._importer, list[Command]()
+        importer = self._importer
+        commands = list[Command]()
         for key, kind in kinds.items():
-            commands.append([key if x == b"key" else x for x in _TYPES[kind][1].split()])
-            commands += (
-                [(b"PEXPIRETIME", key)] if self._has_expiretime else [(b"PTTL", key), [b"TIME"]]
-            )
-        wall_ms, is_ordered = importer.wall_ms(), self._target in ORDERED
+            template = _VALUE_COMMANDS[kind].split()
+            commands.append([key if word == b"key" else word for word in template])
+            if self._has_expiretime:
+                commands.append((b"PEXPIRETIME", key))
+            else:
+                commands += [(b"PTTL", key), [b"TIME"]]
+        wall_ms = importer.wall_ms()
+        is_ordered = self._target in ORDERED
         record_max = importer.value_max + MEMBERS_MAX * SCORE_BYTES_MAX
         await self._link.send(commands)
-        part, size = ExportPart(database=self._target), 0
+        part = ExportPart(database=self._target)
+        size = 0
         for key, kind in kinds.items():
             value = await (self._link.answer() if is_ordered else self._link.answer(record_max))
             end_ms = await self._expiry(wall_ms)
             if value is TOO_LARGE and kind != b"string":
                 why = "cannot be read at once" if is_ordered else _NEEDS_ORDER
                 self._leave_out(key, f"so large a {kind.decode()} {why}")
-            elif refusal := next((x for x in (value, end_ms) if type(x) is SourceRefusal), None):
-                self._leave_out(key, refusal.text)
+            elif type(value) is SourceRefusal:
+                self._leave_out(key, value.text)
+            elif type(end_ms) is SourceRefusal:
+                self._leave_out(key, end_ms.text)
             elif value in (None, []) or end_ms == _ABSENT:
                 importer.done.expired += 1
             elif is_ordered:
@@ -235,17 +263,22 @@ class RedisCopy:
                 size += len(part.records[-1])
             if size >= PART_BYTES:
                 await importer.write(part, self._retry)
-                part, size = ExportPart(database=self._target), 0
+                part = ExportPart(database=self._target)
+                size = 0
         await importer.write(part, self._retry)
 
     async def _expiry(self, asked_ms: int) -> Any:
         """Read the answers about a key's expiry; returns what PEXPIRETIME of Redis 7 would."""
-        end_ms, since_ms = await self._link.answer(), 0
-        if not self._has_expiretime:
-            now = await self._link.answer()
-            since_ms = int(now[0]) * 1000 + int(now[1]) // 1000 if type(now) is list else asked_ms
-        is_time = isinstance(end_ms, int) and end_ms >= 0
-        return min(since_ms + end_ms, WALL_MS_MAX) if is_time else end_ms
+        answer = await self._link.answer()
+        since_ms = 0
+        if not self._has_expiretime:  # the answer is that of PTTL, and TIME follows
+            since_ms = asked_ms
+            server_time = await self._link.answer()
+            if type(server_time) is list:
+                seconds, microseconds = server_time[:2]
+                since_ms = int(seconds) * 1000 + int(microseconds) // 1000
+        is_time = isinstance(answer, int) and answer >= 0
+        return min(since_ms + answer, WALL_MS_MAX) if is_time else answer
 
     def _leave_out(self, key: bytes, why: str) -> None:
         self._importer.leave_out(f"{quoted_key(key[:200])} of database {self._database}", why)

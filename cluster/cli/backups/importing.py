@@ -102,8 +102,8 @@ class Imported:
             count = f"all keys after the first {self.read}" if from_start else "some keys"
             return f"the end of the file is missing, and with it {count}"
         if self.damaged:
-            some = f"{self.total - self.read} of {self.total}" if from_start else "some"
-            return f"the file is damaged: {some} keys are missing"
+            missing = f"{self.total - self.read} of {self.total}" if from_start else "some"
+            return f"the file is damaged: {missing} keys are missing"
         return lacking_databases(self.incomplete)
 
 
@@ -204,7 +204,8 @@ class Importer:
 
     async def write(self, part: ExportPart, retry: Retry) -> None:
         """Store the keys of one part that are wanted, fit and have not expired."""
-        wall_ms, value_max = self.wall_ms(), self.value_max
+        wall_ms = self.wall_ms()
+        value_max = self.value_max
         for key, record in zip(part.keys, part.records, strict=True):
             if not key.startswith(self.prefix):
                 continue
@@ -217,7 +218,11 @@ class Importer:
                 self._records[key] = record
         while self._records:
             await retry(self._store)
-        wanted = [x for x in part.pieces if name_of(part.database, x.key).startswith(self.prefix)]
+        wanted = [
+            piece
+            for piece in part.pieces
+            if name_of(part.database, piece.key).startswith(self.prefix)
+        ]
         await self._pieces.send(part.database, wanted, wall_ms, value_max, retry)
 
     async def _store(self) -> None:
@@ -261,9 +266,15 @@ class Importer:
         bodies = [rec.body_of(self._records[key]) for key in keys]
         deadline = self._driver.deadline(self._shell.options.timeout_s)
         left_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX)
-        ttl_ms = expiry_ms and (rec.FIXED_EXPIRY + expiry_ms if self._is_exact else left_ms)
+        if not expiry_ms:
+            ttl_ms = 0
+        elif self._is_exact:
+            ttl_ms = rec.FIXED_EXPIRY + expiry_ms
+        else:
+            ttl_ms = left_ms
         if self._skip_existing:
-            kind, conditions = AtomicKind.ADD, [NO_LOCK] * len(keys)
+            kind = AtomicKind.ADD
+            conditions = [NO_LOCK] * len(keys)
             return AtomicOperation(
                 Level.LINEARIZABLE, deadline, keys, kind, bodies, conditions, ttl_ms
             )
@@ -277,8 +288,11 @@ class Importer:
             self._refuse("refused", key, str(outcome))
         elif isinstance(outcome, ClusterError):
             return False
+        elif self._skip_existing:
+            was_added = outcome[0]
+            self._count("written" if was_added else "existing", 1)
         else:
-            self._count("existing" if self._skip_existing and not outcome[0] else "written", 1)
+            self._count("written", 1)
         del self._records[key]
         return True
 

@@ -75,48 +75,65 @@ def is_json_lines(start: bytes) -> bool:
 
 def line_of(key: bytes, record: bytes) -> bytes:
     """Return the line of a record that has a value."""
-    expiry_ms, body = rec.expiry_of(record), rec.body_of(record)
+    expiry_ms = rec.expiry_of(record)
+    body = rec.body_of(record)
     expiry = {"expires_at": expiry_ms / 1000} if expiry_ms else {}
-    if body[0] in {rec.STR, rec.MSGPACK}:
+    encoding = body[0]
+    if encoding in {rec.STR, rec.MSGPACK}:
         with suppress(*_UNFIT):  # it has no readable form
             line = json_text({"key": key, **_readable(body), **expiry})
-            if body[0] == rec.STR or _body_in(json.loads(line)) == body:
+            if encoding == rec.STR or _body_in(json.loads(line)) == body:
                 return f"{line}\n".encode()
-    value = body[1:] if body[0] != rec.MSGPACK else {"b64": base64.b64encode(body[1:]).decode()}
-    fields = {"key": key, "type": _NAMES.get(body[0], "bytes"), "value": value, **expiry}
+    payload = body[1:]
+    value = {"b64": base64.b64encode(payload).decode()} if encoding == rec.MSGPACK else payload
+    fields = {"key": key, "type": _NAMES.get(encoding, "bytes"), "value": value, **expiry}
     return f"{json_text(fields)}\n".encode()
 
 
 def line_of_piece(database: int, piece: KeyPiece) -> bytes:
     """Return the line of a piece; a member of one word stands without a list around it."""
     kind = piece.type_name
-    value: Any = [each[0] for each in piece.members] if TYPES[kind][0] == 1 else piece.members
+    words_per_member, _, _ = TYPES[kind]
+    value: Any = [words[0] for words in piece.members] if words_per_member == 1 else piece.members
     fields: dict[str, Any] = {"database": database, "key": piece.key}
-    fields |= (
-        {"type": "bytes", "value": value[0]} if kind == STRING else {"type": kind, "value": value}
-    )
-    fields |= {} if piece.is_whole else {"from": piece.at, "length": piece.length}
-    fields |= {"last_id": piece.last_id} if kind == STREAM else {}
-    fields |= {"expires_at": piece.expiry_ms / 1000} if piece.expiry_ms else {}
+    if kind == STRING:
+        fields |= {"type": "bytes", "value": value[0]}
+    else:
+        fields |= {"type": kind, "value": value}
+    if not piece.is_whole:
+        fields |= {"from": piece.at, "length": piece.length}
+    if kind == STREAM:
+        fields["last_id"] = piece.last_id
+    if piece.expiry_ms:
+        fields["expires_at"] = piece.expiry_ms / 1000
     return f"{json_text(fields)}\n".encode()
 
 
 def _readable(body: bytes) -> dict[str, Any]:
-    if body[0] == rec.STR:
-        return {"value": body[1:].decode()}
+    """Return the JSON fields of a text or of a msgpack value."""
+    encoding = body[0]
+    payload = body[1:]
+    if encoding == rec.STR:
+        return {"value": payload.decode()}
     try:
         found = collection_of(body)
     except NoCollectionError:
-        if flaw := flaw_of(body[1:], strict=False, what="it"):
+        if flaw := flaw_of(payload, strict=False, what="it"):
             raise ValueError(flaw) from None
-        value = unpacked(body[1:], lambda name, content: {f"${name}": content})
+        value = unpacked(payload, lambda name, content: {f"${name}": content})
         json.dumps(value)  # refuses bytes, timestamps and the like
-        is_plain = msgpack.packb(value) == body[1:]
+        is_plain = msgpack.packb(value) == payload
         return {"value": value} if is_plain else {"type": _PYTHON, "value": value}
     return {"type": TYPE_NAMES[type(found)], "value": [*found] if type(found) is Set else found}
 
 
 # ------------------------------------------------------------------ reading
+
+
+@attrs.frozen
+class _RecordLine:
+    key: bytes
+    record: bytes
 
 
 @attrs.frozen
@@ -141,39 +158,50 @@ def parts_in(
         wall_ms: the clock, from which a `ttl` counts.
         leave_out: called with the name of each bad line, and the reason.
     """
-    records, size, total, done = dict[bytes, bytes](), 0, 0, begin
-    database, pieces = 0, list[KeyPiece]()
+    records = dict[bytes, bytes]()
+    part_bytes = 0
+    total_keys = 0
+    read_until = begin
+    database = 0
+    pieces = list[KeyPiece]()
 
     def part() -> ExportPart:
         keys, values = [*records], [*records.values()]
-        return ExportPart(keys=keys, records=values, database=database, pieces=pieces, end=done)
+        return ExportPart(
+            keys=keys, records=values, database=database, pieces=pieces, end=read_until
+        )
 
     for number, (line, end) in enumerate(_lines(data, ESCAPED_MAX * value_max + PART_BYTES), 1):
         if end <= begin:
             continue
-        found = None
+        parsed = None
         try:
-            found = _parsed(line, wall_ms)
+            parsed = _parsed(line, wall_ms)
         except _UNFIT as error:
             leave_out(f"line {number}", _reason(error))
-        if isinstance(found, _PieceLine):
-            are_whole = all(each.is_whole for each in (*pieces[:1], found.piece))
-            is_apart = found.database != database or not are_whole
+        if isinstance(parsed, _PieceLine):
+            are_whole = all(each.is_whole for each in (*pieces[:1], parsed.piece))
+            needs_new_part = parsed.database != database or not are_whole
         else:
-            is_apart = found is not None and found[0] in records
-        if is_apart or size >= PART_BYTES or number % LISTED_KEYS_MAX == 0:
+            needs_new_part = parsed is not None and parsed.key in records
+        if needs_new_part or part_bytes >= PART_BYTES or number % LISTED_KEYS_MAX == 0:
             yield part()
-            records, pieces, size = {}, [], 0
-        if isinstance(found, _PieceLine):
-            database = found.database
-            pieces.append(found.piece)
-            size, total = size + found.piece.weight, total + found.piece.is_last
-        elif found is not None:
-            records[found[0]] = found[1]
-            size, total = size + len(found[1]), total + 1
-        done = end
+            records = {}
+            pieces = []
+            part_bytes = 0
+        if isinstance(parsed, _PieceLine):
+            database = parsed.database
+            pieces.append(parsed.piece)
+            part_bytes += parsed.piece.weight
+            if parsed.piece.is_last:
+                total_keys += 1
+        elif parsed is not None:
+            records[parsed.key] = parsed.record
+            part_bytes += len(parsed.record)
+            total_keys += 1
+        read_until = end
     yield part()
-    yield ExportPart(total=total, end=len(data))
+    yield ExportPart(total=total_keys, end=len(data))
 
 
 def count_keys(data: Stored) -> int:
@@ -186,7 +214,8 @@ class _Reader(io.RawIOBase):
     """Reads a stored file from its beginning."""
 
     def __init__(self, data: Stored) -> None:
-        self._data, self._at = data, 0
+        self._data = data
+        self._at = 0
 
     def readable(self) -> bool:
         return True
@@ -223,9 +252,7 @@ def _lines(data: Stored, chars_max: int) -> Iterator[tuple[str | None, int]]:
             raise CoreError(f"it is no {encoding.upper()} after byte {end}") from None
 
 
-def _parsed(
-    line: str | None, wall_ms: Callable[[], int]
-) -> tuple[bytes, bytes] | _PieceLine | None:
+def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _PieceLine | None:
     """Return the key and record of a line, or its ordered database and piece; None: it is empty."""
     if line is None:
         raise ValueError("it is longer than that of any value that the nodes store (--value-max)")
@@ -249,7 +276,7 @@ def _parsed(
     if database in DATABASES:
         return _PieceLine(database, _piece_in(key, fields, _expiry_in(fields, wall_ms)))
     key = check_key(name_of(database, key) if database else key)
-    return key, record_of(_body_in(fields), _expiry_in(fields, wall_ms))
+    return _RecordLine(key, record_of(_body_in(fields), _expiry_in(fields, wall_ms)))
 
 
 def _database_in(given: Any) -> int:
@@ -260,17 +287,21 @@ def _database_in(given: Any) -> int:
 
 
 def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
-    kind, value = fields.get("type", "bytes"), fields["value"]
+    kind = fields.get("type", "bytes")
+    value = fields["value"]
     if kind == "bytes":
-        kind, value = STRING, [str(value) if type(value) is int else value]
-    elif kind in ("hash", "zset") and type(value) is dict:  # as in other databases
-        value = [[a, b] if kind == "hash" else [str(b), a] for a, b in value.items()]
+        kind = STRING
+        value = [str(value) if type(value) is int else value]
+    elif kind == "hash" and type(value) is dict:  # objects, as in other databases
+        value = [[field, content] for field, content in value.items()]
+    elif kind == "zset" and type(value) is dict:
+        value = [[str(score), name] for name, score in value.items()]
     if type(kind) is not str or type(value) is not list:
         raise ValueError('in an ordered database, a value whose "type" is not bytes is a list')
-    members: list[Member] = [
-        [_bytes(word, "a member") for word in (each if type(each) is list else [each])]
-        for each in value
-    ]
+    members: list[Member] = []
+    for member in value:
+        words = member if type(member) is list else [member]
+        members.append([_bytes(word, "a member") for word in words])
     at, length = fields.get("from", 0), fields.get("length", len(members))
     if type(at) is not int or type(length) is not int or not 0 <= length <= WALL_MS_MAX:
         raise ValueError('"from" and "length" are numbers of members')
@@ -287,7 +318,8 @@ def _reason(error: Exception) -> str:
 
 
 def _body_in(fields: dict[str, Any]) -> bytes:
-    kind, value = fields.get("type"), fields["value"]
+    kind = fields.get("type")
+    value = fields["value"]
     if kind is None:
         if type(value) is str:
             return bytes((rec.STR,)) + value.encode()
@@ -310,16 +342,23 @@ def _typed(fields: dict[str, Any]) -> Any:
 
 
 def _collection(kind: str, value: Any) -> Collection:
+    """Convert the JSON value of a list, set, hash or zset; the last two may be lists of pairs."""
     is_list = kind in {"list", "set"}
     if not is_list and type(value) is list and all(type(each) is list for each in value):
         value = dict(value) if kind == "hash" else {name: float(score) for score, name in value}
-    if not value or type(value) not in ({list} if is_list else {dict}):
+    has_form = type(value) is (list if is_list else dict)
+    if not value or not has_form:
         raise ValueError(f"a {kind} is {'a list' if is_list else 'an object'} that is not empty")
     if is_list:
         members = [_bytes(each, f"a member of a {kind}") for each in value]
         return members if kind == "list" else Set(dict.fromkeys(members))
     if kind == "hash":
-        return Hash({_bytes(a, "a field"): _bytes(b, "a field") for a, b in value.items()})
+        return Hash(
+            {
+                _bytes(field, "a field"): _bytes(content, "a field")
+                for field, content in value.items()
+            }
+        )
     if any(type(each) not in {int, float} or each != each for each in value.values()):  # noqa: PLR0124 - NaN
         raise ValueError("the scores of a zset are numbers")
     return SortedSet({_bytes(name, "a member"): float(each) for name, each in value.items()})

@@ -61,8 +61,8 @@ class PieceSender:
     ) -> None:
         """Store the next pieces, if their keys have not expired, fit, and lack none."""
         divided = [part for each in pieces for part in each.divided(weight_max(value_max))]
-        for some in _in_requests(divided, weight_max(value_max)):
-            wanted = [each for each in some if self._is_wanted(database, each, wall_ms, value_max)]
+        for batch in _in_requests(divided, weight_max(value_max)):
+            wanted = [each for each in batch if self._is_wanted(database, each, wall_ms, value_max)]
             if not wanted:
                 continue
             try:
@@ -76,8 +76,10 @@ class PieceSender:
                 self._count("existing", body["existing"])
 
     def _is_wanted(self, database: int, piece: KeyPiece, wall_ms: int, value_max: int) -> bool:
+        """Whether a piece is to be stored; if not, the rest of its key is dropped, too."""
         name = name_of(database, piece.key)
-        if not piece.at or self._open is None or self._open[0] != name:
+        is_same_key = self._open is not None and self._open[0] == name
+        if piece.at == 0 or not is_same_key:
             self.end_key()
             self._open, self._is_dropped = (name, 0), False
         is_next = self._open == (name, piece.at)
@@ -112,14 +114,17 @@ class PieceSender:
         return body
 
 
-def _in_requests(pieces: Sequence[KeyPiece], most: int) -> Iterator[list[KeyPiece]]:
+def _in_requests(pieces: Sequence[KeyPiece], batch_weight_max: int) -> Iterator[list[KeyPiece]]:
     """Group whole keys up to a weight; any other piece goes alone."""
-    some, weight = list[KeyPiece](), 0
+    batch = list[KeyPiece]()
+    weight = 0
     for piece in pieces:
         weight += piece.weight
-        if some and (weight > most or not (piece.is_whole and some[0].is_whole)):
-            yield some
-            some, weight = [], piece.weight
-        some.append(piece)
-    if some:
-        yield some
+        are_whole = piece.is_whole and all(first.is_whole for first in batch[:1])
+        if batch and (weight > batch_weight_max or not are_whole):
+            yield batch
+            batch = []
+            weight = piece.weight
+        batch.append(piece)
+    if batch:
+        yield batch

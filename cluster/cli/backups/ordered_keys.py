@@ -20,17 +20,20 @@ TIMEOUT_S: Final = 30.0
 
 
 async def ordered_parts(
-    control: Control, prefix: bytes, retry: Retry, tell: Callable[[str], Any]
+    control: Control, prefix: bytes, retry: Retry, warn: Callable[[str], Any]
 ) -> AsyncGenerator[ExportPart, None]:
-    """Yield the keys whose names have a prefix. A damaged database is told of, and `incomplete`.
+    """Yield the keys whose names have a prefix; report a damaged database, and mark it incomplete.
 
     Raises:
         ClusterError: the nodes do not answer, or the one that knows the commit has stopped.
     """
     found = await retry(partial(ask_databases, control))
+    if found is None:
+        return
     ask = partial(control, "ordered_export", timeout=TIMEOUT_S)
-    for row in [] if found is None else found["databases"]:
-        if not may_have(database := row["database"], prefix):
+    for row in found["databases"]:
+        database = row["database"]
+        if not may_have(database, prefix):
             continue
         damage = row["error"] if row.get("is_damaged") else ""
         wanted = {"node": found["node"], "database": database, **bytes_argument("prefix", prefix)}
@@ -45,7 +48,7 @@ async def ordered_parts(
             for part in piece_parts(database, map(piece_in, page["pieces"])):
                 yield part
         if damage:
-            tell(damage)
+            warn(damage)
             yield ExportPart(incomplete=database)
 
 
@@ -57,9 +60,12 @@ def may_have(database: int, prefix: bytes) -> bool:
 
 def piece_parts(database: int, pieces: Iterable[KeyPiece]) -> Iterator[ExportPart]:
     """Yield whole keys together, and others piece by piece."""
-    for may_share, same in groupby(pieces, _may_share_a_part):
-        for some in [[*same]] if may_share else [[each] for each in same]:
-            yield ExportPart(database=database, pieces=some)
+    for may_share, group in groupby(pieces, _may_share_a_part):
+        if may_share:
+            yield ExportPart(database=database, pieces=list(group))
+        else:
+            for piece in group:
+                yield ExportPart(database=database, pieces=[piece])
 
 
 def _may_share_a_part(piece: KeyPiece) -> bool:
@@ -75,7 +81,8 @@ def lacking_databases(incomplete: Iterable[int]) -> str:
 
 async def ask_databases(control: Control) -> Any:
     """Return the answer to `databases`; None if all nodes run a release without ordered ones."""
-    members, failure = (await control("members"))["members"], None
+    members = (await control("members"))["members"]
+    failure = None
     for node in (None, *(each["id"] for each in members if each["state"] == ALIVE)):
         try:
             return await control("databases", node=node)
@@ -83,7 +90,8 @@ async def ask_databases(control: Control) -> Any:
             if error.detail != FailureDetail.UNKNOWN_TOPIC:
                 raise
         except Unavailable as error:  # a node that is silent tells nothing about the releases
-            failure = error if node is None or error.detail else failure
+            if node is None or error.detail:
+                failure = error
     if failure is not None:
         raise failure
     return None

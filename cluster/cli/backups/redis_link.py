@@ -36,6 +36,8 @@ _FREE_TEXT: Final = re.compile(r"(username|password|client_name|ssl_\w+)=")
 """The parameters of a URL whose values may have an @."""
 
 Command: TypeAlias = Sequence[bytes]
+_DIGITS_MAX: Final = 20
+"""Digits of the largest number with 64 bits."""
 
 
 @attrs.frozen
@@ -78,9 +80,11 @@ def parse_url(text: str) -> RedisUrl:
     try:
         url = urlsplit(text)
         _check_quoting(url)
-        query, host = dict(parse_qsl(url.query)), url.hostname or ""
+        query = dict(parse_qsl(url.query))
+        host = url.hostname or ""
         host = f"[{host}]" if ":" in host else host
-        address = host_fixed_port(f"{host}:{PORT if url.port is None else url.port}")
+        port = PORT if url.port is None else url.port
+        address = host_fixed_port(f"{host}:{port}")
         number = query.get("db") or url.path.strip("/")
         database = int(number) if number else None
     except ValueError:
@@ -94,10 +98,11 @@ def parse_url(text: str) -> RedisUrl:
         user, password = "", user
     names = ("ssl_certfile", "ssl_keyfile", "ssl_ca_certs")
     tls = TlsFiles(*(with_home(query.get(name, "")) for name in names))
-    if tls.paths and not _SCHEMES[scheme]:
+    uses_tls = _SCHEMES[scheme]
+    if tls.paths and not uses_tls:
         raise ConfigError("import: certificates need TLS: begin the URL with rediss://")
     user = user or query.get("username", "")
-    return RedisUrl(address, database, user, password, tls if _SCHEMES[scheme] else None, query)
+    return RedisUrl(address, database, user, password, tls if uses_tls else None, query)
 
 
 def _check_quoting(url: SplitResult) -> None:
@@ -173,19 +178,22 @@ class RedisSource:
         return found if self._room >= 0 else TOO_LARGE
 
     async def _item(self, depth: int) -> Any:
+        """Read one value of RESP, which lies within `depth` arrays."""
         while (end := self._data.find(b"\r\n", self._at)) < 0:
             if len(self._data) - self._at > LINE_BYTES_MAX:
                 raise self._no_redis()
-            self._data, self._at = self._data[self._at :] + await self._receive(), 0
+            self._data = self._data[self._at :] + await self._receive()
+            self._at = 0
         kind, text = self._data[self._at : self._at + 1], self._data[self._at + 1 : end]
         self._at = end + 2
         if kind == b"+":
             return text
         if kind == b"-":
             return SourceRefusal(f"Redis answers {text.decode(errors='replace'):.200}")
-        if kind not in b":$*" or not text.removeprefix(b"-")[:20].isdigit() or depth > DEPTH_MAX:
+        is_number = text.removeprefix(b"-")[:_DIGITS_MAX].isdigit()
+        if kind not in b":$*" or not is_number or depth > DEPTH_MAX:
             raise self._no_redis()
-        number = int(text[:21])
+        number = int(text[: len(b"-") + _DIGITS_MAX])
         if kind == b":":
             return number
         if number < 0:
@@ -202,16 +210,20 @@ class RedisSource:
         return items
 
     async def _text(self, size: int) -> bytes:
+        """Read a bulk string; its bytes are discarded if the answer has become too large."""
         self._room -= size
-        pieces, left = [], size + 2
+        pieces = []
+        left = size + len(b"\r\n")
         while True:
             piece = self._data[self._at : self._at + left]
-            self._at, left = self._at + len(piece), left - len(piece)
+            self._at += len(piece)
+            left -= len(piece)
             if self._room >= 0:
                 pieces.append(piece)
             if not left:
                 return b"".join(pieces)[:size]
-            self._data, self._at = await self._receive(), 0
+            self._data = await self._receive()
+            self._at = 0
 
     async def _receive(self) -> bytes:
         with _failures(self._address):

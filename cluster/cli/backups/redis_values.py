@@ -23,17 +23,23 @@ def body_from(kind: bytes, value: Any) -> bytes:
 
 def piece_from(key: bytes, kind: bytes, value: Any, expiry_ms: int) -> KeyPiece:
     """Return a whole key for an ordered database."""
-    members, last_id = list[Member](), b""
+    members = list[Member]()
+    last_id = b""
     if kind == b"stream":
         stream = dict(_pairs(value))
         last_id = stream[b"last-generated-id"]
         members += ([entry_id, *words] for entry_id, words in stream[b"entries"])
         if stream[b"groups"] or last_id == b"0-0":
-            members += ([b"%d" % x if type(x) is int else x for x in row] for row in _notes(stream))
-    elif kind in {b"hash", b"zset"}:
-        members += (pair[::-1] if kind == b"zset" else pair for pair in _pairs(value))
+            for row in _notes(stream):
+                members.append([b"%d" % word if type(word) is int else word for word in row])
+    elif kind == b"hash":
+        members += _pairs(value)
+    elif kind == b"zset":
+        members += (pair[::-1] for pair in _pairs(value))  # the score comes first
+    elif kind == b"string":
+        members.append((value,))
     else:
-        members += zip([value] if kind == b"string" else value)
+        members += ((member,) for member in value)
     return KeyPiece(key, kind.decode(), members, len(members), 0, expiry_ms, last_id)
 
 

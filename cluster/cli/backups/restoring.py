@@ -74,7 +74,8 @@ async def read_set_aside(
     Raises:
         ConfigError: a directory has none or cannot be read, or they are of several clusters.
     """
-    journals, newest = list[SetAsideJournal](), dict[bytes, bytes]()
+    journals = list[SetAsideJournal]()
+    newest = dict[bytes, bytes]()
     for name in dict.fromkeys(directories):
         try:
             found = [await merge_journal(files, newest) for files in journals_in(Path(name))]
@@ -95,22 +96,26 @@ async def read_set_aside(
             "of one into another directory; python -m cluster.journal FILE names their cluster"
         )
     locks = [key for key, record in newest.items() if is_lock(key, record)]
-    unwanted = [k for k, each in newest.items() if is_tombstone(each) or not k.startswith(prefix)]
+    unwanted = [
+        key for key, record in newest.items() if is_tombstone(record) or not key.startswith(prefix)
+    ]
     reserved = {key: record for key, record in newest.items() if key.startswith(PREFIX)}
     values = {key: value_of(each) for key, each in reserved.items() if is_visible(each, wall_ms)}
-    wanted = [each for each in DATABASES if may_have(each, prefix)]
-    ordered = [part for each in wanted for part in _ordered_parts(each, values, prefix, wall_ms)]
+    databases = [each for each in DATABASES if may_have(each, prefix)]
+    ordered = [part for each in databases for part in _ordered_parts(each, values, prefix, wall_ms)]
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
-    left_out = sum(key.startswith(prefix) for key in locks)
-    return SetAsideRecords(journals, "".join(clusters), prefix, newest, left_out, ordered)
+    locks_left_out = sum(key.startswith(prefix) for key in locks)
+    return SetAsideRecords(journals, "".join(clusters), prefix, newest, locks_left_out, ordered)
 
 
 def _ordered_parts(
     database: int, values: Mapping[bytes, bytes], prefix: bytes, wall_ms: int
 ) -> Iterator[ExportPart]:
     """Yield the keys of a database as of its newest commit, up to the first page that is lost."""
-    cache, front, cursor = PageCache(), page_prefix(database), b""
+    cache = PageCache()
+    front = page_prefix(database)
+    cursor = b""
     keys = sorted(key for key in values if key.startswith(front))
     for page_id, parts in groupby(keys, lambda key: key[len(front) : -SIZE_BYTES]):
         with suppress(UnpackError):  # it lacks a part, and so counts as lost
@@ -135,13 +140,15 @@ def _ordered_parts(
 
 def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:
     """Divide keys with their records into parts of the size that an export has."""
-    part, size = ExportPart(), 0
+    part = ExportPart()
+    size = 0
     for key, record in records:
         part.keys.append(key)
         part.records.append(record)
         size += len(record)
         if len(part.keys) >= LISTED_KEYS_MAX or size >= PART_BYTES:
             yield part
-            part, size = ExportPart(), 0
+            part = ExportPart()
+            size = 0
     if part.keys:
         yield part

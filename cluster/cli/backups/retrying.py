@@ -21,25 +21,25 @@ class Retry(Protocol):
         """Return what the step returns."""
 
 
-def retrying(tell: Callable[[str], Any]) -> Retry:
+def retrying(warn: Callable[[str], Any]) -> Retry:
     """Return a function that repeats a failed step for up to `PATIENCE_S`.
 
     Args:
-        tell: called with a line about the first error of each step.
+        warn: called with a line about the first error of each step.
     """
 
     async def retry(step: Callable[[], Awaitable[T]]) -> T:
         give_up_at = trio.current_time() + PATIENCE_S
-        is_told = False
+        has_warned = False
         while True:
             try:
                 return await step()
             except (Draining, Overloaded, Timeout, Unavailable) as error:
                 if trio.current_time() >= give_up_at:
                     raise
-                if not is_told:
-                    tell(f"trying again: {_text(error)}")
-                    is_told = True
+                if not has_warned:
+                    warn(f"trying again: {_text(error)}")
+                    has_warned = True
             await trio.sleep(PAUSE_S)
 
     return retry

@@ -161,7 +161,7 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
         if shell.output.for_people and kind != LINES:
             raise ConfigError("export: a terminal cannot show this; name a FILE, or use a pipe")
         await _write_keys(shell, arguments, shell.output.data, kind, place := Place())
-        return _lacks(shell, lacking_databases(place.incomplete), "exported")
+        return _report_missing(shell, lacking_databases(place.incomplete), "exported")
     require_unix("export: a FILE", "in cmd.exe, use hypercache export - > FILE")
     if arguments.resume and kind != BINARY:
         raise ConfigError(f"export: --resume needs --format {BINARY}; begin a {kind} file again")
@@ -183,8 +183,8 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
                 partly.unlink()
             raise
         _keep_rights(shell, path, file)
-    _tell(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
-    return _lacks(shell, lacking_databases(place.incomplete), "exported")
+    _print_counts(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
+    return _report_missing(shell, lacking_databases(place.incomplete), "exported")
 
 
 def _keep_rights(shell: Shell, path: Path, file: IO[bytes]) -> None:
@@ -275,7 +275,8 @@ async def _write_keys(
     shell: Shell, arguments: argparse.Namespace, file: IO[bytes], kind: str, place: Place
 ) -> Exporter:
     async with _connected(shell) as cache:
-        store, writer = _store(shell, cache), ExportWriter(partial(write, file), kind, place.end)
+        store = _store(shell, cache)
+        writer = ExportWriter(partial(write, file), kind, place.end)
         exporter = Exporter(shell, cache.control, store, writer, place, arguments.prefix)
         with _progress(shell, "export") as show:
             await exporter.run(show, retrying(shell.output.remark))
@@ -322,7 +323,9 @@ async def _import_file(
     if ended is not None:
         return _stopped(shell, importer, ended, f"continue with --from-byte {importer.done.end}")
     code = _imported(shell, importer)
-    return _lacks(shell, importer.done.lacks(from_start=begin == first), "imported") or code
+    return (
+        _report_missing(shell, importer.done.lacks(from_start=begin == first), "imported") or code
+    )
 
 
 async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
@@ -392,7 +395,7 @@ def _stopped(shell: Shell, importer: Importer, ended: Exception | int, advice: s
 def _imported(shell: Shell, importer: Importer) -> int:
     """Print the counts of an import, and return its exit code."""
     done = importer.done
-    _tell(shell, done.counts())
+    _print_counts(shell, done.counts())
     return NOT_FOUND if done.too_large or done.refused or done.left_out else DONE
 
 
@@ -461,12 +464,13 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
             writer = ExportWriter(partial(write, file), format_of(name))
             counts = found.export(writer, wall_ms)
     counts["locks_left_out"] = found.locks
-    _tell(shell, counts, journals=[attrs.asdict(each) for each in found.journals])
+    _print_counts(shell, counts, journals=[attrs.asdict(each) for each in found.journals])
     is_whole = all(each.is_whole for each in found.journals)
     lacking = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
-    return _lacks(shell, lacking, "restored") or (
-        DONE if is_whole and not (counts.get("too_large") or counts.get("refused")) else NOT_FOUND
-    )
+    if lacking:
+        return _report_missing(shell, lacking, "restored")
+    has_rejected_keys = counts.get("too_large") or counts.get("refused")
+    return DONE if is_whole and not has_rejected_keys else NOT_FOUND
 
 
 async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
@@ -526,14 +530,14 @@ def _progress(shell: Shell, what: str) -> Iterator[Show]:
         yield show
 
 
-def _lacks(shell: Shell, lacking: str, done: str) -> int:
+def _report_missing(shell: Shell, lacking: str, done: str) -> int:
     """Say what is missing, if anything, and return the exit code."""
     if lacking:
         shell.output.remark(f"{lacking}; everything else is {done}")
     return NOT_FOUND if lacking else DONE
 
 
-def _tell(shell: Shell, counts: dict[str, int], **details: Any) -> None:
+def _print_counts(shell: Shell, counts: dict[str, int], **details: Any) -> None:
     """Print how many keys there were; JSON also gets the details."""
     if shell.output.as_json:
         shell.output.json(counts | details)

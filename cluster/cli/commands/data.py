@@ -318,7 +318,8 @@ def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
 
 async def _count_keys(cache: Any, prefix: bytes) -> tuple[int, dict[int, int]]:
     """Count the keys with a prefix: all of them, and those in each Redis database from 1 on."""
-    total, by_database = 0, Counter[int]()
+    total = 0
+    by_database = Counter[int]()
     async for key in cache.keys(prefix):
         total += 1
         found = OTHER_DATABASE.match(key)
@@ -362,7 +363,8 @@ async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
         item = split_pair(pair)
         if item is None:
             raise ConfigError(f"mset: {pair!r:.80} is no KEY=VALUE")
-        items[unquoted(item[0])] = _text(item[1])
+        key_text, value_text = item
+        items[unquoted(key_text)] = _text(value_text)
     async with shell.cache() as cache:
 
         async def put(keys: list[bytes]) -> None:

@@ -332,9 +332,19 @@ def start_line(node: NodeProcess, options: Sequence[str]) -> str:
 
 
 def _introduce(
-    local: LocalCluster, files: TlsFiles, kept: str | None, no_resp: str, no_ordered: str
+    local: LocalCluster, files: TlsFiles, data_dir: str | None, no_resp: str, no_ordered: str
 ) -> None:
-    first, program = local.nodes[0], _program()
+    """Print how to reach the cluster.
+
+    Args:
+        local: the cluster.
+        files: its certificates.
+        data_dir: where it keeps its data; None: in memory only.
+        no_resp: why there is no cache port for Redis; empty if there is one.
+        no_ordered: the same for the ordered port.
+    """
+    first = local.nodes[0]
+    program = _program()
     target = "" if first.ws == f"{HOST}:{BASE_PORT}" else f" --target {shlex.quote(first.ws)}"
     scheme = "https" if files.ca else "http"
     names = ", ".join(node.id for node in local.nodes)
@@ -343,6 +353,7 @@ def _introduce(
         target += f" --tls-ca {shlex.quote(files.ca)}"
     resp = no_resp or _for_redis([node.resp for node in local.nodes], files)
     ordered = no_ordered or _for_redis([node.resp_ordered for node in local.nodes], files)
+    about_data = f"; {data_dir} keeps its data." if data_dir else ", and its data with it."
     lines = [
         f"The cluster is ready: {names}. Talk to it from another terminal:",
         f"  {program} set{target} greeting hello",
@@ -352,8 +363,7 @@ def _introduce(
         f"Redis clients, ordered port (if in doubt, use this one): {ordered}",
         f"Redis clients, cache port (only for large caches): {resp}",
         f"Console, in a browser: {scheme}://{first.http}/",
-        f"Logs: {local.log_dir}. Ctrl-C ends it"
-        + (f"; {kept} keeps its data." if kept else ", and its data with it."),
+        f"Logs: {local.log_dir}. Ctrl-C ends it{about_data}",
         "",
     ]
     sys.stdout.write("\n".join(lines))

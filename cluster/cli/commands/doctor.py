@@ -74,7 +74,7 @@ def _show(shell: Shell, findings: Sequence[Finding], arguments: argparse.Namespa
     if shown:
         shell.output.table(
             ["", "finding", "seen", "what to do"],
-            [(it.word, it.headline, it.seen, it.advice or None) for it in shown],
+            [(each.word, each.headline, each.seen, each.advice or None) for each in shown],
         )
     if passed := len(findings) - len(shown):
         shell.output.line(f"ok: {passed} of {len(findings)} checks have passed; --all lists them")
@@ -134,30 +134,36 @@ async def take_survey(shell: Shell) -> Survey:
     While the members answer, late targets may answer, too.
     """
     targets = [SurveyedMember(each, each) for each in shell.options.targets]
-    question = Question(shell, targets, "members")
+    members_question = Question(shell, targets, "members")
     async with trio.open_nursery() as nursery:
-        nursery.start_soon(question.ask)
-        await question.wait_for_most()
-        early = question.answers()
-        asked = Question(shell, await members_of(shell, early), "status")
-        await asked.ask()
-    answers, statuses = question.all_answers(), asked.all_answers()
+        nursery.start_soon(members_question.ask)
+        await members_question.wait_for_most()
+        early = members_question.answers()
+        status_question = Question(shell, await members_of(shell, early), "status")
+        await status_question.ask()
+    answers = members_question.all_answers()
+    statuses = status_question.all_answers()
     if len(early) < len(answers):
         known = {each.member.id for each in statuses}
         late = [each for each in await members_of(shell, answers) if each.id not in known]
         statuses += await ask_all(shell, late, "status")
-    there = [each.member for each in statuses if each.body is not None]
-    members, rings, stats = [await ask_all(shell, there, x) for x in ("members", "ring", "stats")]
+    reachable = [each.member for each in statuses if each.body is not None]
+    members = await ask_all(shell, reachable, "members")
+    rings = await ask_all(shell, reachable, "ring")
+    stats = await ask_all(shell, reachable, "stats")
     holder = holder_of_ordered(statuses)
-    databases = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
+    databases = None
+    if holder:
+        (databases,) = await ask_all(shell, [holder], "databases", check=True)
     unreachable = [each for each in answers if each.body is None]
     samples = {
         each.member.id: [sample_of(row) for row in each.body["history"]["samples"]]
-        for each in await ask_all(shell, there, "report")
+        for each in await ask_all(shell, reachable, "report")
         if each.body is not None
     }
     partitions = None
     with_ring = [each.member for each in rings if each.body and each.body["digest"]]
     if with_ring and may_share_hosts(statuses):
-        partitions = (await ask_all(shell, with_ring[:1], "partitions"))[0].body
+        (answer,) = await ask_all(shell, with_ring[:1], "partitions")
+        partitions = answer.body
     return Survey(unreachable, statuses, members, rings, stats, databases, samples, partitions)

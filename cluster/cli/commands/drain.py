@@ -48,23 +48,23 @@ async def _drain(shell: Shell, arguments: argparse.Namespace) -> int:
     except Unavailable as error:
         if member.state == ALIVE or not _is_refused(error):
             raise
-        return _tell(shell, member, "had already stopped")
+        return _print_ended(shell, member, "had already stopped")
     await _begin(shell, member, is_forced=arguments.force)
     with trio.move_on_after(STOPPED_WITHIN_S):
         while await _runs(shell, member, boot):  # noqa: ASYNC110 - of another machine
             await trio.sleep(LOOK_S)
-        return _tell(shell, member, "has stopped")
+        return _print_ended(shell, member, "has stopped")
     raise Timeout(
         f"{member.id} is shutting down, but has not stopped within {STOPPED_WITHIN_S:g} s: "
         "see its log"
     )
 
 
-def _tell(shell: Shell, member: SurveyedMember, what: str) -> int:
+def _print_ended(shell: Shell, member: SurveyedMember, outcome: str) -> int:
     if shell.output.as_json:
         shell.output.json({"node": member.id, "ended": True})
     else:
-        shell.output.line(f"{member.id} {what}")
+        shell.output.line(f"{member.id} {outcome}")
     return DONE
 
 
@@ -91,18 +91,18 @@ async def _begin(shell: Shell, member: SurveyedMember, *, is_forced: bool) -> No
     Raises:
         Unavailable: the node is still needed, or is unreachable; the message says why.
     """
-    latest = trio.current_time() + shell.options.timeout_s
-    said = ""
+    deadline = trio.current_time() + shell.options.timeout_s
+    last_reason = ""
     while True:
         try:
             await ask_member(shell, member, "drain", force=is_forced)
         except Unavailable as error:
             is_in_vain = error.detail == FailureDetail.LASTING
-            if is_in_vain or _nobody_listens(error) or trio.current_time() + AGAIN_S > latest:
+            if is_in_vain or _nobody_listens(error) or trio.current_time() + AGAIN_S > deadline:
                 raise
-            if str(error) != said:
-                said = str(error)
-                shell.output.remark(f"waiting: {said}")
+            if str(error) != last_reason:
+                last_reason = str(error)
+                shell.output.remark(f"waiting: {last_reason}")
             await trio.sleep(AGAIN_S)
         else:
             return

@@ -29,17 +29,18 @@ READ_AT_ONCE: Final = 64
 
 async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
     """Run the command."""
-    wanted: dict[str, str] = bytes_argument("prefix", arguments.prefix)
+    filters: dict[str, str] = bytes_argument("prefix", arguments.prefix)
     if arguments.match:
-        wanted |= bytes_argument("match", os.fsencode(arguments.match))
+        filters |= bytes_argument("match", os.fsencode(arguments.match))
     ring = await find_ring(shell)
-    found, silent = _Found(shell, ring, arguments.limit), list[str]()
-    turns = deque((member, "") for member in await find_members(shell))
-    while turns and found.room:
-        member, cursor = turns.popleft()
+    found = _Found(shell, ring, arguments.limit)
+    silent = list[str]()
+    next_pages = deque((member, "") for member in await find_members(shell))
+    while next_pages and found.room:
+        member, cursor = next_pages.popleft()
         try:
             page = await ask_member(
-                shell, member, "keys", cursor=cursor, limit=LISTED_KEYS_MAX, **wanted
+                shell, member, "keys", cursor=cursor, limit=LISTED_KEYS_MAX, **filters
             )
         except (Unauthorized, Forbidden):
             raise
@@ -51,7 +52,7 @@ async def list_keys(shell: Shell, arguments: argparse.Namespace) -> int:
             continue
         await found.add(page, is_of_owner=member.is_owner)
         if page["cursor"] is not None:
-            turns.append((member, page["cursor"]))
+            next_pages.append((member, page["cursor"]))
     await found.read_doubtful()
     return _ended(shell, found, silent, replicas_per_key(ring))
 
@@ -67,7 +68,9 @@ def _ended(shell: Shell, found: "_Found", silent: list[str], replicas: int) -> i
         return UNAVAILABLE
     if len(silent) >= quorum(replicas):
         shell.output.remark("keys whose writes have reached only silent nodes are not listed")
-    return UNAVAILABLE if found.failure else DONE if found.keys else NOT_FOUND
+    if found.failure:
+        return UNAVAILABLE
+    return DONE if found.keys else NOT_FOUND
 
 
 class _Found:
@@ -79,7 +82,9 @@ class _Found:
     """
 
     def __init__(self, shell: Shell, ring: Mapping[str, Any], limit: int) -> None:
-        self._shell, self._ring, self._limit = shell, ring, limit
+        self._shell = shell
+        self._ring = ring
+        self._limit = limit
         self._doubtful = Counter[bytes]()
         """Keys that too few owners have listed so far, with the number of these."""
         self.keys: Final[dict[bytes, None]] = {}
@@ -92,12 +97,14 @@ class _Found:
 
     async def add(self, page: Mapping[str, Any], *, is_of_owner: bool) -> None:
         """Count the keys of a page. Replicas that are being moved or recovered prove nothing."""
-        epoch, majority = self._ring["epoch"], quorum(replicas_per_key(self._ring))
+        epoch = self._ring["epoch"]
+        majority = quorum(replicas_per_key(self._ring))
         is_moving = self._ring.get("change") or page.get("epoch", epoch) != epoch
-        counts = is_of_owner and not (is_moving or page.get("recovering"))
+        is_witness = is_of_owner and not (is_moving or page.get("recovering"))
+        votes = 1 if is_witness else 0
         for key in without_reserved([*map(bytes_of, page["keys"])], b""):  # 0.1.0 lists them
             if key not in self.keys:
-                self._doubtful[key] += counts
+                self._doubtful[key] += votes
                 if self._doubtful[key] >= majority:
                     self._print(key)
                     del self._doubtful[key]
@@ -106,7 +113,8 @@ class _Found:
 
     async def read_doubtful(self) -> None:
         """Print those doubtful keys that a read finds."""
-        left, self._doubtful = deque(self._doubtful), Counter()
+        left = deque(self._doubtful)
+        self._doubtful = Counter()
         if left and self.room and not self.failure:
             options = self._shell.options
             try:

@@ -66,16 +66,16 @@ def add_commands(commands: Commands) -> None:
 
 
 async def _plan(shell: Shell, arguments: argparse.Namespace) -> int:
-    wish = _wish(arguments)
+    request = _change_request(arguments)
     if arguments.commit:
         limit_s = max(DECIDE_S, shell.options.timeout_s)
-        made = await _when_possible(shell, "change", wish, limit_s, waits=arguments.wait)
+        made = await _when_possible(shell, "change", request, limit_s, waits=arguments.wait)
         if not shell.output.as_json:
             _show(shell, made)
         await follow(shell, made)
     else:
         limit_s = shell.options.timeout_s
-        made = await _when_possible(shell, "plan", wish, limit_s, waits=arguments.wait)
+        made = await _when_possible(shell, "plan", request, limit_s, waits=arguments.wait)
         if not shell.output.as_json:
             _show(shell, made)
             shell.output.remark("nothing has changed yet; begin the change with --commit")
@@ -91,19 +91,19 @@ async def _plan(shell: Shell, arguments: argparse.Namespace) -> int:
 
 
 async def _when_possible(
-    shell: Shell, topic: str, wish: Mapping[str, Any], timeout_s: float, *, waits: bool
+    shell: Shell, topic: str, request: Mapping[str, Any], timeout_s: float, *, waits: bool
 ) -> Any:
     """Return a node's answer to a request; if `waits`, repeat it while a node refuses for now."""
-    said = ""
+    last_reason = ""
     while True:
         try:
-            return await ask_any(shell, shell.options.targets, topic, wish, timeout_s)
+            return await ask_any(shell, shell.options.targets, topic, request, timeout_s)
         except Unavailable as refusal:
             if not waits or refusal.__cause__ is not None:  # no node has answered
                 raise
-            if str(refusal) != said:
-                said = str(refusal)
-                shell.output.remark(f"waiting: {said}")
+            if str(refusal) != last_reason:
+                last_reason = str(refusal)
+                shell.output.remark(f"waiting: {last_reason}")
         await trio.sleep(AGAIN_S)
 
 
@@ -117,25 +117,27 @@ async def _cancel(shell: Shell, _: argparse.Namespace) -> int:
     return DONE
 
 
-def _wish(arguments: argparse.Namespace) -> dict[str, Any]:
+def _change_request(arguments: argparse.Namespace) -> dict[str, Any]:
     """Return the arguments of the control topics; lists are sent as text.
 
     Raises:
         ConfigError: `--with` is missing, or does not fit this kind of change.
     """
     kind, nodes = arguments.kind, arguments.nodes
-    if (kind == "replace") != (arguments.successor is not None) or (
-        kind == "replace" and len(nodes) > 1
-    ):
+    is_replacement = kind == "replace"
+    has_successor = arguments.successor is not None
+    if is_replacement != has_successor or (is_replacement and len(nodes) > 1):
         raise ConfigError(
             "plan: one member is replaced by one node: hypercache plan replace OLD --with NEW"
         )
-    wish = {
-        "replace": {"replace": f"{nodes[0]}={arguments.successor}"},
-        "weight": {"weights": ",".join(nodes)},
-    }.get(kind, {kind: ",".join(nodes)})
-    accepted = {"accept_data_loss": arguments.accept_data_loss, "force": arguments.force}
-    return wish | {name: True for name, said in accepted.items() if said}
+    if is_replacement:
+        request = {"replace": f"{nodes[0]}={arguments.successor}"}
+    elif kind == "weight":
+        request = {"weights": ",".join(nodes)}
+    else:
+        request = {kind: ",".join(nodes)}
+    switches = {"accept_data_loss": arguments.accept_data_loss, "force": arguments.force}
+    return request | {name: True for name, is_set in switches.items() if is_set}
 
 
 def _show(shell: Shell, made: Mapping[str, Any]) -> None:

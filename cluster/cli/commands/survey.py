@@ -81,36 +81,17 @@ def add_commands(commands: Commands) -> None:
 async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
     answers = await ask_all(shell, await find_members(shell), "status")
     holder = holder_of_ordered(answers)
-    ordered = (await ask_all(shell, [holder], "databases", check=True))[0] if holder else None
+    ordered = None
+    if holder:
+        (ordered,) = await ask_all(shell, [holder], "databases", check=True)
     databases = ordered.body["databases"] if ordered and ordered.body else []
     if shell.output.as_json:
-        shell.output.json(
-            {
-                "nodes": [
-                    answer.body
-                    or {
-                        "node": answer.member.id,
-                        "error": answer.error,
-                        "seen_by_others": answer.member.state,
-                    }
-                    for answer in answers
-                ]
-            }
-            | ({"databases": databases} if databases else {})
-        )
+        report = {"nodes": [answer.body or _silent_node_json(answer) for answer in answers]}
+        if databases:
+            report["databases"] = databases
+        shell.output.json(report)
     else:
-        if shell.output.for_people:
-            has_disk = any((answer.body or {}).get("disk") for answer in answers)
-            columns = STATUS_COLUMNS if has_disk else STATUS_COLUMNS[:-1]
-            row_of = _row_for_people
-        else:
-            columns, row_of = PIPED_COLUMNS, _row_for_scripts
-        rows = [row_of(answer)[: len(columns)] for answer in answers]
-        shell.output.table(columns, [row + [None] * (len(columns) - len(row)) for row in rows])
-        for answer in answers:
-            body = answer.body or {}
-            for text in filter(None, (body.get("open"), *body.get("lenient", ()))):
-                shell.output.remark(f"{answer.member.id}: {text}")
+        _print_statuses(shell, answers)
         for row in databases:
             shell.output.remark(f"ordered {database_text(row)}")
     if ordered and ordered.error:
@@ -120,10 +101,36 @@ async def _status(shell: Shell, arguments: argparse.Namespace) -> int:
     return DONE if any(answer.body for answer in answers) else UNAVAILABLE
 
 
+def _silent_node_json(answer: Answer) -> dict[str, Any]:
+    return {"node": answer.member.id, "error": answer.error, "seen_by_others": answer.member.state}
+
+
+def _print_statuses(shell: Shell, answers: Sequence[Answer]) -> None:
+    """Print the table of the nodes, and their warnings about open access."""
+    if shell.output.for_people:
+        has_disk = any((answer.body or {}).get("disk") for answer in answers)
+        columns = STATUS_COLUMNS if has_disk else STATUS_COLUMNS[:-1]
+        row_of = _row_for_people
+    else:
+        columns = PIPED_COLUMNS
+        row_of = _row_for_scripts
+    rows = [row_of(answer)[: len(columns)] for answer in answers]
+    padded = [row + [None] * (len(columns) - len(row)) for row in rows]
+    shell.output.table(columns, padded)
+    for answer in answers:
+        body = answer.body or {}
+        warnings = (body.get("open"), *body.get("lenient", ()))
+        for text in filter(None, warnings):
+            shell.output.remark(f"{answer.member.id}: {text}")
+
+
 async def _remark_on_idle_nodes(shell: Shell, arguments: argparse.Namespace) -> None:
     """Print the doctor's finding if keys lack replicas while nodes own none."""
     situation = Situation.of(await take_survey(shell))
-    if situation.nodes and not (finding := check_ownership(situation)).ok:
+    if not situation.nodes:
+        return
+    finding = check_ownership(situation)
+    if not finding.ok:
         advice = advice_with_target(finding, arguments)
         shell.output.remark(f"WRONG: {finding.headline}: {finding.seen}; {advice}")
 
@@ -132,7 +139,8 @@ def _row_for_people(answer: Answer) -> list[Any]:
     body = answer.body
     if body is None:
         return _status_row(answer, ())
-    held, limit = size_text(memory_of(body)), body.get("memory_max")
+    held = size_text(memory_of(body))
+    limit = body.get("memory_max")
     memory = f"{held} of {size_text(limit)}" if limit else held
     return [*_status_row(answer, (body.get("keys"), memory)), _disk(body.get("disk"))]
 
@@ -141,7 +149,8 @@ def _disk(disk: Mapping[str, Any] | None) -> str | None:
     """Return the size of a journal, and what is wrong with its disk."""
     if disk is None:
         return None
-    size, behind_s = size_text(disk["bytes"]), disk["behind_s"]
+    size = size_text(disk["bytes"])
+    behind_s = disk["behind_s"]
     if disk["failure"]:
         return f"{size}, {disk['failure']}"
     return f"{size}, {behind_s:.0f}s behind" if behind_s > BEHIND_S else size
@@ -165,7 +174,8 @@ def _status_row(answer: Answer, amounts: Sequence[Any]) -> list[Any]:
     member, body = answer.member, answer.body
     if body is None:
         return [member.id, member.address, member.silence(answer.error)]
-    state, ring = _state(body), ring_text(body["ring"], 8)
+    state = _state(body)
+    ring = ring_text(body["ring"], digits=8)
     uptime = f"{body['uptime_s']:.0f}s"
     return [
         *(member.id, member.address, state, ring),
@@ -202,8 +212,10 @@ async def _ring(shell: Shell, arguments: argparse.Namespace) -> int:
             shell.output.line(void_text(each["id"]))
     if change := body.get("change"):
         done = 100 * (change["partitions"] - change["to_go"]) // max(1, change["partitions"])
-        waiting = waiting_line(change)
-        shell.output.line(f"changing: {change['text']}; {done} % done{waiting and '; '}{waiting}")
+        line = f"changing: {change['text']}; {done} % done"
+        if waiting := waiting_line(change):
+            line += f"; {waiting}"
+        shell.output.line(line)
     if "owners" in body:
         owners = ", ".join(body["owners"])
         shell.output.line(f"partition {body['partition']}: {owners}")

@@ -138,21 +138,23 @@ def _check(text: str) -> None:
 
 def _add(path: Path, entry: str) -> str:
     """Add an entry to the file; nodes that read it meanwhile see the old file or the new one."""
-    said = ""
+    notice = ""
     try:
         before = read_text("--file", str(path), FILE_BYTES_MAX) if path.exists() else ""
         if not before:
             secret = path.parent / SECRET_FILE
             if not secret.exists():
                 _write_new(secret, entropy(SECRET_BYTES).hex() + "\n")
-                said = f"{secret}: created, the secret of the nodes; copy both files to each node\n"
+                notice = (
+                    f"{secret}: created, the secret of the nodes; copy both files to each node\n"
+                )
             before = f'[peer]\nsecret_file = "{SECRET_FILE}"\n'
         text = f"{before.rstrip()}\n\n{entry}"
         _check(text)
         _replace(Path(os.path.realpath(path)), text)  # a link stays a link
     except OSError as error:
         raise ConfigError(f"token: cannot write {path}: {error.strerror}") from None
-    return f"{said}{path}: the token was added; running nodes reload the file themselves\n"
+    return f"{notice}{path}: the token was added; running nodes reload the file themselves\n"
 
 
 def _replace(path: Path, text: str) -> None:

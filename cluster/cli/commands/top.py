@@ -39,6 +39,8 @@ if IS_UNIX:
 
 QUIT: Final = ("q", "\x03", "\x04")
 """Keys that end it: also Ctrl-C and Ctrl-D, since the terminal passes them on."""
+_LOCAL_MODES: Final = 3
+"""The position of `lflag` in the attributes of a terminal."""
 
 
 def add_commands(commands: Commands) -> None:
@@ -201,15 +203,15 @@ def _single_keys() -> Iterator[None]:
     if sys.stdin is None or not sys.stdin.isatty():
         yield
         return
-    number = sys.stdin.fileno()
-    before = termios.tcgetattr(number)
+    descriptor = sys.stdin.fileno()
+    before = termios.tcgetattr(descriptor)
     changed: list[Any] = [*before]
-    changed[3] &= ~(termios.ICANON | termios.ECHO | termios.ISIG)
-    termios.tcsetattr(number, termios.TCSADRAIN, changed)
+    changed[_LOCAL_MODES] &= ~(termios.ICANON | termios.ECHO | termios.ISIG)
+    termios.tcsetattr(descriptor, termios.TCSADRAIN, changed)
     try:
         yield
     finally:
-        termios.tcsetattr(number, termios.TCSADRAIN, before)
+        termios.tcsetattr(descriptor, termios.TCSADRAIN, before)
 
 
 async def _pressed() -> AsyncIterator[str]:

@@ -217,7 +217,8 @@ def _ring_change(change: Mapping[str, Any] | None) -> str:
     """Return how far the current ring change is."""
     if change is None:
         return ""
-    done, partitions = change["partitions"] - change["to_go"], change["partitions"]
+    done = change["partitions"] - change["to_go"]
+    partitions = change["partitions"]
     text = readable(change["text"])
     progress = f"ring change: {text}, {done:,} of {partitions:,} replicas are complete"
     return "\n".join(filter(None, (progress, readable(waiting_line(change)))))
@@ -241,7 +242,11 @@ def _curves(history: Sequence[Mapping[str, Any]], now_ms: int, width: int) -> st
 
 
 def _bar(value: float | None, top: float) -> str:
-    return " " if value is None else BARS[round((len(BARS) - 1) * value / top) if top else 0]
+    """Return the character whose height shows a value on a scale up to `top`."""
+    if value is None:
+        return " "
+    height = round((len(BARS) - 1) * value / top) if top else 0
+    return BARS[height]
 
 
 def _node_cells(row: Mapping[str, Any]) -> list[str]:

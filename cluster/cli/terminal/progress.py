@@ -16,10 +16,10 @@ STEP_PERCENT: Final = 25
 
 
 @contextmanager
-def shown_progress(output: Printer, what: str) -> Iterator[Show]:
+def shown_progress(output: Printer, title: str) -> Iterator[Show]:
     """Show progress on standard error; a bar disappears at the end."""
     if not output.remarks.isatty():
-        yield _lines(output, what)
+        yield _lines(output, title)
         return
     from rich.console import Console  # noqa: PLC0415 - loads rich, for people only
     from rich.progress import (  # noqa: PLC0415
@@ -38,30 +38,31 @@ def shown_progress(output: Printer, what: str) -> Iterator[Show]:
     )
     console = Console(file=output.remarks)
     with Progress(*columns, console=console, transient=True) as bar:
-        task = bar.add_task(harmless(what), total=None)
-        told = ""
+        task = bar.add_task(harmless(title), total=None)
+        last_waiting = ""
 
         def show(total: int, to_go: int, waiting: str) -> None:
-            nonlocal told
+            nonlocal last_waiting
             bar.update(task, total=total, completed=total - to_go)
-            if waiting and waiting != told:  # above the bar
+            if waiting and waiting != last_waiting:  # above the bar
                 console.print(f"hypercache: {harmless(waiting)}", markup=False, highlight=False)
-            told = waiting
+            last_waiting = waiting
 
         yield show
 
 
-def _lines(output: Printer, what: str) -> Show:
-    told, told_waiting = 0, ""
+def _lines(output: Printer, title: str) -> Show:
+    """Return a function that prints progress as lines, for output that is no terminal."""
+    next_percent, last_waiting = 0, ""
 
     def show(total: int, to_go: int, waiting: str) -> None:
-        nonlocal told, told_waiting
+        nonlocal next_percent, last_waiting
         percent = 100 * (total - to_go) // max(1, total)
-        if percent >= told:
-            output.remark(f"{what}: {percent} %")
-            told = percent - percent % STEP_PERCENT + STEP_PERCENT
-        if waiting and waiting != told_waiting:
-            output.remark(f"{what}: {waiting}")
-        told_waiting = waiting
+        if percent >= next_percent:
+            output.remark(f"{title}: {percent} %")
+            next_percent = percent - percent % STEP_PERCENT + STEP_PERCENT
+        if waiting and waiting != last_waiting:
+            output.remark(f"{title}: {waiting}")
+        last_waiting = waiting
 
     return show
