@@ -225,25 +225,27 @@ def job_of(options: argparse.Namespace) -> Job:
         ValueError: options contradict each other; the message names them.
     """
     check_growth(options)
-    wanted = [name for name in _ALONE if getattr(options, name)]
+    modes = [name for name in _ALONE if getattr(options, name)]
     if options.overload is not None:
-        wanted = ["overload", *(name for name in wanted if name not in _WITH_OVERLOAD)]
+        modes = ["overload", *(name for name in modes if name not in _WITH_OVERLOAD)]
     elif options.slowdown:
         raise ValueError("--slowdown needs --overload")
-    if not wanted:
+    if not modes:
         return run, make_plan(options)
-    for name in (*wanted[1:], *_CONTEST):
+    mode, *other_modes = modes
+    for name in (*other_modes, *_CONTEST):
         if getattr(options, name):
-            raise ValueError(f"--{wanted[0]} does not go with --{name.replace('_', '-')}")
-    if wanted[0] in ("overload", "isolation"):
+            raise ValueError(f"--{mode} does not go with --{name.replace('_', '-')}")
+    if mode in ("overload", "isolation"):
         return overload_job_of(options)
     if options.growth:
         return growth_job_of(options)
-    return _job_alone(wanted[0], options)
+    return _job_alone(mode, options)
 
 
 def _job_alone(name: str, options: argparse.Namespace) -> Job:
-    both_s, log_dir = 2 * options.seconds, options.log_dir  # for two sides
+    both_s = 2 * options.seconds  # for the two sides of a comparison
+    log_dir = options.log_dir
     match name:
         case "resilience":
             parts = [part for part in PARTS if {part, EVERYTHING} & {*options.resilience}]
@@ -256,9 +258,12 @@ def _job_alone(name: str, options: argparse.Namespace) -> Job:
             plan = TlsPlan(seconds=both_s, value_bytes=options.value_size, log_dir=log_dir)
             return run_tls, plan
         case "disk":
-            records, size = options.disk, options.value_size
-            plan_ = DiskPlan(seconds=both_s, value_bytes=size, records=records, log_dir=log_dir)
-            return run_disk, plan_
+            return run_disk, DiskPlan(
+                seconds=both_s,
+                value_bytes=options.value_size,
+                records=options.disk,
+                log_dir=log_dir,
+            )
         case _:
             return run_compression, CompressionPlan(seconds=both_s, log_dir=log_dir)
 
@@ -297,7 +302,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     given = list(sys.argv[1:] if arguments is None else arguments)
     is_kpi = given[:1] == [KPI]
     parser = make_kpi_parser() if is_kpi else make_parser()
-    options = parser.parse_args(given[is_kpi:])
+    options = parser.parse_args(given[1:] if is_kpi else given)
     try:
         job = kpi_job_of(options) if is_kpi else job_of(options)
     except ValueError as error:
@@ -332,7 +337,9 @@ def _exit_code(findings: Findings) -> int:
     return 0 if findings.is_complete else EXIT_INCOMPLETE
 
 
-def _measure(do: Callable[..., Awaitable[Results | Findings]], plan: Any) -> Results | Findings:
+def _measure(
+    run_plan: Callable[..., Awaitable[Results | Findings]], plan: Any
+) -> Results | Findings:
     """Run the plan with a progress bar on standard error, which disappears at the end."""
     columns = (TextColumn("{task.description}"), BarColumn(), TimeElapsedColumn())
     console = Console(stderr=True)
@@ -340,10 +347,10 @@ def _measure(do: Callable[..., Awaitable[Results | Findings]], plan: Any) -> Res
         task = bar.add_task("starting", total=plan.steps)
         done = itertools.count()
 
-        def begin(what: str) -> None:
-            bar.update(task, description=what, completed=next(done))
+        def begin(description: str) -> None:
+            bar.update(task, description=description, completed=next(done))
 
-        return trio.run(do, plan, begin)
+        return trio.run(run_plan, plan, begin)
 
 
 def _fail(failure: BaseException) -> int:
@@ -355,18 +362,24 @@ def _fail(failure: BaseException) -> int:
 
 
 def _cells(options: argparse.Namespace) -> list[Measurement]:
-    picked = options.workload or options.in_flight or options.batch
-    if options.memory and not picked:
+    """Return the measurements of single calls, and then those of batches."""
+    has_sizes = options.in_flight or options.batch
+    if options.memory and not (options.workload or has_sizes):
         return []
-    kinds = [Access(name) for name in options.workload or [kind.value for kind in Access]]
-    singles = options.in_flight or (() if options.batch else IN_FLIGHT)
-    batches = options.batch or (() if options.in_flight else BATCHES)
-    return [
-        *(Measurement(kind, in_flight, 0) for kind in kinds for in_flight in singles),
-        *(
-            Measurement(kind, 1, batch)
-            for kind in kinds
-            for batch in batches
-            if kind is not Access.MIXED
-        ),
+    kinds = [Access(name) for name in options.workload] if options.workload else list(Access)
+    if has_sizes:
+        calls_in_flight = options.in_flight or ()
+        batch_sizes = options.batch or ()
+    else:
+        calls_in_flight = IN_FLIGHT
+        batch_sizes = BATCHES
+    singles = [
+        Measurement(kind, in_flight, batch=0) for kind in kinds for in_flight in calls_in_flight
     ]
+    batches = [
+        Measurement(kind, in_flight=1, batch=size)
+        for kind in kinds
+        for size in batch_sizes
+        if kind is not Access.MIXED
+    ]
+    return singles + batches

@@ -23,12 +23,12 @@ class Parser(argparse.ArgumentParser):
         self.exit(EXIT_USAGE, f"{self.prog}: {message}\n")
 
 
-def whole(least: int, most: int, text: str) -> int:
+def whole(minimum: int, maximum: int, text: str) -> int:
     """Parse a whole number within these limits."""
-    number = int(text) if text.isascii() and text.isdigit() else -1
-    if not least <= number <= most:
-        raise argparse.ArgumentTypeError(f"{text!r} is no whole number of {least} to {most:,}")
-    return number
+    is_number = text.isascii() and text.isdigit()
+    if not (is_number and minimum <= int(text) <= maximum):
+        raise argparse.ArgumentTypeError(f"{text!r} is no whole number of {minimum} to {maximum:,}")
+    return int(text)
 
 
 def sizes(text: str) -> tuple[int, ...]:

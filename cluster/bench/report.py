@@ -39,9 +39,9 @@ def print_findings(results: Findings, console: Console) -> None:
     table.columns[0].no_wrap = False  # a sentence each
     for each in results.figures:
         verdict = "left out" if each.value is None else VERDICTS[each.met]
-        shown = f"{{:,.4g}} {each.unit}".rstrip()
-        least = "at least " if each.is_least else ""
-        amounts = (_number(each.value, shown), _number(each.bound, least + shown))
+        template = f"{{:,.4g}} {each.unit}".rstrip()
+        bound_prefix = "at least " if each.is_least else ""
+        amounts = (_number(each.value, template), _number(each.bound, bound_prefix + template))
         table.add_row(each.name, *amounts, verdict)
     console.print(table)
     for each in results.figures:
@@ -125,10 +125,11 @@ def _pauses(pauses: Pauses) -> str:
         "one step, CPU time": pauses.step_cpu_s,
         "garbage collection": pauses.collection_s,
     }
-    return ", ".join(
-        f"{name} {DASH if seconds is None else f'{seconds * 1000:.1f} ms'}"
-        for name, seconds in parts.items()
-    )
+    texts = []
+    for name, seconds in parts.items():
+        length = DASH if seconds is None else f"{seconds * 1000:.1f} ms"
+        texts.append(f"{name} {length}")
+    return ", ".join(texts)
 
 
 def _targets(results: Results) -> Table:

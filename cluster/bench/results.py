@@ -181,7 +181,9 @@ def _quotient(product: Figures | None, bare: Figures | None, figure: str) -> flo
 
 
 def _cell_json(result: CellResult) -> dict[str, Any]:
-    cell, product, bare = result.cell, result.product_figures, result.bare_figures
+    cell = result.cell
+    product = result.product_figures
+    bare = result.bare_figures
     ratios = {field.name: result.ratio(field.name) for field in attrs.fields(Figures)}
     return {
         "workload": cell.kind.value,

@@ -52,7 +52,7 @@ class BareNode:
         self._reads: dict[int, tuple[BareOutbox, list[list[Any]], list[bytes | None]]] = {}
         self._rounds = 0
         self._clock = BOOT
-        self._turn = 0
+        self._read_peer = 0
 
     # ------------------------------------------------------------------ client side
 
@@ -98,10 +98,10 @@ class BareNode:
         versions = [record[:STAMP_BYTES] if record else b"" for record in records]
         self._rounds = round_id = self._rounds + 1
         self._reads[round_id] = (outbox, requests, records)
-        self._turn = (self._turn + 1) % len(self.peers)
+        self._read_peer = (self._read_peer + 1) % len(self.peers)
         ids = [request[1] for request in requests]
         message = [Tag.REPLICA_READ, round_id, requests[0][3], keys, versions, ids]
-        self.peers[self._turn].put(message)
+        self.peers[self._read_peer].put(message)
 
     # ------------------------------------------------------------------ peer side
 
@@ -129,17 +129,19 @@ class BareNode:
     def _answer(self, message: list[Any]) -> list[Any]:
         _, round_id, _, keys, versions, _ = message
         records = list(map(self.table.get, keys))
-        mine = [record[:STAMP_BYTES] if record else b"" for record in records]
+        own_versions = [record[:STAMP_BYTES] if record else b"" for record in records]
         indices: list[int] = []
-        if mine != versions:
-            indices = [index for index, version in enumerate(versions) if version != mine[index]]
+        if own_versions != versions:
+            indices = [
+                index for index, version in enumerate(versions) if version != own_versions[index]
+            ]
         differing = [records[index] for index in indices]
         return [Tag.REPLICA_VALUES, round_id, BOOT, len(keys), indices, differing]
 
     def _on_values(self, message: list[Any]) -> None:
-        _, round_id, _, _, indices, theirs = message
+        _, round_id, _, _, indices, peer_records = message
         outbox, requests, records = self._reads.pop(round_id)
-        for index, record in zip(indices, theirs, strict=True):
+        for index, record in zip(indices, peer_records, strict=True):
             records[index] = max(records[index] or b"", record or b"") or None
         if len(requests) == 1:
             outbox.put([Tag.VALUES, requests[0][1], records, [], 2, 2])

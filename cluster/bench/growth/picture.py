@@ -34,9 +34,9 @@ def draw(curves: Sequence[Curve]) -> str:
         for load in LOADS
     }
     charts[IDLE_TITLE] = {name: ratios.get((IDLE, name), {}) for name in COLOURS}
-    axes = _Axes(
-        [*curves[0].values], [ratio for each in ratios.values() for ratio in each.values()]
-    )
+    sizes = list(curves[0].values)
+    all_ratios = [ratio for by_size in ratios.values() for ratio in by_size.values()]
+    axes = _Axes(sizes, all_ratios)
     cells = [axes.chart(title, lines) for title, lines in charts.items()]
     cells.append(_legend(axes.sizes[0], has_redis=(IDLE, REDIS) in ratios))
     width, height = COLUMNS * CELL_WIDTH, math.ceil(len(cells) / COLUMNS) * CELL_HEIGHT
@@ -88,12 +88,15 @@ class _Axes:
             parts.append(svg_line([(LEFT, self._y(1)), (right, self._y(self._growth))], DIAGONAL))
         for name, ratios in reversed([*lines.items()]):
             points = [(self._x(size), self._y(ratio)) for size, ratio in ratios.items()]
-            parts += _curve(points, name) if points else []
+            if points:
+                parts += _curve(points, name)
         return parts
 
 
 def _legend(base: int, *, has_redis: bool) -> list[str]:
     left = LEFT - 24
+    line_end = left + 26
+    label_x = left + 36
     parts = [
         svg_text(left, TOP - 16, "CPU of all nodes for a key,", TEXT),
         svg_text(left, TOP, "or of one idle node,", TEXT),
@@ -101,16 +104,14 @@ def _legend(base: int, *, has_redis: bool) -> list[str]:
     ]
     y = TOP + 44
     for name in COLOURS if has_redis else [OURS]:
-        parts += [
-            *_curve([(left, y), (left + 26, y)], name),
-            svg_text(left + 36, y + 4, name, TEXT),
-        ]
+        parts += _curve([(left, y), (line_end, y)], name)
+        parts.append(svg_text(label_x, y + 4, name, TEXT))
         y += 24
     return [
         *parts,
-        svg_line([(left, y), (left + 26, y)], DIAGONAL),
-        svg_text(left + 36, y + 4, "below this line, more", TEXT),
-        svg_text(left + 36, y + 20, "nodes serve more keys", TEXT),
+        svg_line([(left, y), (line_end, y)], DIAGONAL),
+        svg_text(label_x, y + 4, "below this line, more", TEXT),
+        svg_text(label_x, y + 20, "nodes serve more keys", TEXT),
     ]
 
 

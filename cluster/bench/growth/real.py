@@ -113,41 +113,44 @@ async def run_growth(plan: GrowthPlan, begin: Begin) -> Findings:
     setup = {"seconds": plan.seconds, "keys": KEYS, "value_bytes": VALUE_BYTES} | machine()
     async with AsyncExitStack() as stack:
         clusters: dict[int, LocalCluster] = {}
-        theirs: dict[int, tuple[RedisPipelines, list[int]]] = {}
+        redis_clients: dict[int, RedisPipelines] = {}
+        redis_pids: dict[int, list[int]] = {}
         for size in plan.sizes:
             begin(f"starting {size} nodes")
             if plan.redis_server:
                 starting = launch_redis_cluster(plan.redis_server, size)
-                theirs[size] = await stack.enter_async_context(starting)
-                await fill(theirs[size][0], data)
+                redis_clients[size], redis_pids[size] = await stack.enter_async_context(starting)
+                await fill(redis_clients[size], data)
             clusters[size] = await stack.enter_async_context(_launch(plan, size, data))
         begin("idle")
         pids = {
             OURS: {size: each.pids for size, each in clusters.items()},
-            REDIS: {size: each for size, (_, each) in theirs.items()},
+            REDIS: redis_pids,
         }
         curves = await _idle(plan.idle_s, pids)
-        ours = {
+        clients = {
             size: await stack.enter_async_context(_connect(clusters[size])) for size in clusters
         }
+        slice_s = plan.seconds / SLICES
+        redis_slice_s = slice_s * REDIS_SHARE
         for load in LOADS:
             begin(load.name)
-            sums = {size: _Sum() for size in ours}
-            others = {size: _Sum() for size in theirs if load.is_redis}
+            sums = {size: _Sum() for size in clients}
+            redis_sums = {size: _Sum() for size in redis_clients if load.is_redis}
             for _ in range(SLICES):
                 for size, sum_ in sums.items():
-                    await ours[size].slice(load, data, plan.seconds / SLICES, sum_)
-                for size, sum_ in others.items():
+                    await clients[size].slice(load, data, slice_s, sum_)
+                for size, sum_ in redis_sums.items():
                     await _slice(
-                        *theirs[size], load, data, plan.seconds / SLICES * REDIS_SHARE, sum_
+                        redis_clients[size], redis_pids[size], load, data, redis_slice_s, sum_
                     )
-            curves += _curves(load, sums, others)
-        if theirs:
-            setup["redis"] = await _version(theirs[plan.sizes[0]][0])
+            curves += _curves(load, sums, redis_sums)
+        if redis_clients:
+            setup["redis"] = await _version(redis_clients[plan.sizes[0]])
     return Findings(TITLE, setup, bounds(curves), sorted(curves, key=_place))
 
 
-class _Ours:
+class _MeasuredCluster:
     """One cluster of our nodes, with a client of each protocol."""
 
     def __init__(self, cluster: LocalCluster, cache: Cache, redis: RedisPipelines) -> None:
@@ -159,13 +162,14 @@ class _Ours:
 
     async def lap(self) -> tuple[float, float]:
         """Return the frames that all nodes have received since the last call, and the seconds."""
-        nodes, began_s = self._cluster.nodes, trio.current_time()
+        nodes = self._cluster.nodes
+        began_s = trio.current_time()
         metrics = [await read_metrics(self._cache, node.id) for node in nodes]
-        frames, read_s = self._frames, self._read_s
+        frames_before, last_read_s = self._frames, self._read_s
         self._frames = sum(map(received_but_heartbeats, metrics))
         self._read_s = (began_s + trio.current_time()) / 2
-        asked = len(nodes)  # for their metrics
-        return self._frames - frames - asked, self._read_s - read_s
+        metric_requests = len(nodes)
+        return self._frames - frames_before - metric_requests, self._read_s - last_read_s
 
     async def slice(self, load: LoadKind, data: Data, seconds: float, sum_: _Sum) -> None:
         """Run a load after a pause that is at least as long, and add what it has cost."""
@@ -188,14 +192,14 @@ async def _launch(plan: GrowthPlan, size: int, data: Data) -> AsyncIterator[Loca
 
 
 @asynccontextmanager
-async def _connect(cluster: LocalCluster) -> AsyncIterator[_Ours]:
+async def _connect(cluster: LocalCluster) -> AsyncIterator[_MeasuredCluster]:
     async with (
         connect(*cluster.addresses, timeout=TIMEOUT_S) as cache,
         connect_redis([cluster.nodes[0].resp]) as redis,
     ):
-        ours = _Ours(cluster, cache, redis)
-        await ours.lap()
-        yield ours
+        client = _MeasuredCluster(cluster, cache, redis)
+        await client.lap()
+        yield client
 
 
 async def _idle(seconds: float, pids: dict[str, dict[int, list[int]]]) -> list[Curve]:
@@ -224,15 +228,15 @@ async def _slice(
     return (counts.operations + counts.warm_operations) / (load.cell.batch or 1)
 
 
-def _curves(load: LoadKind, ours: dict[int, _Sum], theirs: dict[int, _Sum]) -> list[Curve]:
-    cpu_us = {size: each.cpu_us for size, each in ours.items()}
+def _curves(load: LoadKind, sums: dict[int, _Sum], redis_sums: dict[int, _Sum]) -> list[Curve]:
+    cpu_us = {size: each.cpu_us for size, each in sums.items()}
     curves = [
         Curve(CPU, load.name, cpu_us, is_relative=True),
-        Curve(FRAMES, load.name, {size: median(each.frames) for size, each in ours.items()}),
+        Curve(FRAMES, load.name, {size: median(each.frames) for size, each in sums.items()}),
         served(load.name, cpu_us),
     ]
-    if theirs:
-        cpu_us = {size: each.cpu_us for size, each in theirs.items()}
+    if redis_sums:
+        cpu_us = {size: each.cpu_us for size, each in redis_sums.items()}
         curves.append(Curve(CPU, load.in_redis_cluster, cpu_us, is_relative=True))
     return curves
 
@@ -243,4 +247,6 @@ def _place(curve: Curve) -> int:
 
 async def _version(client: RedisPipelines) -> str:
     [info] = await client.ask({0: [("INFO", "server")]})
-    return str(info.partition(b"redis_version:")[2].split()[0].decode())
+    _, _, after_label = info.partition(b"redis_version:")
+    version = after_label.split()[0]
+    return str(version.decode())

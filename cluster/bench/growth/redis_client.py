@@ -85,7 +85,8 @@ class RedisPipelines:
         raise LoadError(f"the Redis load got no answer within {TIMEOUT_S:g} s")
 
     async def _receive(self, server: int, count: int) -> list[Any]:
-        reader, answers = self._readers[server], list[Any]()
+        reader = self._readers[server]
+        answers = list[Any]()
         while len(answers) < count:
             answer = reader.gets()
             if isinstance(answer, Exception):

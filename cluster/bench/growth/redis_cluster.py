@@ -37,7 +37,7 @@ async def launch_redis_cluster(
             for port, bus_port in zip(ports, bus_ports, strict=True)
         ]
         client = await stack.enter_async_context(connect_redis([f"{HOST}:{p}" for p in ports]))
-        await _found(client, ports, bus_ports)
+        await _form_cluster(client, ports, bus_ports)
         yield client, [process.pid for process in processes]
 
 
@@ -66,10 +66,10 @@ async def _server(
     tell_guard(f"+{process.pid}")
     try:
         deadline_s = trio.current_time() + READY_S
-        while "Ready to accept" not in (said := log_path.read_text(errors="replace")):
+        while "Ready to accept" not in (logged := log_path.read_text(errors="replace")):
             if process.poll() is not None or trio.current_time() > deadline_s:
-                last = said.strip().rpartition("\n")[2]
-                raise LaunchError(f"{program} did not start; its last line: {last or 'none'}")
+                last_line = logged.strip().rpartition("\n")[2]
+                raise LaunchError(f"{program} did not start; its last line: {last_line or 'none'}")
             await trio.sleep(POLL_S / 10)
         yield process
     finally:
@@ -79,7 +79,9 @@ async def _server(
         tell_guard(f"-{process.pid}")
 
 
-async def _found(client: RedisPipelines, ports: Sequence[int], bus_ports: Sequence[int]) -> None:
+async def _form_cluster(
+    client: RedisPipelines, ports: Sequence[int], bus_ports: Sequence[int]
+) -> None:
     """Share the slots equally, let the servers meet, and wait until each knows all slots."""
     pipelines: dict[int, list[Command]] = {}
     for server in range(len(ports)):

@@ -215,7 +215,8 @@ class _Simulation:
 
     async def join(self) -> None:
         """Start the last node, and wait until it owns its share."""
-        began_s, began_cpu_s = trio.current_time(), time.process_time()
+        began_s = trio.current_time()
+        began_cpu_s = time.process_time()
         with self._counting(is_decoded=False) as received:
             await self._join()
         cpu_s = time.process_time() - began_cpu_s
@@ -265,13 +266,16 @@ class _Simulation:
         environment = self._environment(f"client-{is_direct}")
         async with connect(f"n1:{PORT}", environment=environment, direct=is_direct) as cache:
             for load in CALL_LOADS:
-                call, counts = call_of(cache, data, load.cell), []
-                for turn in range(CALLS):  # the first ones open connections
+                call = call_of(cache, data, load.cell)
+                counts = []
+                for number in range(CALLS):  # the first ones open connections
                     with self._counting(is_decoded=True) as received:
-                        await call(turn)
+                        await call(number)
                         await trio.sleep(AFTER_S)
                     by_types = received.types.items()
-                    counts.append(sum(n for types, n in by_types if types - self._idle_types))
+                    counts.append(
+                        sum(frames for types, frames in by_types if types - self._idle_types)
+                    )
                 name = f"{load.name}, {WAYS[is_direct]}"
                 self.rows.append((FRAMES, name, statistics.median(counts)))
 

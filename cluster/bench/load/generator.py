@@ -77,10 +77,10 @@ class Generator:
         Raises:
             LoadError: an operation failed.
         """
-        what = {"kind": cell.kind.value, "in_flight": cell.in_flight, "batch": cell.batch}
-        how_long = {"warm_s": warm_s, "seconds": seconds}
+        workload = {"kind": cell.kind.value, "in_flight": cell.in_flight, "batch": cell.batch}
+        durations = {"warm_s": warm_s, "seconds": seconds}
         return SliceCounts(
-            **await self._ask({"do": "measure", **attrs.asdict(shape), **what, **how_long})
+            **await self._ask({"do": "measure", **attrs.asdict(shape), **workload, **durations})
         )
 
     async def connected(self) -> None:

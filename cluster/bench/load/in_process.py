@@ -54,12 +54,13 @@ async def connect_in_process(timeout_s: float) -> AsyncIterator[Cache]:
             _AtOnce(nursery), random_stream(0, "network"), latency_s=NO_LATENCY_S
         )
         names = [f"i{number}" for number in range(1, NODES + 1)]
+        addresses = [f"{name}:{PORT}" for name in names]
         nodes = [
             Node(
                 Config(
                     node_id=name,
                     bind=f"{name}:{PORT}",
-                    seeds=() if name == names[0] else (f"{names[0]}:{PORT}",),
+                    seeds=() if name == names[0] else (addresses[0],),
                     bootstrap_expect=NODES,
                     http=None,
                 ),
@@ -73,9 +74,8 @@ async def connect_in_process(timeout_s: float) -> AsyncIterator[Cache]:
             for node in nodes:
                 await node.serving.wait()
         leave_alone()  # as a node process does
-        world = RealEnvironment(None, network.transport("client"))
-        seeds = [f"{name}:{PORT}" for name in names]
-        async with connect(*seeds, timeout=timeout_s, environment=world) as cache:
+        environment = RealEnvironment(None, network.transport("client"))
+        async with connect(*addresses, timeout=timeout_s, environment=environment) as cache:
             yield cache
         nursery.cancel_scope.cancel()
 

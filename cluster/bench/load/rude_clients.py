@@ -78,7 +78,8 @@ def frames() -> list[bytes]:
 
     Deadlines are sent as remaining time, so the frames stay valid.
     """
-    codec, numbers = Codec(), itertools.count(1)
+    codec = Codec()
+    numbers = itertools.count(1)
     return [
         codec.encode(
             NOBODY,

@@ -125,7 +125,8 @@ async def measure(
     call = call_of(store, data, cell)
     keys_per_call = cell.batch or 1
     warm_calls = len(await _run(call, cell.in_flight, warm_s))
-    client_cpu_s, node_cpu_s = own_cpu_seconds(), cpu_seconds(pids)
+    client_cpu_s = own_cpu_seconds()
+    node_cpu_s = cpu_seconds(pids)
     start_ns = time.perf_counter_ns()
     latencies_us = await _run(call, cell.in_flight, seconds)
     elapsed_s = (time.perf_counter_ns() - start_ns) / NANOSECONDS
@@ -184,14 +185,15 @@ def call_of(store: Store, data: Data, cell: Measurement) -> Callable[[int], Awai
 def _single_calls(
     store: Store, data: Data
 ) -> tuple[Callable[[int], Awaitable[Any]], Callable[[int], Awaitable[Any]]]:
-    keys, values = [key for each in data.passes for key in each], data.values
+    keys = [key for each in data.passes for key in each]
+    values = data.values
     key_count, value_count = len(keys), len(values)
 
-    def write(turn: int) -> Awaitable[Any]:
-        return store.set(keys[turn % key_count], values[turn % value_count])
+    def write(number: int) -> Awaitable[Any]:
+        return store.set(keys[number % key_count], values[number % value_count])
 
-    def read(turn: int) -> Awaitable[Any]:
-        return store.get(keys[turn % key_count])
+    def read(number: int) -> Awaitable[Any]:
+        return store.get(keys[number % key_count])
 
     return write, read
 

@@ -68,9 +68,17 @@ class ContestPlan:
     @property
     def steps(self) -> int:
         """Steps that a progress bar counts."""
-        sides = int(self.product) + int(self.bare)
-        idle = int(self.product and not self.targets)
-        return len(self.cells) * SLICES * sides + sides + idle + bool(self.memory_records)
+        steps_per_side = 1 + len(self.cells) * SLICES
+        steps = 0
+        if self.product:
+            steps += steps_per_side
+        if self.bare:
+            steps += steps_per_side
+        if self.product and not self.targets:
+            steps += 1  # the idle nodes
+        if self.memory_records:
+            steps += 1
+        return steps
 
 
 @attrs.frozen

@@ -94,29 +94,30 @@ async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin
     data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
     for side in sides:
         await fill(side.cache, data)
-    before = await _all_metrics(sides[1])
+    _, disk_side = sides
+    before = await _all_metrics(disk_side)
     begin("writes, without disks and with them")
-    plain, kept = await alternate(sides, data, PARALLEL, plan.seconds, SLICES)
+    in_memory, on_disk = await alternate(sides, data, PARALLEL, plan.seconds, SLICES)
     figures = [
         Figure(
             name=f"{PARALLEL.title}: throughput with disks by without",
-            value=kept.operations_per_s / plain.operations_per_s,
+            value=on_disk.operations_per_s / in_memory.operations_per_s,
             bound=THROUGHPUT_RATIO_MIN,
             is_least=True,
-            note=f"{kept.operations_per_s:,.0f} by {plain.operations_per_s:,.0f} a second",
+            note=f"{on_disk.operations_per_s:,.0f} by {in_memory.operations_per_s:,.0f} a second",
         )
     ]
     begin("one write after the other")
-    plain, kept = await alternate(sides, data, SEQUENTIAL, plan.seconds, SLICES)
+    in_memory, on_disk = await alternate(sides, data, SEQUENTIAL, plan.seconds, SLICES)
     figures.append(
         Figure(
             name=f"{SEQUENTIAL.title}: p50 with disks by without",
-            value=kept.p50_ms / plain.p50_ms,
+            value=on_disk.p50_ms / in_memory.p50_ms,
             bound=P50_RATIO_MAX,
-            note=f"{kept.p50_ms:.2f} by {plain.p50_ms:.2f} ms",
+            note=f"{on_disk.p50_ms:.2f} by {in_memory.p50_ms:.2f} ms",
         )
     )
-    after = await _all_metrics(sides[1])
+    after = await _all_metrics(disk_side)
     pauses = [pauses_of(before[node], after[node]) for node in after]
     figures.append(
         Figure(

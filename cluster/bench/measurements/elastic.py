@@ -211,59 +211,61 @@ async def measure_change(
     async with load.running():
         members = await until_stable(stage, 0)
         remaining = [each for each in stage.cluster.nodes if each.id in members and each.id != node]
-        calm_s = trio.current_time()
+        calm_start_s = trio.current_time()
         with trio.move_on_after(plan.calm_s):
             await until_stable(stage, NEVER)  # poll the nodes as often as during the change
         calm_end_s = trio.current_time()
         before = await stage.metrics(remaining)
         began_cpu_s = cpu_seconds(stage.cluster.pids)
         asked_s = trio.current_time()
-        made = await begin_change(stage, kind, node)
-        members = await until_stable(stage, made["epoch"])
+        change = await begin_change(stage, kind, node)
+        members = await until_stable(stage, change["epoch"])
         took_s = trio.current_time() - asked_s
         cpu_s = cpu_seconds(stage.cluster.pids) - began_cpu_s
         await trio.sleep(TAIL_S)
         end_s = trio.current_time()
         after = await stage.metrics(each for each in stage.cluster.nodes if each.id in members)
         step = await longest_step(stage, before)
-    check_calm(stage, calm_s, calm_end_s)
-    lost, back = await records.read()
-    calm_ms = p95_ms(load.between(calm_s, calm_end_s))
-    done = load.between(asked_s, end_s)
-    failed = failures(done)
-    title, yields = f"{node} {kind}s", EAGER[-1] not in plan.node_options
-    if not yields:
+    check_calm(stage, calm_start_s, calm_end_s)
+    lost, resurrected = await records.read()
+    calm_ms = p95_ms(load.between(calm_start_s, calm_end_s))
+    requests = load.between(asked_s, end_s)
+    failed = failures(requests)
+    title = f"{node} {kind}s"
+    is_throttled = EAGER[-1] not in plan.node_options
+    if not is_throttled:
         title += " at full speed"
         step = attrs.evolve(step, bound=None)
-    keys, moved = (_grown(before, after, name) for name in (MOVED_KEYS, MOVED_BYTES))
-    least = made["bytes"] * made["moves_least"] / made["moves"]
+    moved_keys = _grown(before, after, MOVED_KEYS)
+    moved_bytes = _grown(before, after, MOVED_BYTES)
+    least_bytes = change["bytes"] * change["moves_least"] / change["moves"]
     figures = [
         Figure(
             name="requests at QUORUM that failed",
             value=len(failed),
             bound=0,
-            note=f"of {len(done):,}" + (f"; the first: {failed[0].failure}" if failed else ""),
+            note=f"of {len(requests):,}" + (f"; the first: {failed[0].failure}" if failed else ""),
         ),
         attrs.evolve(
-            factor("client p95, against before", done, calm_ms),
-            bound=CALM_FACTOR_MAX if yields else None,
+            factor("client p95, against before", requests, calm_ms),
+            bound=CALM_FACTOR_MAX if is_throttled else None,
         ),
         Figure(name="records lost", value=lost, bound=0, note=f"of {len(records.kept):,}"),
-        Figure(name="deleted records that are back", value=back, bound=0),
+        Figure(name="deleted records that are back", value=resurrected, bound=0),
         Figure(
             name="bytes moved, of the least possible",
-            value=moved / least,
+            value=moved_bytes / least_bytes,
             bound=MOVED_MAX,
-            note=f"{moved:,.0f} of {least:,.0f}",
+            note=f"{moved_bytes:,.0f} of {least_bytes:,.0f}",
         ),
         await farthest_share(cache, members),
         Figure(
             name="records moved a second",
-            value=keys / took_s,
-            bound=None if yields else RATE_MIN,
+            value=moved_keys / took_s,
+            bound=None if is_throttled else RATE_MIN,
             is_least=True,
-            note=f"{keys:,.0f} in {took_s:.2f} s, from the request to the end of the change, in "
-            f"which all nodes took {cpu_s:.2f} s of CPU time",
+            note=f"{moved_keys:,.0f} in {took_s:.2f} s, from the request to the end of the "
+            f"change, in which all nodes took {cpu_s:.2f} s of CPU time",
         ),
         step,
         stale(stage),

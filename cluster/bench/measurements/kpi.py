@@ -113,19 +113,20 @@ async def measure_drain(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
         items = {f"missed-{number}": b"%0100d" % number for number in range(plan.writes)}
         written = await stage.write(items, WRITE_BATCH)
         await trio.sleep_until(away_s + plan.outage_s)
-        held = await stage.hints()
+        hints = await stage.hints()
         begin("it is back")
         back_s = trio.current_time()
         stage.victim.resume()
-        is_drained = bool(held) and await stage.wait_drained(PATIENCE_S)
+        is_drained = bool(hints) and await stage.wait_drained(PATIENCE_S)
         took_s = trio.current_time() - back_s
     check_calm(stage, away_s - CALM_S, away_s)
-    if not held:
+    if not hints:
         return left_out(NO_HINTS, name)[0]
-    missing = await stage.missing_at_victim(written[:: max(1, len(written) // SAMPLE)])
+    stride = max(1, len(written) // SAMPLE)
+    missing = await stage.missing_at_victim(written[::stride])
     note = (
-        f"{held:,} hints, of {plan.writes:,} writes ({OUTAGE_WRITES_PER_S:,} a second make as many "
-        f"in {OUTAGE_S:g} s); the node was away for {back_s - away_s:.0f} s"
+        f"{hints:,} hints, of {plan.writes:,} writes ({OUTAGE_WRITES_PER_S:,} a second make as "
+        f"many in {OUTAGE_S:g} s); the node was away for {back_s - away_s:.0f} s"
     )
     note += failed_writes(items, written)
     if missing or not is_drained:
@@ -154,24 +155,21 @@ async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
     if interval_s is None:
         return left_out("replicas are not compared: --no-anti-entropy", name)[0]
     others = ",".join(node.id for node in stage.others)
-    for id_, sources, targets in (
-        ("there", stage.victim.id, others),
-        ("back", others, stage.victim.id),
-    ):
-        await stage.fault("add", id=id_, kind="cut", sources=sources, targets=targets)
+    await stage.fault("add", id="there", kind="cut", sources=stage.victim.id, targets=others)
+    await stage.fault("add", id="back", kind="cut", sources=others, targets=stage.victim.id)
     await stage.wait_states(DEAD, STATES_S)  # writes are not sent again to a dead node
     items = {f"diverged-{number}": b"d" * VALUE_BYTES for number in range(DIVERGENT)}
-    places = [node.ws for node in stage.others]
-    async with connect(*places, direct=False) as coordinated:  # this client reaches all nodes
+    addresses = [node.ws for node in stage.others]
+    async with connect(*addresses, direct=False) as coordinated:  # this client reaches all nodes
         written = await attrs.evolve(stage, cache=coordinated).write(items, WRITE_BATCH)
-    looked_at = written[:: max(1, len(written) // SAMPLE)]
-    diverged = await stage.missing_at_victim(looked_at)
+    sample = written[:: max(1, len(written) // SAMPLE)]
+    diverged = await stage.missing_at_victim(sample)
     begin("it is reached again")
     await stage.fault("clear")
     healed_s = trio.current_time()
     await stage.wait_states(("alive",), STATES_S)
     alive_s = trio.current_time()
-    while await stage.missing_at_victim(looked_at) and trio.current_time() < alive_s + STATES_S:
+    while await stage.missing_at_victim(sample) and trio.current_time() < alive_s + STATES_S:
         pass
     end_s = trio.current_time()
     return Figure(
@@ -179,7 +177,7 @@ async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
         value=end_s - alive_s,
         unit="s",
         bound=interval_s,
-        note=f"the bound is --sync-interval; {diverged} of {len(looked_at)} records that were "
+        note=f"the bound is --sync-interval; {diverged} of {len(sample)} records that were "
         f"looked at had diverged; the node was alive to the others {alive_s - healed_s:.1f} s after"
         f" it could be reached{failed_writes(items, written)}",
     )

@@ -75,25 +75,28 @@ async def _alternate(
 
 
 def _factor(cell: Measurement, product: SliceCounts, baseline: SliceCounts) -> Figure:
-    ours, theirs = product.figures(), baseline.figures()
+    measured = product.figures()
+    base = baseline.figures()
     return Figure(
         name=f"QUORUM {cell.title}: p95 by that of the in-process baseline",
-        value=ours.p95_ms / theirs.p95_ms,
+        value=measured.p95_ms / base.p95_ms,
         unit="times",
         bound=FACTOR_MAX[cell.kind],
-        note=f"{ours.p95_ms:.2f} ms by {theirs.p95_ms:.2f} ms; p50 {ours.p50_ms:.2f} by "
-        f"{theirs.p50_ms:.2f} ms",
+        note=f"{measured.p95_ms:.2f} ms by {base.p95_ms:.2f} ms; p50 {measured.p50_ms:.2f} by "
+        f"{base.p50_ms:.2f} ms",
     )
 
 
 def _saved(name: str, direct: SliceCounts, coordinated: SliceCounts) -> Figure:
-    ours, theirs = direct.figures(), coordinated.figures()
+    """Return the share of the p95 latency that the direct path saves."""
+    measured = direct.figures()
+    base = coordinated.figures()
     return Figure(
         name=name,
-        value=(1 - ours.p95_ms / theirs.p95_ms) * 100,
+        value=(1 - measured.p95_ms / base.p95_ms) * 100,
         unit="%",
         bound=DIRECT_MIN if name == DIRECT else None,
         is_least=True,
-        note=f"{DIRECT_CELLS[name].title}: {ours.p95_ms:.2f} ms by {theirs.p95_ms:.2f} ms; "
-        f"p50 {ours.p50_ms:.2f} by {theirs.p50_ms:.2f} ms",
+        note=f"{DIRECT_CELLS[name].title}: {measured.p95_ms:.2f} ms by {base.p95_ms:.2f} ms; "
+        f"p50 {measured.p50_ms:.2f} by {base.p50_ms:.2f} ms",
     )

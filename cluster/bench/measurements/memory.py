@@ -22,7 +22,8 @@ SETTLE_S: Final = 1.0
 
 async def cpu_share(pids: Sequence[int], seconds: float) -> float:
     """Measure the CPU use of all these processes together, as a share of one core."""
-    start_s, before_s = trio.current_time(), cpu_seconds(pids)
+    start_s = trio.current_time()
+    before_s = cpu_seconds(pids)
     await trio.sleep(seconds)
     return (cpu_seconds(pids) - before_s) / (trio.current_time() - start_s)
 

@@ -182,11 +182,14 @@ async def alternate(
 ) -> tuple[Figures, Figures]:
     """Do the same work at both clusters, in alternating slices."""
     samples: tuple[list[SliceCounts], list[SliceCounts]] = ([], [])
-    for turn in range(slices):
-        for number in (0, 1) if turn % 2 else (1, 0):
-            side, part_s = sides[number], seconds / slices / 2
+    part_s = seconds / slices / 2
+    for number in range(slices):
+        order = list(zip(sides, samples, strict=True))
+        if number % 2 == 0:
+            order.reverse()
+        for side, side_samples in order:
             sample = await measure(side.cache, data, cell, WARM_S, part_s, side.nodes.pids)
-            samples[number].append(sample)
+            side_samples.append(sample)
     without, with_it = (SliceCounts.merge(each).figures() for each in samples)
     return without, with_it
 
@@ -197,10 +200,15 @@ async def _compare(
     """Compare the nodes' CPU time per operation with that of the first cluster."""
     before, after = await alternate(sides, data, cell, seconds)
     value = (after.node_cpu_us or 0) / (before.node_cpu_us or 1)
-    return Figure(name=name, value=value, unit="times", note=f"{_told(after)} by {_told(before)}")
+    return Figure(
+        name=name,
+        value=value,
+        unit="times",
+        note=f"{_figures_text(after)} by {_figures_text(before)}",
+    )
 
 
-def _told(figures: Figures) -> str:
+def _figures_text(figures: Figures) -> str:
     cpu = f"{figures.node_cpu_us or 0:.0f} + {figures.client_cpu_us:.0f} us"
     return f"{figures.operations_per_s:,.0f} a second, p50 {figures.p50_ms:.2f} ms, {cpu}"
 
@@ -211,7 +219,8 @@ def _told(figures: Figures) -> str:
 async def _open_many(side: PairSide) -> Figure:
     """Open connections one after the other."""
     node = side.nodes.nodes[0]
-    before_s, began = cpu_seconds([node.pid]), trio.current_time()
+    before_s = cpu_seconds([node.pid])
+    began = trio.current_time()
     for _ in range(HANDSHAKES):
         async with connect(node.ws, timeout=TIMEOUT_S, tls=side.tls):
             pass

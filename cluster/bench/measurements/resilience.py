@@ -174,39 +174,39 @@ async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
             written_s = trio.current_time()
             begin(f"it misses {plan.hinted_writes:,} writes")
             written = await stage.write(missed, HINT_BATCH)
-            held = await stage.hints()
+            hints = await stage.hints()
             begin("it goes on")
             resumed_s = trio.current_time()
             stage.victim.resume()
-            drained = bool(held) and await stage.wait_drained(DRAIN_PATIENCE_S)
+            drained = bool(hints) and await stage.wait_drained(DRAIN_PATIENCE_S)
             drained_s = trio.current_time()
             await trio.sleep(DRAIN_TAIL_S)
             end_s = trio.current_time()
         check_calm(stage, paused_s - plan.calm_s, paused_s)
-        calm = p95_ms(stage.load.between(paused_s - plan.calm_s, paused_s))
-        stopped = stage.load.between(paused_s + DETECTION_S, written_s)
+        calm_ms = p95_ms(stage.load.between(paused_s - plan.calm_s, paused_s))
+        during_pause = stage.load.between(paused_s + DETECTION_S, written_s)
         figures = [
-            factor("client p95 while a node stands still, against before", stopped, calm),
-            failure_rate("QUORUM failures while a node stands still", stopped),
+            factor("client p95 while a node stands still, against before", during_pause, calm_ms),
+            failure_rate("QUORUM failures while a node stands still", during_pause),
         ]
-        names = [
-            "client p95 while hints are replayed, against before",
-            f"hints of {plan.hinted_writes:,} writes are drained after",
-            "copies that the node still lacks",
-        ]
-        if not held:
-            return [*figures, *left_out(NO_HINTS, *names), stale(stage)]
-        replayed = stage.load.between(resumed_s, end_s)
+        replay_name = "client p95 while hints are replayed, against before"
+        drain_name = f"hints of {plan.hinted_writes:,} writes are drained after"
+        missing_name = "copies that the node still lacks"
+        if not hints:
+            skipped = left_out(NO_HINTS, replay_name, drain_name, missing_name)
+            return [*figures, *skipped, stale(stage)]
+        during_replay = stage.load.between(resumed_s, end_s)
         steps = await longest_step(stage, before)
-        missing = await stage.missing_at_victim(written[:: max(1, len(written) // SAMPLE)])
+        stride = max(1, len(written) // SAMPLE)
+        missing = await stage.missing_at_victim(written[::stride])
     took_s = drained_s - resumed_s
-    late = "" if drained else f"{await stage.hints()} were left"
-    late = (late + failed_writes(missed, written)).removeprefix("; ")
+    note = "" if drained else f"{await stage.hints()} were left"
+    note = (note + failed_writes(missed, written)).removeprefix("; ")
     return [
         *figures,
-        factor(names[0], replayed, calm),
-        Figure(name=names[1], value=took_s, unit="s", bound=DRAIN_S_MAX, note=late),
-        Figure(name=names[2], value=missing, bound=0, note=f"of {SAMPLE} that were looked at"),
+        factor(replay_name, during_replay, calm_ms),
+        Figure(name=drain_name, value=took_s, unit="s", bound=DRAIN_S_MAX, note=note),
+        Figure(name=missing_name, value=missing, bound=0, note=f"of {SAMPLE} that were looked at"),
         steps,
         stale(stage),
     ]
@@ -229,10 +229,14 @@ async def measure_busy(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
                 await trio.sleep(plan.busy_s)
         await stage.fault("clear")
         after = await stage.metrics(stage.cluster.nodes)
-    dead, suspect = (
-        sum(transitions(after[node], state) - transitions(before[node], state) for node in after)
-        for state in ("dead", "suspect")
-    )
+
+    def transitions_to(state: str) -> float:
+        return sum(
+            transitions(after[node], state) - transitions(before[node], state) for node in after
+        )
+
+    dead = transitions_to("dead")
+    suspect = transitions_to("suspect")
     note = f"suspected {suspect} times; {NEIGHBOURS} processes that never rest shared its processor"
     return [Figure(name=name, value=dead, bound=0, note=note), stale(stage)]
 

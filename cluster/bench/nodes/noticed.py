@@ -35,12 +35,14 @@ async def longest_step(stage: Stage, before: Mapping[str, Mapping[str, Any]]) ->
     nodes = [node for node in stage.cluster.nodes if node.id in before]
     after = await stage.metrics(nodes)
     pauses = [pauses_of(before[node], after[node]) for node in after]
+    cpu_s = max(each.step_cpu_s or 0.0 for each in pauses)
+    wall_s = max(each.step_s or 0.0 for each in pauses)
     return Figure(
         name="CPU time of the longest step of a node",
-        value=max(each.step_cpu_s or 0.0 for each in pauses) * MS_PER_S,
+        value=cpu_s * MS_PER_S,
         unit="ms",
         bound=STEP_MS_MAX,
-        note=f"{max(each.step_s or 0.0 for each in pauses) * MS_PER_S:.1f} ms of wall time at most",
+        note=f"{wall_s * MS_PER_S:.1f} ms of wall time at most",
     )
 
 

@@ -93,7 +93,8 @@ class Stage:
         Returns:
             The seconds that it took; None if it took too long.
         """
-        allowed, began_s = set(wanted), trio.current_time()
+        allowed = set(wanted)
+        began_s = trio.current_time()
         while trio.current_time() < began_s + timeout_s:
             if set(await self.state_of_victim()) <= allowed:
                 return trio.current_time() - began_s
@@ -122,7 +123,8 @@ class Stage:
 
     async def write(self, items: Mapping[str, bytes], batch: int) -> list[str]:
         """Write items in batches, one after the other; return the keys that were written."""
-        names, written = list(items), list[str]()
+        names = list(items)
+        written = list[str]()
         for start in range(0, len(names), batch):
             chunk = {name: items[name] for name in names[start : start + batch]}
             try:
@@ -136,7 +138,8 @@ class Stage:
         """Count the keys of which the victim has no replica."""
         missing = 0
         for key in keys:
-            missing += await self.ask(self.victim, "record", key=key) is None
+            if await self.ask(self.victim, "record", key=key) is None:
+                missing += 1
         return missing
 
 

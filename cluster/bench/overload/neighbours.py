@@ -125,6 +125,7 @@ async def _wait_until_calm(node: NodeProcess) -> None:
 
 
 async def _idle(plan: OverloadPlan) -> Figure:
+    """Measure the memory that a node needs for an idle client."""
     async with (
         set_up(plan, CallMix.CACHE, Trouble.IDLE) as setup,
         launch_cluster(1, options=setup.options, log_dir=setup.log_dir) as cluster,
@@ -135,10 +136,10 @@ async def _idle(plan: OverloadPlan) -> Figure:
         before = resident_bytes(node.pid)
         async with rude_clients("idle", node.ws, IDLE, setup.tls_ca):
             await trio.sleep(SETTLE_S)
-            each = (resident_bytes(node.pid) - before) / IDLE
+            bytes_per_client = (resident_bytes(node.pid) - before) / IDLE
     return Figure(
         name=f"memory of the node for an idle client {'with' if plan.has_tls else 'without'} TLS",
-        value=each,
+        value=bytes_per_client,
         unit="bytes",
         bound=None if plan.has_tls else IDLE_BYTES_MAX,
         note=f"{IDLE:,} clients",
