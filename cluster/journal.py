@@ -38,10 +38,10 @@ def main(arguments: Sequence[str] | None = None) -> int:
         try:
             path = Path(with_home(name))
             data: Stored = PagedFile(path) if path.is_file() else path.read_bytes()
-            with unpacked(data, _say) as content:
+            with unpacked(data, _print_line) as content:
                 describe = described_export if exports.is_export(content) else described
                 for line in describe(content, keys=given.keys):
-                    _say(line)
+                    _print_line(line)
         except (OSError, CoreError) as error:
             reason = error.strerror if isinstance(error, OSError) else error
             sys.stderr.write(f"{name}: {reason}\n")
@@ -49,7 +49,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
     return code
 
 
-def _say(line: str) -> None:
+def _print_line(line: str) -> None:
     sys.stdout.write(f"{line}\n")
 
 
@@ -63,7 +63,9 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
     Raises:
         CoreError: it is none, or of a later format.
     """
-    frames, states, end = 0, 0, 0
+    frames = 0
+    states = 0
+    end = 0
     flush = list[Portion]()
     for found in frames_in(segment):
         if isinstance(found, Damage):
@@ -95,7 +97,9 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
 def described_export(data: Stored, *, keys: bool) -> Iterator[str]:
     """Yield lines about a file of `hypercache export`; see `described`."""
     exports.check_start(data)
-    count, total, end = 0, None, len(exports.START)
+    count = 0
+    total = None
+    end = len(exports.START)
     for part in exports.parts_of(data):
         if isinstance(part, Damage):
             yield f"damaged from byte {part.at} on"
@@ -105,14 +109,15 @@ def described_export(data: Stored, *, keys: bool) -> Iterator[str]:
             yield f"{part.wall_ms} export of {which}"
         if keys:
             for key, record in zip(part.keys, part.records, strict=True):
-                yield f"{_name(key)} {_told(record)}"
+                yield f"{_name(key)} {_record_text(record)}"
             for piece in (each for each in part.pieces if each.is_last):
-                yield f"{_name(name_of(part.database, piece.key))} {_told_piece(piece)}"
+                yield f"{_name(name_of(part.database, piece.key))} {_piece_text(piece)}"
         count += len(part.keys) + sum(each.is_last for each in part.pieces)
         end = part.end
-        total = part.total if part.total is not None else total
-    of = "an unknown number of" if total is None else total
-    yield f"{count} of {of} keys, {len(data) - end} unreadable bytes at the end"
+        if part.total is not None:
+            total = part.total
+    expected = "an unknown number of" if total is None else total
+    yield f"{count} of {expected} keys, {len(data) - end} unreadable bytes at the end"
 
 
 def _states(content: bytes, end: int) -> tuple[Moment, Portion]:
@@ -128,7 +133,7 @@ def _listed(when: str, flush: Iterable[Portion]) -> Iterator[str]:
         for partition in portion.dropped:
             yield f"{when} partition {partition} begins anew"
         for key, record in zip(portion.keys, portion.records, strict=True):
-            yield f"{when} {_name(key)} {_told(record)}"
+            yield f"{when} {_name(key)} {_record_text(record)}"
 
 
 def _name(key: bytes) -> str:
@@ -139,12 +144,12 @@ def _name(key: bytes) -> str:
         return repr(key)
 
 
-def _told_piece(piece: KeyPiece) -> str:
+def _piece_text(piece: KeyPiece) -> str:
     expires = f", expires {piece.expiry_ms}" if piece.expiry_ms else ""
     return f"ordered {piece.type_name} of length {piece.length}{expires}"
 
 
-def _told(record: bytes) -> str:
+def _record_text(record: bytes) -> str:
     """Describe a record in words, without its value."""
     if not record:
         return "nothing"
@@ -152,7 +157,8 @@ def _told(record: bytes) -> str:
     if is_tombstone(record):
         return f"{stamp} deleted"
     expiry_ms = expiry_of(record)
-    return f"{stamp} {len(value_of(record))} bytes{f', expires {expiry_ms}' if expiry_ms else ''}"
+    expiry = f", expires {expiry_ms}" if expiry_ms else ""
+    return f"{stamp} {len(value_of(record))} bytes{expiry}"
 
 
 if __name__ == "__main__":

@@ -73,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - there is no log yet
             return EXIT_USAGE
         except Exception as error:  # noqa: BLE001 - the last frame of the process logs it and exits
-            _tell(error, config)
+            _log_failure(error, config)
             return EXIT_FAILED
 
 
@@ -185,14 +185,16 @@ async def _announce(node: Node, first: bool) -> None:
     await notify(READY)
 
 
-def _tell(error: Exception, config: Config | None) -> None:
+def _log_failure(error: Exception, config: Config | None) -> None:
     """Log one line for an error that a person can mend, and a traceback for any other."""
     leaves = list(leaves_of(error))
     if not all(isinstance(each, OSError | ClusterError) for each in leaves):
         logger.opt(exception=error).critical("the node failed")
         return
     for each in leaves:
-        text = str(each.strerror or each if isinstance(each, OSError) else each)
+        text = str(each)
+        if isinstance(each, OSError) and each.strerror:
+            text = str(each.strerror)
         if config and _is_port_taken(each) and (flags := flags_for_taken_ports(config)):
             text += f". To replace every port that is taken, use: {flags}"
         logger.error("{}", text)

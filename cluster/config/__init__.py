@@ -130,8 +130,8 @@ class Config(
         """Return the `--memory-max` that applies in a container of this size."""
         if not self.is_memory_max_derived:
             return self.memory_max_bytes
-        least = MEMORY_VALUES_MIN * self.value_max_bytes
-        return max(memory_max_within(container_bytes), least, MIB)
+        minimum = MEMORY_VALUES_MIN * self.value_max_bytes
+        return max(memory_max_within(container_bytes), minimum, MIB)
 
     def check_held(self, value_bytes: int) -> None:
         """Check that frames have room for the longest value that this node has loaded.
@@ -139,11 +139,11 @@ class Config(
         Raises:
             ConfigError: one line that names the least `--frame-max`.
         """
-        least = FRAME_VALUES_MIN * value_bytes
-        if self.frame_max_bytes < least:
+        needed = FRAME_VALUES_MIN * value_bytes
+        if self.frame_max_bytes < needed:
             raise ConfigError(
                 f"--frame-max: {self.frame_max_bytes} bytes are too few for a value of "
-                f"{value_bytes} bytes in --data-dir; start all nodes with --frame-max {least}B or "
+                f"{value_bytes} bytes in --data-dir; start all nodes with --frame-max {needed}B or "
                 "more, and delete such values before you lower it"
             )
 
@@ -156,10 +156,10 @@ class Config(
 
     def _check_addresses(self) -> None:
         """Check that each port has an address of its own. Raises as `validate`."""
-        for (other, where), (option, address) in combinations(self.ports.items(), 2):
-            if _overlap(address, where):
+        for (other_option, other_address), (option, address) in combinations(self.ports.items(), 2):
+            if _overlap(address, other_address):
                 raise ConfigError(
-                    f"{option}: {address} is the address of {other}; choose another port"
+                    f"{option}: {address} is the address of {other_option}; choose another port"
                 )
 
     def doubt(self) -> str:
@@ -176,15 +176,19 @@ class Config(
 
     def openness(self) -> str:
         """Return a warning about open access that `--insecure` has not confirmed; empty: none."""
-        reached = [each for each in self.ports.values() if not is_local(each)]
+        exposed = [each for each in self.ports.values() if not is_local(each)]
         is_encrypted = self.tls_cert is not None and self.tls_mode == "require"
-        shows_certificates = is_encrypted and self.tls_client_auth == "required"
-        if self.insecure or not reached or shows_certificates:
+        requires_certificates = is_encrypted and self.tls_client_auth == "required"
+        if self.insecure or not exposed or requires_certificates:
             return ""
         if self.auth_file is not None:
-            shown = {self.http: "by HTTP"}
-            shown |= dict.fromkeys(self.resp_addresses.values(), "by clients of Redis")
-            ways = [f"{how} at {where}" for where, how in shown.items() if where in reached]
+            protocols = {self.http: "by HTTP"}
+            protocols |= dict.fromkeys(self.resp_addresses.values(), "by clients of Redis")
+            ways = [
+                f"{protocol} at {address}"
+                for address, protocol in protocols.items()
+                if address in exposed
+            ]
             if not ways or is_encrypted:
                 return ""
             return (
@@ -192,7 +196,7 @@ class Config(
                 "--tls-cert, or confirm with --insecure that the network is trusted"
             )
         return (
-            f"anyone who can reach {' or '.join(reached)} can read and change all data, and stop "
+            f"anyone who can reach {' or '.join(exposed)} can read and change all data, and stop "
             "nodes: add access control with --auth-file, or confirm with --insecure that the "
             "network is trusted"
         )
@@ -211,8 +215,9 @@ class Config(
 
 def _overlap(one: str, other: str) -> bool:
     """Whether two addresses cannot be bound at the same time."""
-    same = host_of(one) == host_of(other) or is_wildcard(one) or is_wildcard(other)
-    return port_of(one) == port_of(other) != 0 and same
+    share_host = host_of(one) == host_of(other) or is_wildcard(one) or is_wildcard(other)
+    is_fixed_port = port_of(one) != 0
+    return share_host and is_fixed_port and port_of(one) == port_of(other)
 
 
 def load(
@@ -247,9 +252,11 @@ def load(
     options = options_of(Config)
     flags = parse_flags(Config, arguments, program)
     refuse_unknown_variables(environment)
-    file_name, place = flags["config"], "--config"
+    file_name = flags["config"]
+    place = "--config"
     if file_name is None:
-        file_name, place = environment.get(CONFIG_VARIABLE), CONFIG_VARIABLE
+        file_name = environment.get(CONFIG_VARIABLE)
+        place = CONFIG_VARIABLE
     given = written(options, flags, environment)
     if file_name is not None:
         try:  # an empty name is refused: the file may have the options that protect the node
@@ -275,8 +282,8 @@ def _with_memory_defaults(config: Config, given: Collection[str], container_byte
         config = attrs.evolve(config, is_memory_max_derived=True)
         config = attrs.evolve(config, memory_max_bytes=config.memory_max_in(container_bytes))
     if config.memory_max_bytes and "hint_bytes_max" not in given:
-        most = min(config.hint_bytes_max, left_for_hints(config.memory_max_bytes))
-        config = attrs.evolve(config, hint_bytes_max=most)
+        hint_bytes_max = min(config.hint_bytes_max, left_for_hints(config.memory_max_bytes))
+        config = attrs.evolve(config, hint_bytes_max=hint_bytes_max)
     return config
 
 

@@ -41,7 +41,8 @@ def options_in(text: str, path: str, table: Sequence[Option]) -> dict[str, Writt
             found[name] = [value], path
             continue
         if key in found:
-            raise ConfigError(f"{place}: is set twice, also as {found[key][1]}; remove one")
+            _, first_place = found[key]
+            raise ConfigError(f"{place}: is set twice, also as {first_place}; remove one")
         values = value if known[key].repeatable and isinstance(value, list) else [value]
         if known[key].parse is path_value:
             try:
@@ -81,9 +82,11 @@ def _flat(
 
 
 def _beside(path: str, text: str) -> str:
-    name, there = unquoted(text), os.path.exists  # which takes any text, even one that is too long
+    """Resolve a path in the file `path` from that file's folder, unless it only exists as it is."""
+    name = unquoted(text)
+    exists = os.path.exists  # which takes any text, even one that is too long
     beside = str(Path(path).parent / name)
     if with_home(name) != name or name.partition("/")[0] == "~":
         check_one_meaning(name, beside)
         return text
-    return beside if name and (there(beside) or not there(name)) else text
+    return beside if name and (exists(beside) or not exists(name)) else text

@@ -33,8 +33,8 @@ def structured(kind: type[C], written: Mapping[str, Written]) -> C:
     try:
         return _CONVERTER.structure(written, kind)
     except ClassValidationError as error:
-        told = islice(_mistakes(error, written), MISTAKES_MAX)
-        raise ConfigError(" | ".join(told)) from None
+        mistakes = islice(_mistakes(error, written), MISTAKES_MAX)
+        raise ConfigError(" | ".join(mistakes)) from None
 
 
 def _mistakes(error: ClassValidationError, written: Mapping[str, Written]) -> Iterator[str]:
@@ -44,7 +44,8 @@ def _mistakes(error: ClassValidationError, written: Mapping[str, Written]) -> It
             for name in sorted(each.extra_fields):
                 meant = option_meant(name, options)
                 near = similar(meant.key if meant else name, [option.key for option in options])
-                yield f"{written[name][1]}: unknown key {name!r:.80}{near}"
+                _, place = written[name]
+                yield f"{place}: unknown key {name!r:.80}{near}"
         elif isinstance(each, ConfigError):
             yield str(each)
         else:
@@ -52,7 +53,7 @@ def _mistakes(error: ClassValidationError, written: Mapping[str, Written]) -> It
 
 
 def _read(option: Option) -> Any:
-    return override(rename=option.key, struct_hook=lambda said, _: option.value(*said))
+    return override(rename=option.key, struct_hook=lambda written, _: option.value(*written))
 
 
 _CONVERTER: Final = strict_converter()

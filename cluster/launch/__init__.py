@@ -207,6 +207,7 @@ class NodeProcess:
             await trio.sleep(POLL_INTERVAL_S)
 
     def _find_line(self, word: str) -> dict[str, str] | None:
+        """Return the fields of the first whole line since the start that begins with `word`."""
         with self.out_path.open("rb") as out:
             out.seek(self._out_start_bytes)
             lines = out.read().decode(errors="replace").splitlines(keepends=True)
@@ -299,13 +300,15 @@ async def launch_cluster(
     """
     require_unix("a node")
     assert nodes >= 1, "a cluster has at least one node"
-    where = list(binds) if binds is not None else [("127.0.0.1:0", "127.0.0.1:0")] * nodes
-    assert len(where) == nodes, "one pair of addresses per node"
+    addresses = list(binds) if binds is not None else [("127.0.0.1:0", "127.0.0.1:0")] * nodes
+    assert len(addresses) == nodes, "one pair of addresses per node"
     with ExitStack() as stack:
         try:
             if log_dir is None:
-                made = tempfile.TemporaryDirectory(prefix="hypercache-", ignore_cleanup_errors=True)
-                log_dir = Path(stack.enter_context(made))
+                folder = tempfile.TemporaryDirectory(
+                    prefix="hypercache-", ignore_cleanup_errors=True
+                )
+                log_dir = Path(stack.enter_context(folder))
             log_dir.mkdir(parents=True, exist_ok=True)
         except OSError as error:
             where_to = "a temporary directory" if log_dir is None else log_dir
@@ -318,11 +321,11 @@ async def launch_cluster(
                 return NodeProcess(name, (*command, *further, *options), *files, tell_guard)
 
             names = [f"{node_prefix}{number}" for number in range(1, nodes + 1)]
-            own = [*own_options, *[()] * (nodes - len(own_options))]
-            first = [make(name, *founding, *more) for name, more in zip(names, own, strict=True)]
-            started = LocalCluster(tuple(first), log_dir, make)
+            own = [*own_options] + [()] * (nodes - len(own_options))
+            founders = [make(name, *founding, *more) for name, more in zip(names, own, strict=True)]
+            started = LocalCluster(tuple(founders), log_dir, make)
             try:
-                await _start(started.nodes, where, trio.current_time() + ready_timeout_s)
+                await _start(started.nodes, addresses, trio.current_time() + ready_timeout_s)
                 yield started
             finally:
                 with trio.CancelScope(shield=True):

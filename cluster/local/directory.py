@@ -67,9 +67,11 @@ def check(directory: Path) -> None:
         )
     names = sorted(each.name for each in directory.iterdir())
     foreign = [name for name in names if name not in _KNOWN and not name.startswith(".")]
-    if all(each.name.startswith((JOURNAL, "lock")) for each in directory.glob(f"{JOURNAL}/*")):
+    journal_files = directory.glob(f"{JOURNAL}/*")
+    if all(each.name.startswith((JOURNAL, "lock")) for each in journal_files):
         foreign = [name for name in foreign if name != JOURNAL or (directory / name).is_file()]
-    if foreign and not (JOURNAL in names and {USERS_LOCK, IDENTITIES} & {*names}):
+    was_used_by_node = JOURNAL in names and (USERS_LOCK in names or IDENTITIES in names)
+    if foreign and not was_used_by_node:
         raise ConfigError(f"{directory} has other files, such as {foreign[0]!r}: name an empty one")
     if found.st_mode & (stat.S_IWGRP | stat.S_IWOTH):
         is_public = found.st_mode & stat.S_IWOTH and JOURNAL not in names  # such as an empty /tmp
@@ -143,14 +145,14 @@ def read_address(directory: Path) -> tuple[dict[str, Any], bool]:
                 os.lockf(file.fileno(), os.F_TEST, 0)
             except (BlockingIOError, PermissionError):
                 serves = True
-            said = json.loads(file.read(_ADDRESS_BYTES_MAX))
+            published = json.loads(file.read(_ADDRESS_BYTES_MAX))
     except (FileNotFoundError, ValueError):  # a power cut may have left half of it
         return {}, False
-    if not isinstance(said, dict) or "layout" not in said:
+    if not isinstance(published, dict) or "layout" not in published:
         return {}, False
-    if said["layout"] != LAYOUT:
+    if published["layout"] != LAYOUT:
         raise ConfigError(
-            f"{directory} belongs to release {said.get('release')} of HyperCache: use that "
+            f"{directory} belongs to release {published.get('release')} of HyperCache: use that "
             "release, or another directory"
         )
-    return said, serves
+    return published, serves

@@ -32,11 +32,14 @@ def texts_of(options: Mapping[str, object]) -> dict[str, list[str]]:
 
 def flags_of(texts: Mapping[str, Sequence[str]]) -> list[str]:
     """Return the command line for the result of `texts_of`."""
-    return [
-        f"--{name.replace('_', '-')}{value}"
-        for name, values in texts.items()
-        for value in [f"={each}" for each in values] or [""]
-    ]
+    words = []
+    for name, values in texts.items():
+        flag = "--" + name.replace("_", "-")
+        if values:
+            words += [f"{flag}={value}" for value in values]
+        else:  # a switch
+            words.append(flag)
+    return words
 
 
 def _text(name: str, value: object) -> str:
@@ -57,4 +60,6 @@ def redis_url(option: str, address: str, *, is_encrypted: bool, token: str = "")
     """
     if not address:
         raise ConfigError(f"this node has no such port for Redis: start it with {option}=True")
-    return f"redis{'s' * is_encrypted}://{f':{token}@' if token else ''}{address}/0"
+    scheme = "rediss" if is_encrypted else "redis"
+    credentials = f":{token}@" if token else ""
+    return f"{scheme}://{credentials}{address}/0"

@@ -138,7 +138,8 @@ class ThreadNode:
             unless_started.pop_all()
 
     def _end(self) -> None:
-        thread, self._thread = self._thread, None
+        thread = self._thread
+        self._thread = None
         if thread is not None:
             thread.end()
 
@@ -237,27 +238,34 @@ class ThreadCluster:
     def _begin(
         self, sources: Hosts, targets: Hosts, both: bool, times: float = math.inf, **fields: Any
     ) -> ClusterFault:
-        tally = FaultTally(f"{fields['kind']} {sources} {'<' * both}-> {targets}", times)
-        way = self._hosts(sources), self._hosts(targets)
-        with ExitStack() as ends:
+        """Give all nodes a fault rule for one direction, or for both."""
+        arrow = "<->" if both else "->"
+        tally = FaultTally(f"{fields['kind']} {sources} {arrow} {targets}", times)
+        source_hosts = self._hosts(sources)
+        target_hosts = self._hosts(targets)
+        directions = [(source_hosts, target_hosts)]
+        if both:
+            directions.append((target_hosts, source_hosts))
+        with ExitStack() as undo:
             try:
-                for one, other in (way, way[::-1]) if both else (way,):
-                    rule = FaultRule(sources=one, targets=other, tally=tally, **fields)
+                for senders, receivers in directions:
+                    rule = FaultRule(sources=senders, targets=receivers, tally=tally, **fields)
                     for each in self.nodes:
-                        ends.callback(each._add_rule(rule))  # noqa: SLF001 - of this module
+                        undo.callback(each._add_rule(rule))  # noqa: SLF001 - of this module
             except ValueError as error:
                 raise ConfigError(str(error)) from None
-            return self._faults.enter_context(ClusterFault(tally, ends.pop_all()))
+            return self._faults.enter_context(ClusterFault(tally, undo.pop_all()))
 
     def _hosts(self, patterns: Hosts) -> frozenset[str]:
         """Return ids and addresses: a node that has just started knows only the latter."""
         known = {each.id: each.address for each in self.nodes} | {CLIENTS: CLIENTS}
         found: list[str] = []
         for pattern in map(str, names(patterns)):
-            if not (some := [name for name in known if fnmatchcase(name, pattern)]):
+            matches = [name for name in known if fnmatchcase(name, pattern)]
+            if not matches:
                 ids = ", ".join(each.id for each in self.nodes)
                 raise ConfigError(f"there is no {pattern!r:.80}; there are {ids}, and c*")
-            found += [*some, *(known[name] for name in some)]
+            found += [*matches, *(known[name] for name in matches)]
         return frozenset(found)
 
     def close(self) -> None:
@@ -305,24 +313,25 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
     _check_system()
     from cluster.assembly.boots import ProgramFaults  # noqa: PLC0415 - fails under gevent
 
-    made: list[ThreadNode] = []
+    members: list[ThreadNode] = []
     dialled: set[Any] = set()
     with ExitStack() as unless_started:
         for number in range(1, count + 1):
-            seeds = [each.address for each in made]
-            own = {"node_id": f"n{number}", "bootstrap_expect": count, "seed": seeds}
-            if taken := sorted(own.keys() & options.keys()):
+            seeds = [each.address for each in members]
+            own_options = {"node_id": f"n{number}", "bootstrap_expect": count, "seed": seeds}
+            if taken := sorted(own_options.keys() & options.keys()):
                 raise ConfigError(f"{taken[0]}: is set for each node of the cluster; leave it out")
-            made.append(ThreadNode(_config_of(options | own, f"n{number}"), log))
-            made[-1]._faults = ProgramFaults(dialled) if options.get("chaos") else None  # noqa: SLF001
-            unless_started.enter_context(made[-1])._begin()  # noqa: SLF001 - of this module
-        for each in made:
+            member = ThreadNode(_config_of(options | own_options, f"n{number}"), log)
+            members.append(member)
+            member._faults = ProgramFaults(dialled) if options.get("chaos") else None  # noqa: SLF001
+            unless_started.enter_context(member)._begin()  # noqa: SLF001 - of this module
+        for each in members:
             each._wait_serving()  # noqa: SLF001 - as above
             # For a restart: any other node leads back to the cluster.
-            others = tuple(other.address for other in made if other is not each)
+            others = tuple(other.address for other in members if other is not each)
             each._config = attrs.evolve(each._config, seeds=others)  # noqa: SLF001 - as above
         unless_started.pop_all()
-    return ThreadCluster(tuple(made))
+    return ThreadCluster(tuple(members))
 
 
 def _config_of(options: Mapping[str, object], name: str = "{node}") -> Config:

@@ -76,7 +76,9 @@ class Keeper:
         self._node_locks: Final = node_locks
         self._starter: Final = starter
         self._users: Final = [*map(files.open_lock, (directory, directory / files.USERS_LOCK))]
-        self._lock_files: Final = {files.USERS_LOCK: self._users[1], files.NODE_LOCK: node_locks[1]}
+        _, users_lock = self._users
+        _, node_lock = node_locks
+        self._lock_files: Final = {files.USERS_LOCK: users_lock, files.NODE_LOCK: node_lock}
         """The descriptors of the lock files, by name."""
         self._written: Final[dict[str, tuple[str, int]]] = {}
         """The text and the descriptor of each file that `_write` has written."""
@@ -85,7 +87,7 @@ class Keeper:
         self._log: Final = (directory / files.LOG).open("a+b", buffering=0)
         self._used_at = self._touch_at = host.now()
         self._is_over = False
-        for stream in (1, 2):
+        for stream in (1, 2):  # standard output and standard error
             os.dup2(self._log.fileno(), stream)
 
     def run(self) -> None:
@@ -99,20 +101,20 @@ class Keeper:
                 path.chmod(found.st_mode & 0o700)
         failures = 0
         while True:
-            logged = self._log.seek(0, os.SEEK_END)
+            log_offset = self._log.seek(0, os.SEEK_END)
             code, has_served = self._run_node(pause_s=TICK_S * (2**failures - 1))
             if not self._starter.closed:
-                self._log.seek(logged)
+                self._log.seek(log_offset)
                 lines = self._log.read().decode(errors="replace").splitlines()
                 why = _LOG_PREFIX.sub("", lines[-1]) if lines else f"it ended with code {code}"
-                _tell(self._starter, why, is_usage=code == _EXIT_USAGE)
+                _report_failure(self._starter, why, is_usage=code == _EXIT_USAGE)
                 return
             failures = 0 if has_served else failures + 1
             if self._is_over:
                 return
-            then = "starting it again" if failures < RESTARTS_MAX else "giving up"
+            next_step = "starting it again" if failures < RESTARTS_MAX else "giving up"
             with suppress(OSError):  # a full disk must not keep the node from starting
-                self._log.write(f"the node has ended with code {code}: {then}\n".encode())
+                self._log.write(f"the node has ended with code {code}: {next_step}\n".encode())
             if failures >= RESTARTS_MAX:
                 return
 
@@ -146,7 +148,8 @@ class Keeper:
                 with suppress(OSError):  # a full disk must not end the node; the next tick repeats
                     self._restore_files()
                     self._touch_files()
-                if not select.select([process.stdout], [], [], TICK_S)[0]:
+                readable, _, _ = select.select([process.stdout], [], [], TICK_S)
+                if not readable:
                     continue
                 line = process.stdout.readline().decode(errors="replace")
                 if not line:
@@ -167,14 +170,14 @@ class Keeper:
         return has_served
 
     def _publish(self, addresses: dict[str, str], pid: int) -> None:
-        said = {
+        published = {
             "layout": files.LAYOUT,
             "release": self._release,
             "options": self._options,
             "addresses": addresses,
             "pids": {"keeper": os.getpid(), "node": pid},  # for people
         }
-        self._write(files.ADDRESS, json.dumps(said) + "\n")
+        self._write(files.ADDRESS, json.dumps(published) + "\n")
 
     def _write(self, name: str, text: str) -> None:
         self._written[name] = text, files.write_private(self._directory / name, text)
@@ -236,11 +239,13 @@ class Keeper:
 
     def _is_needed(self) -> bool:
         """Whether the node has to go on. If it lacks users, new ones now wait for its end."""
-        if self._is_over or not files.is_at(self._node_locks[0], self._directory / files.JOURNAL):
+        journal_lock, _ = self._node_locks
+        _, users_lock = self._users
+        if self._is_over or not files.is_at(journal_lock, self._directory / files.JOURNAL):
             self._is_over = True
         elif files.try_lock(fcntl.LOCK_EX, *self._users):
             self._is_over = host.now() - self._used_at >= LINGER_S
-        elif files.try_lock(fcntl.LOCK_SH, self._users[1]):
+        elif files.try_lock(fcntl.LOCK_SH, users_lock):
             self._used_at = host.now()
         else:  # the last user has closed, and waits
             self._is_over = True
@@ -249,9 +254,10 @@ class Keeper:
         return not self._is_over
 
     def _limit_log(self) -> None:
+        """If the log is too long, keep only its last whole lines, up to a quarter of the limit."""
         if self._log.seek(0, os.SEEK_END) > LOG_BYTES_MAX:
             self._log.seek(-LOG_BYTES_MAX // 4, os.SEEK_END)
-            kept = self._log.read().partition(b"\n")[2]
+            _, _, kept = self._log.read().partition(b"\n")
             self._log.truncate(0)
             self._log.write(kept)
 
@@ -259,10 +265,11 @@ class Keeper:
 def _is_free(address: str) -> bool:
     """Whether a node can listen at this address, and it is one of the loopback."""
     try:
-        place = parse_address(address)
-        if place[0] != parse_address(FREE_PORT)[0]:
+        ip, port = parse_address(address)
+        loopback, _ = parse_address(FREE_PORT)
+        if ip != loopback:
             return False
-        socket.create_server(place).close()
+        socket.create_server((ip, port)).close()
     except (OSError, ValueError):
         return False
     return True
@@ -296,7 +303,7 @@ def _kept_secret(path: Path, prefix: str) -> str:
     return prefix + host.entropy(_SECRET_BYTES).hex()
 
 
-def _tell(starter: IO[bytes], why: str, *, is_usage: bool) -> None:
+def _report_failure(starter: IO[bytes], why: str, *, is_usage: bool) -> None:
     with suppress(BrokenPipeError):  # it has not waited
         starter.write(json.dumps({"why": why, "is_usage": is_usage}).encode())
 
@@ -329,7 +336,7 @@ def main(directory: Path, options: dict[str, list[str]], release: str) -> None:
     except (OSError, ConfigError) as error:
         if starter.closed:
             raise  # into the log
-        _tell(starter, str(error), is_usage=True)
+        _report_failure(starter, str(error), is_usage=True)
 
 
 if __name__ == "__main__":

@@ -87,7 +87,8 @@ class NodeThread(threading.Thread):
         self._raise_failure()
 
     def _raise_failure(self) -> None:
-        failure, self._failure = self._failure, None
+        failure = self._failure
+        self._failure = None
         if failure is not None:
             raise failure
 
@@ -175,13 +176,18 @@ class _Log:
 
     def forked(self) -> None:
         """Forget the nodes: a forked process has none of their threads."""
-        self._lock, self._wishes = threading.Lock(), []
+        self._lock = threading.Lock()
+        self._wishes = []
         self._switch()
 
     def _switch(self) -> None:
-        was_off, self._is_off = self._is_off, bool(self._wishes) and not any(self._wishes)
-        if self._is_off != was_off:
-            (logger.disable if self._is_off else logger.enable)("cluster")
+        """Turn the log off while there are nodes and none of them wants it."""
+        was_off = self._is_off
+        self._is_off = bool(self._wishes) and not any(self._wishes)
+        if self._is_off and not was_off:
+            logger.disable("cluster")
+        elif was_off and not self._is_off:
+            logger.enable("cluster")
 
 
 _LOG: Final = _Log()

@@ -76,7 +76,8 @@ class SharedNode:
     @property
     def url(self) -> str:
         """Address and token in one string, for `connect` and `HYPERCACHE_URL`."""
-        return f"hypercache{'s' * ('tls_cert' in self._options)}://{self.token}@{self.address}"
+        scheme = "hypercaches" if "tls_cert" in self._options else "hypercache"
+        return f"{scheme}://{self.token}@{self.address}"
 
     @property
     def http_address(self) -> str:
@@ -131,22 +132,25 @@ class SharedNode:
             self.close()
 
     def _addresses(self) -> dict[str, str]:
+        """Return the addresses of the node; start it first if it does not serve."""
         deadline = host.now() + START_TIMEOUT_S
         was_user = bool(self._held)
         try:
             self._become_user(deadline)
-            while not (found := files.read_address(self.directory))[1]:
+            published, is_serving = files.read_address(self.directory)
+            while not is_serving:
                 self._run(self._keeper(self._options), deadline - host.now())
+                published, is_serving = files.read_address(self.directory)
             if not self._has_standby:
-                self._start_standby(found[0]["options"])
+                self._start_standby(published["options"])
         except BaseException as error:
             if not was_user:  # else it would keep the node of others running
                 self._release()
             if isinstance(error, OSError):
                 raise self._unusable(error) from None
             raise
-        self._compare(found[0])
-        addresses: dict[str, str] = found[0]["addresses"]
+        self._compare(published)
+        addresses: dict[str, str] = published["addresses"]
         return addresses
 
     def _holds(self, path: Path) -> bool:
@@ -168,7 +172,8 @@ class SharedNode:
 
     def _release(self) -> bool:
         """Close all descriptors that are still this object's; returns whether it was a user."""
-        was_user, self._has_standby = self._holds(self.directory), False
+        was_user = self._holds(self.directory)
+        self._has_standby = False
         while self._held:
             descriptor, file = self._held.pop()
             with suppress(OSError):  # a daemon has closed it
@@ -210,28 +215,34 @@ class SharedNode:
                     timeout=timeout_s,
                 )
             except subprocess.TimeoutExpired:
-                raise self._late("start") from None
+                raise self._timeout_error("start") from None
             output.seek(0)
             lines = output.read().decode(errors="replace").splitlines() or [""]
         failed = f"the node of {self.directory} did not start"
-        if lines[-1].startswith("{"):
-            said = json.loads(lines[-1])
-            raise (ConfigError if said["is_usage"] else NodeFailed)(f"{failed}: {said['why']}")
+        last_line = lines[-1]
+        if last_line.startswith("{"):  # the keeper reports a failure as JSON
+            failure = json.loads(last_line)
+            error_type = ConfigError if failure["is_usage"] else NodeFailed
+            raise error_type(f"{failed}: {failure['why']}")
         if code:
-            raise NodeFailed(f"{failed}: {lines[-1] or f'its keeper ended with code {code}'}")
+            reason = last_line or f"its keeper ended with code {code}"
+            raise NodeFailed(f"{failed}: {reason}")
 
     def _compare(self, running: dict[str, Any]) -> None:
         """Warn once if the node is not the one that this program would have started."""
         if self._is_compared:
             return
         self._is_compared = True
-        theirs, ours = running["options"], self._options
-        other = [f"release {running['release']}"] if running["release"] != release() else []
-        other += [f"another {key}" for key in theirs | ours if theirs.get(key) != ours.get(key)]
-        if other:
+        actual = running["options"]
+        wanted = self._options
+        differences = [f"release {running['release']}"] if running["release"] != release() else []
+        differences += [
+            f"another {key}" for key in actual | wanted if actual.get(key) != wanted.get(key)
+        ]
+        if differences:
             warn(
-                f"the node of {self.directory} runs with {' and '.join(other)}; that changes only "
-                "after all its users have ended"
+                f"the node of {self.directory} runs with {' and '.join(differences)}; that "
+                "changes only after all its users have ended"
             )
 
     def _end_if_unused(self) -> None:
@@ -245,14 +256,14 @@ class SharedNode:
                     return
                 time.sleep(files.POLL_S)
 
-    def _wait(self, is_done: Callable[[], bool], deadline: float, what: str) -> None:
+    def _wait(self, is_done: Callable[[], bool], deadline: float, action: str) -> None:
         while not is_done():
             if host.now() > deadline:
-                raise self._late(what)
+                raise self._timeout_error(action)
             time.sleep(files.POLL_S)
 
-    def _late(self, what: str) -> NodeFailed:
-        return NodeFailed(f"the node of {self.directory} did not {what} in time: see {files.LOG}")
+    def _timeout_error(self, action: str) -> NodeFailed:
+        return NodeFailed(f"the node of {self.directory} did not {action} in time: see {files.LOG}")
 
     def _unusable(self, error: OSError) -> ConfigError:
         return ConfigError(f"cannot use {error.filename or self.directory}: {error.strerror}")

@@ -39,8 +39,13 @@ def _is_locked(path: str) -> bool:
 
 
 def _stand_by(node_lock: str, *keeper: str) -> None:
+    """Run the command `keeper` whenever no node runs, until the input ends or the folder goes."""
+    standard_input = 0
     pause_s = PAUSE_S
-    while not select.select([0], [], [], pause_s)[0] and os.path.isdir(os.path.dirname(node_lock)):
+    while True:
+        readable, _, _ = select.select([standard_input], [], [], pause_s)
+        if readable or not os.path.isdir(os.path.dirname(node_lock)):
+            return
         if not _is_locked(node_lock):
             os.spawnv(os.P_WAIT, keeper[0], keeper)  # noqa: S606 - it logs why no node starts
         pause_s = PAUSE_S if _is_locked(node_lock) else min(2 * pause_s, PAUSE_MAX_S)

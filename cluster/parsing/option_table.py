@@ -155,9 +155,11 @@ def _ranged(parse: Callable[[str], N], metavar: str) -> Callable[..., Any]:
 
     The bounds are written like the value.
     """
-    return lambda name, low, high, *rest, **more: option(
-        name, between(parse, low, high), metavar, *rest, **more
-    )
+
+    def make_option(name: str, low: str, high: str, *args: Any, **kwargs: Any) -> Any:
+        return option(name, between(parse, low, high), metavar, *args, **kwargs)
+
+    return make_option
 
 
 seconds: Final = _ranged(duration_s, "DURATION")
@@ -206,21 +208,21 @@ class LineParser(argparse.ArgumentParser):
 def add_options(parser: argparse._ActionsContainer, options: Iterable[Option]) -> None:
     """Give a parser or its group one flag per option. `Option.value` parses the texts later."""
     for each in options:
-        shown = each.unset if each.default is None else (each.default or '""')
         if each.switch:
-            how: dict[str, Any] = {"action": "store_const", "const": ["true"]}
+            details: dict[str, Any] = {"action": "store_const", "const": ["true"]}
+            help_text = each.help
         else:
-            how = {"action": "append", "metavar": each.metavar}
+            details = {"action": "append", "metavar": each.metavar}
+            default = each.unset if each.default is None else (each.default or '""')
+            help_text = f"{each.help} (default: {default})"
         parser.add_argument(
             each.flag,
             dest=each.field,
             # No default: so a flag before a subcommand is not overwritten by the subcommand's
             # default.
             default=argparse.SUPPRESS,
-            help=(each.help if each.switch else f"{each.help} (default: {shown})").replace(
-                "%", "%%"
-            ),
-            **how,
+            help=help_text.replace("%", "%%"),
+            **details,
         )
 
 
@@ -248,7 +250,10 @@ def resolve(kind: type[C], flags: Mapping[str, Any], environment: Mapping[str, s
     """
     options = {each.key: each for each in options_of(kind)}
     given = written(options.values(), flags, environment)
-    return kind(**{options[key].field: options[key].value(*said) for key, said in given.items()})
+    fields = {}
+    for key, (values, place) in given.items():
+        fields[options[key].field] = options[key].value(values, place)
+    return kind(**fields)
 
 
 def similar(written: str, names: Iterable[str]) -> str:

@@ -44,13 +44,15 @@ def text_of(data: bytes, path: str) -> str:
     try:
         text = _joined(data.decode(encoding))
     except UnicodeDecodeError as error:
-        text, line = "", data.count(b"\n", 0, error.start) + 1
+        text = ""
+        bad_line = data.count(b"\n", 0, error.start) + 1
         if encoding.startswith("utf-8"):
             text = _joined(data.decode(errors="surrogateescape"))
-            line = next((at for at, each in enumerate(text.split("\n"), 1) if _is_odd(each)), 0)
-        if line:
+            lines = enumerate(text.split("\n"), start=1)
+            bad_line = next((number for number, line in lines if _has_foreign_bytes(line)), 0)
+        if bad_line:
             raise ConfigError(
-                f"{path}: line {line} is not in {encoding.upper()}; save the file as UTF-8"
+                f"{path}: line {bad_line} is not in {encoding.upper()}; save the file as UTF-8"
             ) from None
         text = _BYTE.sub(_letter, text)
     return text
@@ -64,7 +66,7 @@ def _joined(text: str) -> str:
     return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
 
 
-def _is_odd(line: str) -> bool:
+def _has_foreign_bytes(line: str) -> bool:
     """Whether a line has bytes of another encoding outside of its comment."""
     code = _CODE.match(line)
     return _BYTE.search(code[0] if code else line) is not None

@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from cluster.core.values import CoreError
 
-_PLACE: Final = re.compile(r" \(at (?:line ([0-9]+), column [0-9]+|end of document)\)$")
+_PLACE: Final = re.compile(r" \(at (?:line (?P<line>[0-9]+), column [0-9]+|end of document)\)$")
 _DIGITS: Final = re.compile(r"[0-9_]{4000}")
 _TYPED_ELSEWHERE: Final = re.compile("[\u00a0\u2000-\u200d\u2018-\u201f\u3000\uff1d]")
 """Spaces, quotes and signs from word processors and web pages, which look like those of TOML."""
@@ -37,9 +37,10 @@ def parse_toml(text: str) -> dict[str, Any]:
     try:
         return tomllib.loads(text)
     except tomllib.TOMLDecodeError as error:
-        place, last = _PLACE.search(str(error)), text.rstrip().count("\n") + 1
-        line = int(place[1]) if place and place[1] else last
-        line = min(line, last)
+        place = _PLACE.search(str(error))
+        last_line = text.rstrip().count("\n") + 1
+        line = int(place["line"]) if place and place["line"] else last_line
+        line = min(line, last_line)
         why = _PLACE.sub("", str(error))
         foreign = _TYPED_ELSEWHERE.search(text.split("\n")[line - 1])
         hint = f"; type it anew: it has a {_name_of(foreign[0])}" if foreign else ""

@@ -52,12 +52,15 @@ def duration_s(text: str) -> float:
     """Return the seconds of a duration such as `250ms`, `2 s`, `1.5m`, `3 hours` or `1h30m`."""
     seconds, end = 0.0, 0
     for part in _QUANTITY.finditer(text):
-        # Some people do not read 5M as minutes, but 2S can only be seconds.
-        unit = part[2] if part[2] == "M" else part[2].lower()
+        number, unit = part.groups()
+        if unit != "M":  # some people do not read 5M as minutes, but 2S can only be seconds
+            unit = unit.lower()
         if part.start() != end or unit not in _SECONDS:
             break
-        seconds += float(part[1]) * _SECONDS[unit]
-        end = part.end() + (text[part.end() : part.end() + 1] == " ")
+        seconds += float(number) * _SECONDS[unit]
+        end = part.end()
+        if text.startswith(" ", end):
+            end += 1
     if not text or end < len(text):
         raise ValueError(
             f"{text!r:.80} is no duration; write a number and ms, s, m, h or d, as in 2s"
@@ -77,17 +80,18 @@ def duration_ms(text: str) -> int:
 def size_bytes(text: str) -> int:
     """Return the bytes of a size such as `512B`, `64KiB`, `1 GiB` or `64MB` (64,000,000)."""
     match = _QUANTITY.fullmatch(text)
-    if match is not None and match[2].lower() in {"k", "m", "g", "t"}:
-        prefix = match[2].upper()
+    number, unit = match.groups() if match else ("", "")
+    if unit.lower() in {"k", "m", "g", "t"}:
+        prefix = unit.upper()
         raise ValueError(
             f"{text!r:.80} can mean two sizes; write {prefix}iB for powers of 1024, {prefix}B of "
             "1000"
         )
-    if match is None or match[2].lower() not in _BYTES:
+    if match is None or unit.lower() not in _BYTES:
         raise ValueError(
             f"{text!r:.80} is no size; write a number and B, KiB, MiB or GiB, as in 64KiB"
         )
-    size = float(match[1]) * _BYTES[match[2].lower()]
+    size = float(number) * _BYTES[unit.lower()]
     if not size.is_integer():
         raise ValueError(f"{text!r:.80} is not a whole number of bytes")
     return int(size)
@@ -99,7 +103,9 @@ def size_text(size: float) -> str:
     while size >= 1024 and len(units) > 1:  # noqa: PLR2004 - of these units
         size /= 1024
         del units[0]
-    return f"{size:.{0 if units[0] == 'B' else 1}f} {units[0]}"
+    unit = units[0]
+    decimals = 0 if unit == "B" else 1
+    return f"{size:.{decimals}f} {unit}"
 
 
 def whole(text: str) -> int:

@@ -59,8 +59,8 @@ class ConnectionBudget:
             "Accepted connections that may be open, by the limit of open files.",
             ("kind",),
         )
-        for kind, most in (("client", self.clients), ("http", self.http), ("peer", self.peers)):
-            family.labels(kind).set(most)
+        for kind, limit in (("client", self.clients), ("http", self.http), ("peer", self.peers)):
+            family.labels(kind).set(limit)
         if self.resp:
             family.labels("resp").set(self.resp)
 
@@ -105,8 +105,8 @@ def _raise_limit(wanted: int) -> int:
     soft, hard = resource.getrlimit(resource.RLIMIT_NOFILE)
     if soft == resource.RLIM_INFINITY or soft >= wanted:
         return wanted
-    most = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
-    for limit in sorted({most, min(most, OPEN_MAX)}, reverse=True):
+    highest = wanted if hard == resource.RLIM_INFINITY else min(wanted, hard)
+    for limit in sorted({highest, min(highest, OPEN_MAX)}, reverse=True):
         try:
             resource.setrlimit(resource.RLIMIT_NOFILE, (max(limit, soft), hard))
         except (OSError, ValueError):

@@ -126,7 +126,8 @@ async def collect_rarely_under_load() -> None:
 
 
 async def _wait_for_load() -> None:
-    token, busy = trio.lowlevel.current_trio_token(), trio.Event()
+    token = trio.lowlevel.current_trio_token()
+    busy = trio.Event()
     now = trio.lowlevel.current_clock().current_time
     times = deque[float](maxlen=BUSY_COLLECTIONS)
 

@@ -48,7 +48,8 @@ def use_huge_pages() -> int:
         return 0
     advise = ctypes.CDLL(None).madvise
     advise.argtypes = ctypes.c_void_p, ctypes.c_size_t, ctypes.c_int
-    moved, left = 0, MOVED_BYTES_MAX
+    moved = 0
+    left = MOVED_BYTES_MAX
     for start, used in used_ranges(mappings):
         size = min(used, left)
         left -= size
@@ -68,15 +69,18 @@ def used_ranges(smaps: str) -> Iterator[tuple[int, int]]:
         The first address and the size of each range of whole huge pages.
     """
     start = end = size_kb = 0
+    is_private = False
     for line in smaps.splitlines():
-        first, *rest = line.split()
-        if not first.endswith(":"):
-            span, (access, _, _, inode, *name) = first, rest
+        label, *fields = line.split()
+        if not label.endswith(":"):  # a mapping begins with its range of addresses
+            access, _, _, inode, *name = fields
             is_private = access == "rw-p" and inode == "0" and name in ([], ["[heap]"])
-            low, _, high = span.partition("-")
-            start = -(-int(low, 16) // PAGE_BYTES) * PAGE_BYTES if is_private else 0
+            low, _, high = label.partition("-")
+            start = (int(low, 16) + PAGE_BYTES - 1) // PAGE_BYTES * PAGE_BYTES
             end = int(high, 16) // PAGE_BYTES * PAGE_BYTES
-        elif first == "Size:":
-            size_kb = int(rest[0])
-        elif first == "Rss:" and 0 < start < end and 2 * int(rest[0]) >= size_kb:
-            yield start, end - start
+        elif label == "Size:":
+            size_kb = int(fields[0])
+        elif label == "Rss:" and is_private and 0 < start < end:
+            resident_kb = int(fields[0])
+            if 2 * resident_kb >= size_kb:
+                yield start, end - start

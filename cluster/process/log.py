@@ -14,7 +14,7 @@ from cluster.core.telemetry.log_throttle import LogThrottle
 if TYPE_CHECKING:
     from loguru import Message, Record
 
-_TOLD: Final = frozenset({"node", "peer", "audit"})
+_STANDARD_FIELDS: Final = frozenset({"node", "peer", "audit"})
 """Extra fields that a text line does not repeat: they are in the line or its text anyway."""
 _CONTROLS: Final = re.compile(r"[\x00-\x08\x0b-\x1f\x7f-\x9f]")
 
@@ -73,7 +73,7 @@ def _keep_apart(record: "Record") -> None:
 
 
 def _text_format(record: "Record") -> str:
-    rest = (name for name in record["extra"] if name not in _TOLD)
+    rest = (name for name in record["extra"] if name not in _STANDARD_FIELDS)
     extra = "".join(f" {name}={{extra[{name}]}}" for name in rest)
     return (
         "{time:YYYY-MM-DD HH:mm:ss.SSS} <level>{level: <7}</level> {extra[node]} "

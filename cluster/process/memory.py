@@ -183,7 +183,8 @@ async def release_memory_when_tight(machine: MachineMemory) -> None:
     trim.argtypes = (ctypes.c_size_t,)
     while True:
         await trio.sleep(RELEASE_S)
-        resident, spare = machine.resident_bytes(), machine.spare()
+        resident = machine.resident_bytes()
+        spare = machine.spare()
         if min(machine.planned_bytes() - resident, spare.above_reserve) < resident // TIGHT_SHARE:
             began_s = time.thread_time()
             trim(0)
@@ -267,25 +268,26 @@ def _group_limits(root: Path) -> Iterator[SystemLimit]:
 
 
 def _groups(root: Path) -> Iterator[tuple[list[Path], _GroupFiles]]:
-    """Yield the directories of these groups that this process can see, down to its own."""
+    """Yield the directories of the memory cgroups that this process sees, down to its own."""
     memberships = _lines_in(root / "proc/self/cgroup")
     mounts = _lines_in(root / "proc/self/mountinfo")
-    own: dict[_GroupFiles, PurePosixPath] = {}
+    own_groups: dict[_GroupFiles, PurePosixPath] = {}
     for line in memberships:
-        controllers, _, path = line.partition(":")[2].partition(":")
+        _, _, membership = line.partition(":")
+        controllers, _, path = membership.partition(":")
         if not controllers:
-            own[_VERSION_2] = PurePosixPath(path)
+            own_groups[_VERSION_2] = PurePosixPath(path)
         elif "memory" in controllers.split(","):
-            own[_VERSION_1] = PurePosixPath(path)
+            own_groups[_VERSION_1] = PurePosixPath(path)
     for line in mounts:
-        where, _, what = line.partition(" - ")
-        files = _files_of(what)
-        if files is None or files not in own:
+        mount, _, file_system = line.partition(" - ")
+        files = _files_of(file_system)
+        if files is None or files not in own_groups:
             continue
-        mounted_group, mount_point = where.split()[3:5]
+        mounted_group, mount_point = mount.split()[3:5]
         top = root / mount_point.lstrip("/")
-        is_below = own[files].is_relative_to(mounted_group)
-        below = own[files].relative_to(mounted_group).parts if is_below else ()
+        is_below = own_groups[files].is_relative_to(mounted_group)
+        below = own_groups[files].relative_to(mounted_group).parts if is_below else ()
         yield [top.joinpath(*below[:depth]) for depth in range(len(below) + 1)], files
 
 
@@ -294,7 +296,8 @@ def _files_of(mounted: str) -> _GroupFiles | None:
     kind, _, rest = mounted.partition(" ")
     if kind == "cgroup2":
         return _VERSION_2
-    has_memory = kind == "cgroup" and "memory" in rest.rpartition(" ")[2].split(",")
+    _, _, options = rest.rpartition(" ")
+    has_memory = kind == "cgroup" and "memory" in options.split(",")
     return _VERSION_1 if has_memory else None
 
 

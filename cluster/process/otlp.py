@@ -80,7 +80,7 @@ class _Exporter:
         from opentelemetry.sdk.trace.export import BatchSpanProcessor  # noqa: PLC0415
         from opentelemetry.sdk.trace.sampling import ALWAYS_ON  # noqa: PLC0415
 
-        told = {
+        attributes = {
             "service.name": "hypercache",
             "service.namespace": cluster_name,
             "service.instance.id": node_id,
@@ -89,7 +89,7 @@ class _Exporter:
         self._ids: Final = _GivenIds()
         self.provider: Final = TracerProvider(
             sampler=ALWAYS_ON,  # which spans to emit was decided before
-            resource=Resource.create(told),
+            resource=Resource.create(attributes),
             id_generator=self._ids,  # type: ignore[arg-type] # its base would load the library
             shutdown_on_exit=False,
         )
@@ -115,7 +115,7 @@ class _Exporter:
             is_remote=span.kind.name == "SERVER",
             trace_flags=library.TraceFlags(library.TraceFlags.SAMPLED),
         )
-        made = self._tracer.start_span(
+        exported = self._tracer.start_span(
             span.name,
             context=library.set_span_in_context(library.NonRecordingSpan(parent)),
             kind=library.SpanKind[span.kind.name],
@@ -123,9 +123,9 @@ class _Exporter:
             start_time=started_ns,
         )
         if span.error:
-            made.set_attribute("error.type", span.error)
-            made.set_status(library.StatusCode.ERROR)
-        made.end(ended_ns)
+            exported.set_attribute("error.type", span.error)
+            exported.set_status(library.StatusCode.ERROR)
+        exported.end(ended_ns)
 
 
 class _GivenIds:

@@ -64,7 +64,7 @@ class Outlet(io.TextIOBase):
         self._on_gap: Final = on_gap
         self._waiting_bytes_max: Final = waiting_bytes_max
         self._changed: Final = threading.Condition()
-        self._begun = ""  # the beginning of an unfinished line
+        self._unfinished = ""  # the beginning of an unfinished line
         self._waiting: deque[bytes] = deque()
         self._waiting_bytes = 0  # including those that are being written
         self._full = False  # stays True until everything that waits has been written
@@ -86,20 +86,23 @@ class Outlet(io.TextIOBase):
     def write(self, text: str) -> int:
         """Queue complete lines; the beginning of an unfinished one waits for its end."""
         with self._changed:
-            lines, end, rest = (self._begun + text).rpartition("\n")
-            if len(rest) > LINE_CHARS_MAX:
-                end, rest = end + rest, ""
-            self._begun = rest
-            if end:
-                self._queue(lines + end)
+            lines, newline, unfinished = (self._unfinished + text).rpartition("\n")
+            ready = lines + newline
+            if len(unfinished) > LINE_CHARS_MAX:
+                ready += unfinished
+                unfinished = ""
+            self._unfinished = unfinished
+            if ready:
+                self._queue(ready)
         return len(text)
 
     def flush(self) -> None:
         """Queue the beginning of an unfinished line, too; returns at once."""
         with self._changed:
-            begun, self._begun = self._begun, ""
-            if begun:
-                self._queue(begun)
+            unfinished = self._unfinished
+            self._unfinished = ""
+            if unfinished:
+                self._queue(unfinished)
 
     def count_in(self, counter: Counter) -> None:
         """Count dropped lines with this counter from now on; earlier ones are added to it."""
@@ -152,7 +155,8 @@ class Outlet(io.TextIOBase):
                 if not self._waiting:
                     self._full = False
                     if written:
-                        missing, self._missing = self._missing, 0
+                        missing = self._missing
+                        self._missing = 0
                 self._changed.notify_all()
             if missing:
                 self._on_gap(missing)

@@ -27,6 +27,7 @@ READ_MAX_S: Final = 60.0
 _State: TypeAlias = tuple[tuple[int, int, int] | None, ...]
 """For each file: when it was last written, its size and its inode; None: the file does not
 exist."""
+_INODE: Final = 2
 Read: TypeAlias = Callable[[], Callable[[], None] | None]
 """Reads files, in a thread. Returns a function that puts the contents into use, or None if that is
 already done."""
@@ -47,7 +48,8 @@ class _ReloadedFile:
 
     def is_to_be_read(self) -> bool:
         """Check whether the files have changed and are completely written."""
-        before, self.seen = self.seen, _state_of(self.paths())
+        before = self.seen
+        self.seen = _state_of(self.paths())
         return self.seen != self.state and (
             self.seen == before or not _is_written_in_place(before, self.seen)
         )
@@ -90,7 +92,8 @@ class ReloadedFiles:
         while True:
             with trio.move_on_after(LOOK_S):
                 await self._asked.wait()
-            asked, self._asked = self._asked.is_set(), trio.Event()
+            asked = self._asked.is_set()
+            self._asked = trio.Event()
             for each in self._followed:
                 if asked or each.is_to_be_read():
                     await self._read(each, on_refused)
@@ -137,7 +140,7 @@ def _state_of(paths: Iterable[str]) -> _State:
 def _is_written_in_place(before: _State, now: _State) -> bool:
     """Whether one of the files is still the same file, but has other contents."""
     return any(
-        old is not None and new is not None and old != new and old[2] == new[2]
+        old is not None and new is not None and old != new and old[_INODE] == new[_INODE]
         for old, new in zip(before, now, strict=False)
     )
 

@@ -84,31 +84,33 @@ class StallDetector:
         self._trace.add("note", self._path, "Watched", took=took_s, outcome=delays, bytes=unseen_ms)
 
     def _beat(self) -> None:
-        times = self._loop_times()
+        """Note whether the event loop was busy or stalled since the last beat."""
+        worked_before_s, waited_before_s = self._times
+        worked_total_s, waited_total_s = self._loop_times()
         now = trio.current_time()
         took_s = now - self._beat_at
-        worked_s = times[0] - self._times[0]
-        waited_s = times[1] - self._times[1] if self._times[1] else 0.0
-        wanted_s = worked_s + waited_s
+        worked_s = worked_total_s - worked_before_s
+        waited_s = waited_total_s - waited_before_s if waited_before_s else 0.0
+        runnable_s = worked_s + waited_s
         late_s = took_s - BEAT_S
-        if wanted_s >= BUSY_SHARE * took_s:
+        if runnable_s >= BUSY_SHARE * took_s:
             self._busy_s += took_s
             self._worked_s += worked_s
         else:
             self._note_busy()
-            if late_s >= BEAT_S / 2 and wanted_s >= BUSY_SHARE * late_s:  # it was idle at first
+            if late_s >= BEAT_S / 2 and runnable_s >= BUSY_SHARE * late_s:  # it was idle at first
                 self._busy_s = late_s
-                self._worked_s = late_s * worked_s / wanted_s
+                self._worked_s = late_s * worked_s / runnable_s
         if late_s >= STALL_S:
             self._trace.add("note", self._path, "Stall", took=late_s)
         self._beat_at = now
-        self._times = times
+        self._times = (worked_total_s, waited_total_s)
 
     def _note_busy(self) -> None:
         """Note the busy time that has ended with the last beat."""
         if self._busy_s:
-            how = "working" if self._worked_s >= WORK_SHARE * self._busy_s else "no core"
+            cause = "working" if self._worked_s >= WORK_SHARE * self._busy_s else "no core"
             ago_s = trio.current_time() - self._beat_at
-            self._trace.add("note", self._path, "Busy", took=self._busy_s, ago=ago_s, outcome=how)
+            self._trace.add("note", self._path, "Busy", took=self._busy_s, ago=ago_s, outcome=cause)
         self._busy_s = 0.0
         self._worked_s = 0.0

@@ -112,9 +112,12 @@ def _keep_earlier(path: Path) -> None:
 
 
 def _has_run(path: Path) -> bool:
+    """Whether a trace file has a request, or more records than a start alone leaves."""
     try:
         with TraceReader(path) as reader:
-            return any(it.chain_id or at >= START_RECORDS_MAX for at, it in enumerate(reader))
+            return any(
+                record.chain_id or index >= START_RECORDS_MAX for index, record in enumerate(reader)
+            )
     except TraceFormatError:  # it ends before any request
         return False
 

@@ -67,11 +67,11 @@ class Identity:
         """Whether it may read and write everything that the other identity may."""
         if not self.scopes >= other.scopes - {Scope.ADMIN}:
             return False
-        prefixes = self.key_prefixes
-        return not prefixes or (
-            bool(other.key_prefixes)
-            and all(each.startswith(prefixes) for each in other.key_prefixes)
-        )
+        if not self.key_prefixes:  # it may use all keys
+            return True
+        if not other.key_prefixes:
+            return False
+        return all(each.startswith(self.key_prefixes) for each in other.key_prefixes)
 
     def check(self, needed: Collection[Scope], keys: Iterable[bytes] = ()) -> None:
         """Check that the identity has all of these scopes, and may use these keys.

@@ -46,6 +46,8 @@ WRONG_MEMBERSHIP: Final = (
     "the secret of this node is none that the cluster accepts: [peer] secret_file must hold one "
     "that the others have, too"
 )
+_NO_EXPIRY: Final = 0
+"""In place of a time: an identity is valid until the rules change."""
 
 
 class Shown(enum.Enum):
@@ -131,7 +133,8 @@ class IdentityResolver:
 
     def leniency(self) -> Sequence[str]:
         """Describe what permissive mode still accepts; empty if nothing."""
-        rules, found = self.rules, []
+        rules = self.rules
+        found = []
         if rules is not None and rules.admits_old_peers:
             found.append(
                 "nodes without the secret are still let in: remove required = false below [peer] "
@@ -208,24 +211,24 @@ class IdentityResolver:
         """
         rules = self.rules
         if rules is None:
-            return UNRESTRICTED, 0
+            return UNRESTRICTED, _NO_EXPIRY
         if claim.kind is Shown.TOKEN:
             return self._of_token(claim.digest, wall_ms)
         if claim.kind is Shown.SECRET:
             if not any(is_same(key, claim.digest) for key in rules.keys):
                 raise DeniedError(WRONG_MEMBERSHIP)
-            return NODE, 0
+            return NODE, _NO_EXPIRY
         if claim.kind is Shown.MEMBERSHIP:
             if not rules.admits_old_peers:
                 raise DeniedError(SHOW_MEMBERSHIP)
-            return NODE, 0
+            return NODE, _NO_EXPIRY
         for name, identity in rules.certificates.items():
             if name in claim.names:
-                return identity, 0
+                return identity, _NO_EXPIRY
         if rules.anonymous is None:
-            named = "the names in this client certificate are not known here; " * bool(claim.names)
-            raise DeniedError(named + SAY_WHO)
-        return rules.anonymous, 0
+            unknown_names = "the names in this client certificate are not known here; "
+            raise DeniedError(unknown_names + SAY_WHO if claim.names else SAY_WHO)
+        return rules.anonymous, _NO_EXPIRY
 
     def knows(self, claim: Claim, wall_ms: int) -> bool:
         """Whether the claim has an identity now."""

@@ -62,12 +62,12 @@ class SharedCapacity(Generic[T]):
         An empty room has room for anything.
         """
         while self.taken + amount > self.size and (self.taken or not self.size):
-            own = sum(self._tenants.get(tenant, {}).values())
-            other = self._who_leaves(own + amount, now)
-            if other is None:
+            held = sum(self._tenants.get(tenant, {}).values())
+            victim = self._choose_victim(held + amount, now)
+            if victim is None:
                 return False
-            self.leave(other)
-            self._end(other)
+            self.leave(victim)
+            self._end(victim)
         self._tenants.setdefault(tenant, {})[holder] = amount
         self._came[holder] = tenant, now
         self.taken += amount
@@ -83,12 +83,17 @@ class SharedCapacity(Generic[T]):
             if not holders:
                 del self._tenants[tenant]
 
-    def _who_leaves(self, own: int, now: float) -> T | None:
-        """The holder that makes room for a tenant that is to have `own`."""
+    def _choose_victim(self, new_size: int, now: float) -> T | None:
+        """Return the holder that makes room for a tenant that grows to `new_size`, if any does."""
         sizes = [(sum(holders.values()), holders) for holders in self._tenants.values()]
-        most = max((size for size, _ in sizes), default=0)
-        largest = (holder for size, holders in sizes if size == most for holder in holders)
-        holder = min(largest, key=self._due, default=None)
-        if holder is None or now < self._came[holder][1] + self._least_s:
+        largest_size = max((size for size, _ in sizes), default=0)
+        candidates = (
+            holder for size, holders in sizes if size == largest_size for holder in holders
+        )
+        holder = min(candidates, key=self._due, default=None)
+        if holder is None:
             return None
-        return holder if own < most or self._due(holder) <= now else None
+        _, entered_at = self._came[holder]
+        if now < entered_at + self._least_s:
+            return None
+        return holder if new_size < largest_size or self._due(holder) <= now else None

@@ -89,11 +89,11 @@ class InFlight:
         quota = usage.quota
         if usage.requests < quota.requests and usage.request_bytes < quota.request_bytes:
             return False
-        part = max(1, usage.connections + usage.by_http)
-        return (usage.requests >= quota.requests and self.requests * part >= quota.requests) or (
-            usage.request_bytes >= quota.request_bytes
-            and self.request_bytes * part >= quota.request_bytes
-        )
+        clients = max(1, usage.connections + usage.by_http)
+        if usage.requests >= quota.requests and self.requests * clients >= quota.requests:
+            return True
+        are_bytes_full = usage.request_bytes >= quota.request_bytes
+        return are_bytes_full and self.request_bytes * clients >= quota.request_bytes
 
     def begin(self, requests: int, size_bytes: int) -> None:
         """Count requests that have arrived and will be answered."""

@@ -4,6 +4,7 @@ Nodes record each request under a chain of its own, since one request may serve 
 links to these chains. Times are seconds on the caller's clock.
 """
 
+from operator import itemgetter
 from typing import Final, TypeAlias
 
 import attrs
@@ -30,6 +31,10 @@ Step: TypeAlias = tuple[float, str, str, str, int, float]
 
 The kind `note` has the types `Stall`, with its length, and `Size`, with bytes in place of a chain.
 """
+_TIME: Final = 0
+_KIND: Final = 1
+_CHAIN: Final = 4
+"""Positions in a `Step`."""
 
 
 @attrs.define(eq=False)
@@ -65,16 +70,21 @@ class Call:
     @property
     def first_request(self) -> int:
         """The chain of its first request; 0: it has sent none."""
-        return next((step[4] for some in self.steps for step in some if step[1] != "note"), 0)
+        return next(
+            (step[_CHAIN] for group in self.steps for step in group if step[_KIND] != "note"), 0
+        )
 
     def kept_steps(self) -> list[Step]:
         """Return at most `STEPS_MAX` steps, in order of time."""
-        steps = sorted((step for some in self.steps for step in some), key=lambda step: step[0])
+        steps = sorted((step for group in self.steps for step in group), key=itemgetter(_TIME))
         if len(steps) > STEPS_MAX:
-            # Else a node whose answer is left out would seem to have taken all that time.
-            half = STEPS_MAX // 2
-            since = steps[half - 2][0]
-            until = next((it for it in steps[-half:] if it[1] == "attempt"), steps[-half])[0]
-            steps[half - 1 : -half] = [(until, "wait", "further attempts", "", 0, until - since)]
-            steps.sort(key=lambda step: step[0])
+            # One wait replaces the middle. Else a node whose answer is left out would seem to
+            # have taken all that time.
+            head = steps[: STEPS_MAX // 2 - 1]
+            tail = steps[-(STEPS_MAX // 2) :]
+            next_attempt = next((step for step in tail if step[_KIND] == "attempt"), tail[0])
+            since = head[-1][_TIME]
+            until = next_attempt[_TIME]
+            wait = (until, "wait", "further attempts", "", 0, until - since)
+            steps = sorted([*head, wait, *tail], key=itemgetter(_TIME))
         return steps

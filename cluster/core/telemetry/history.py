@@ -173,8 +173,9 @@ class SampleHistory:
         """
         while self._samples and self._samples[-1].number >= number:
             self._samples.pop()
-        before, self._before = self._before, _Totals.read(self._registry)
-        after = self._before
+        before = self._before
+        after = _Totals.read(self._registry)
+        self._before = after
         seconds = now - self._taken_at
         self._samples.append(
             Sample(
@@ -274,13 +275,16 @@ def _latency(before: _Totals, after: _Totals) -> Buckets:
     """The latencies of one step. Those of the direct path stand for all its requests."""
     counts = _growth(before.latency, after.latency)
     refused = after.unavailable - before.unavailable
-    for bucket, count in enumerate(counts):  # it has no outcomes, but refusals are the fastest
-        counts[bucket], refused = max(0, count - refused), max(0, refused - count)
+    # The histogram has no outcomes, but refusals are the fastest: take them from its low end.
+    for bucket, count in enumerate(counts):
+        counts[bucket] = max(0, count - refused)
+        refused = max(0, refused - count)
     timed = _growth(before.direct_latency, after.direct_latency)
     direct = after.direct_reads + after.direct_writes - before.direct_reads - before.direct_writes
     direct += after.reads_at_one - before.reads_at_one
     weight = direct / max(1, sum(timed))
-    return _buckets([a + round(b * weight) for a, b in zip(counts, timed, strict=True)])
+    pairs = zip(counts, timed, strict=True)
+    return _buckets([coordinated + round(sampled * weight) for coordinated, sampled in pairs])
 
 
 def _buckets(counts: Sequence[int]) -> Buckets:

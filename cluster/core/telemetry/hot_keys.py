@@ -32,6 +32,8 @@ _FACTOR: Final = 1_103_515_245
 _INCREMENT: Final = 12_345
 _MODULUS: Final = 1 << 31
 """A linear congruential generator: the distances need to vary, not to be secret."""
+_TIME: Final = 0
+"""The position of the time in a noted use."""
 
 
 @attrs.frozen
@@ -83,25 +85,28 @@ class HotKeys:
 
     def top(self, now: float, limit: int) -> list[HotKey]:
         """The keys that were used most, most used first; none that was noted only once."""
-        recent = [each for each in self._uses if each[0] > now - AGE_MAX_S]
-        seconds = max(SECONDS_MIN, now - recent[0][0]) if recent else SECONDS_MIN
+        recent = [use for use in self._uses if use[_TIME] > now - AGE_MAX_S]
+        oldest_at = recent[0][_TIME] if recent else now
+        seconds = max(SECONDS_MIN, now - oldest_at)
         alone = defaultdict[tuple[bytes, bool], float](float)
         in_batches = defaultdict[tuple[bytes, bool], float](float)
         batches = {False: 0.0, True: 0.0}
         first_at: dict[bytes, float] = {}
-        again: set[bytes] = set()
-        for at, key, uses, is_write, size in recent:
-            if size > SAMPLED_KEYS_MAX:
+        repeated: set[bytes] = set()
+        for at, key, uses, is_write, batch_size in recent:
+            if batch_size > SAMPLED_KEYS_MAX:
                 in_batches[key, is_write] += uses
-                batches[is_write] += uses / size
+                batches[is_write] += uses / batch_size
             else:
                 alone[key, is_write] += uses
             if first_at.setdefault(key, at) != at:
-                again.add(key)
+                repeated.add(key)
 
         def rate(key: bytes, *, is_write: bool) -> float:
             uses = alone[key, is_write] + min(in_batches[key, is_write], batches[is_write])
             return uses / seconds
 
-        keys = (HotKey(key, rate(key, is_write=False), rate(key, is_write=True)) for key in again)
+        keys = (
+            HotKey(key, rate(key, is_write=False), rate(key, is_write=True)) for key in repeated
+        )
         return sorted(keys, key=lambda each: (-each.per_s, each.key))[:limit]

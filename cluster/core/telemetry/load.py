@@ -43,7 +43,9 @@ class AverageLoad:
 
 def load_of(samples: Sequence[Sample]) -> AverageLoad:
     """Return the average load in some samples of one node."""
-    busy_s = [(None if it.busy is None else it.busy * it.seconds, it.seconds) for it in samples]
+    busy_s = [
+        (None if each.busy is None else each.busy * each.seconds, each.seconds) for each in samples
+    ]
     return AverageLoad(
         seconds=sum(each.seconds for each in samples),
         busy=_per_second(busy_s),
@@ -71,7 +73,8 @@ def busy_after_loss(busy: Collection[float], owners: int) -> float:
         owners: how many running nodes own keys; at least two.
     """
     assert owners > 1, "another node has to take the load"
-    busiest = sorted(busy)[-2:]
+    *others, busiest = sorted(busy)
+    second_busiest = max(others, default=busiest)
     typical = median(busy)
-    uneven = max(0.0, busiest[0] - typical)
-    return busiest[-1] + uneven + LOSS_COST * typical / (owners - 1)
+    uneven = max(0.0, second_busiest - typical)
+    return busiest + uneven + LOSS_COST * typical / (owners - 1)

@@ -21,20 +21,20 @@ SUBJECTS_MAX: Final = 256
 
 
 @attrs.define
-class _Said:
-    """One subject: `at` is the time of its last line, `last_at` that of its last repeat."""
+class _SubjectState:
+    """When a subject was last written and last occurred, and how often."""
 
-    at: float
-    last_at: float
-    since: int = 0
+    written_at: float
+    occurred_at: float
+    suppressed: int = 0
     """Repeats since its last line."""
-    repeats: int = 0
+    later_lines: int = 0
     """How many lines were written after the first."""
 
     @property
     def period_s(self) -> float:
         """How long the subject is silent after its last line, in seconds."""
-        return PERIOD.pause_s(self.repeats)
+        return PERIOD.pause_s(self.later_lines)
 
 
 class LogThrottle:
@@ -49,7 +49,7 @@ class LogThrottle:
                 subject, since unknown clients can make up any number of them.
         """
         self._all_matter: Final = all_matter
-        self._said: dict[str, _Said] = {}
+        self._subjects: dict[str, _SubjectState] = {}
 
     def suffix(self, subject: str, now: float) -> str | None:
         """The end of the line if it is to be written now; None if it is not.
@@ -58,22 +58,22 @@ class LogThrottle:
             subject: the topic of the line; lines with the same subject count as repeats.
             now: the time.
         """
-        if subject not in self._said and len(self._said) >= SUBJECTS_MAX:
+        if subject not in self._subjects and len(self._subjects) >= SUBJECTS_MAX:
             self._forget(now)
-            if len(self._said) >= SUBJECTS_MAX and self._all_matter:
-                del self._said[next(iter(self._said))]
-            elif len(self._said) >= SUBJECTS_MAX:
+            if len(self._subjects) >= SUBJECTS_MAX and self._all_matter:
+                del self._subjects[next(iter(self._subjects))]
+            elif len(self._subjects) >= SUBJECTS_MAX:
                 subject = ""
-        said = self._said.get(subject)
-        if said is None or now - said.last_at >= said.period_s:
-            since = 0 if said is None else said.since
-            self._said[subject] = _Said(now, now)
-            return _more(since)
-        said.last_at = now
-        if now - said.at < said.period_s:
-            said.since += 1
+        state = self._subjects.get(subject)
+        if state is None or now - state.occurred_at >= state.period_s:
+            suppressed = 0 if state is None else state.suppressed
+            self._subjects[subject] = _SubjectState(now, now)
+            return _suffix_for(suppressed)
+        state.occurred_at = now
+        if now - state.written_at < state.period_s:
+            state.suppressed += 1
             return None
-        return self._say(said, now)
+        return self._note_written(state, now)
 
     def held(self, now: float) -> list[tuple[str, str]]:
         """Subjects whose repeats stopped a while ago, each with its suffix.
@@ -81,28 +81,28 @@ class LogThrottle:
         They are in the order of their last repeats. Callers that log states (up, down, up) call
         this every minute.
         """
-        stopped = [
-            (said.last_at, subject, said)
-            for subject, said in self._said.items()
-            if subject and said.since and now - said.last_at >= PERIOD.first_s
-        ]
-        return [
-            (subject, self._say(said, now))
-            for _, subject, said in sorted(stopped, key=lambda each: each[0])
-        ]
+        stopped = {
+            subject: state
+            for subject, state in self._subjects.items()
+            if subject and state.suppressed and now - state.occurred_at >= PERIOD.first_s
+        }
+        subjects = sorted(stopped, key=lambda subject: stopped[subject].occurred_at)
+        return [(subject, self._note_written(stopped[subject], now)) for subject in subjects]
 
-    def _say(self, said: _Said, now: float) -> str:
-        since, said.since = said.since, 0
-        said.at = now
-        said.repeats += 1
-        return _more(since)
+    def _note_written(self, state: _SubjectState, now: float) -> str:
+        """Note that a line of a subject is written now, and return its suffix."""
+        suffix = _suffix_for(state.suppressed)
+        state.suppressed = 0
+        state.written_at = now
+        state.later_lines += 1
+        return suffix
 
     def _forget(self, now: float) -> None:
         """Forget subjects that have not been repeated during their silence."""
-        for subject, said in list(self._said.items()):
-            if now - said.last_at >= said.period_s:
-                del self._said[subject]
+        for subject, state in list(self._subjects.items()):
+            if now - state.occurred_at >= state.period_s:
+                del self._subjects[subject]
 
 
-def _more(since: int) -> str:
-    return f" ({since} more like this since the last such line)" if since else ""
+def _suffix_for(suppressed: int) -> str:
+    return f" ({suppressed} more like this since the last such line)" if suppressed else ""

@@ -222,9 +222,9 @@ class MetricFamily(Generic[S]):
     def under(self, name: str) -> "MetricFamily[S]":
         """Return this family under its old name; both have the same series."""
         help_ = f"Old name of {self.name}."
-        other = MetricFamily(name, help_, self.kind, self.label_names, self._make)
-        other.series = self.series
-        return other
+        alias = MetricFamily(name, help_, self.kind, self.label_names, self._make)
+        alias.series = self.series
+        return alias
 
     def snapshot(self) -> dict[str, Any]:
         """Describe the family as plain data."""
@@ -289,7 +289,9 @@ class Registry:
             self._row(row).follow(partial(getattr, counts, field), *row[3::2])
 
     def _row(self, row: CounterRow) -> MetricFamily[Counter]:
-        return self.counter(f"hypercache_dist_{row[0]}_total", row[1], row[2::2])
+        name, help_text, *labels_and_values = row
+        label_names = tuple(labels_and_values[::2])
+        return self.counter(f"hypercache_dist_{name}_total", help_text, label_names)
 
     def find(self, name: str) -> AnyFamily | None:
         """Return the family of this name; None if nothing has asked for it yet."""
@@ -318,16 +320,19 @@ class Registry:
 
 
 def _check(family: MetricFamily[S]) -> None:
-    name, words = family.name, family.name.split("_")
+    """Raise `ValueError` if a metric breaks the naming rules of Prometheus, or has no help."""
+    name = family.name
+    words = family.name.split("_")
+    ending = words[-1]
     if _NAME.fullmatch(name) is None:
         raise ValueError(f"{name!r} is not hypercache_dist_ and words in small letters")
     if not _NO_BASE_UNITS.isdisjoint(words):
         raise ValueError(f"{name}: units are seconds, bytes and ratios")
-    if (words[-1] == "total") != (family.kind == "counter"):
+    if (ending == "total") != (family.kind == "counter"):
         raise ValueError(f"{name}: counters end with _total, and nothing else does")
-    if words[-1] in _TAKEN_ENDINGS:
-        raise ValueError(f"{name}: _{words[-1]} is what parts of other metrics end with")
-    if family.kind == "histogram" and words[-1] not in _BOUNDS_BY_UNIT:
+    if ending in _TAKEN_ENDINGS:
+        raise ValueError(f"{name}: _{ending} is what parts of other metrics end with")
+    if family.kind == "histogram" and ending not in _BOUNDS_BY_UNIT:
         raise ValueError(f"{name}: a histogram ends with one of {', '.join(_BOUNDS_BY_UNIT)}")
     if not family.help.strip():
         raise ValueError(f"{name}: no help")

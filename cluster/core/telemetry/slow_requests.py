@@ -8,7 +8,7 @@ costs two comparisons, which the caller makes itself.
 from collections import deque
 from collections.abc import Sequence
 from heapq import heappush, heapreplace
-from typing import Final, Protocol
+from typing import Final, NamedTuple, Protocol
 
 import attrs
 
@@ -65,6 +65,14 @@ class TraceKeeper(Protocol):
         """Undo one `pin`."""
 
 
+class _HeapEntry(NamedTuple):
+    """A request in the heap of its minute, which has the fastest one first."""
+
+    took_s: float
+    number: int
+    request: SlowRequest
+
+
 class SlowRequests:
     """The slowest requests of one node; see the module.
 
@@ -77,7 +85,7 @@ class SlowRequests:
 
     def __init__(self, keeper: TraceKeeper | None = None) -> None:
         self._keeper: Final = keeper
-        self._minutes: Final[deque[list[tuple[float, int, SlowRequest]]]] = deque()
+        self._minutes: Final[deque[list[_HeapEntry]]] = deque()
         self._number = 0
         self.floor_s = 0.0
         self.until_ms = 0
@@ -91,24 +99,25 @@ class SlowRequests:
             self._minutes.append([])
             self.until_ms = request.at_ms + MINUTE_MS
             self.floor_s = 0.0
-        kept = self._minutes[-1]
+        heap = self._minutes[-1]
         self._number += 1  # requests that took equally long are not compared further
-        row = (request.took_s, self._number, request)
-        if len(kept) < KEPT_MAX:
-            heappush(kept, row)
-        elif request.took_s > kept[0][0]:
-            dropped = [heapreplace(kept, row)]
+        entry = _HeapEntry(request.took_s, self._number, request)
+        if len(heap) < KEPT_MAX:
+            heappush(heap, entry)
+        elif request.took_s > heap[0].took_s:
+            dropped = [heapreplace(heap, entry)]
         else:
             return
         if self._keeper is not None:
             self._keeper.pin(request.chain)
-            for *_, each in dropped:
-                self._keeper.unpin(each.chain)
-        if len(kept) == KEPT_MAX:
-            self.floor_s = kept[0][0]
+            for each in dropped:
+                self._keeper.unpin(each.request.chain)
+        if len(heap) == KEPT_MAX:
+            self.floor_s = heap[0].took_s
 
     def slowest(self, now_ms: int) -> list[SlowRequest]:
         """The kept requests of the last ten minutes, slowest first."""
         since_ms = now_ms - MINUTES * MINUTE_MS
-        rows = [row for minute in self._minutes for row in minute if row[2].at_ms > since_ms]
-        return [request for *_, request in sorted(rows, key=lambda row: (-row[0], row[1]))]
+        entries = [each for heap in self._minutes for each in heap if each.request.at_ms > since_ms]
+        entries.sort(key=lambda each: (-each.took_s, each.number))
+        return [each.request for each in entries]

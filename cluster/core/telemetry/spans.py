@@ -66,14 +66,20 @@ def context_of(traceparent: str) -> bytes:
     """
     traceparent = traceparent.strip()
     found = _TRACEPARENT.fullmatch(traceparent)
-    if found is None or not int(found[3], 16) & _SAMPLED:
+    if found is None:
         return b""
-    if traceparent.startswith("00") and found[4]:
+    trace_id, span_id, flags, further_parts = found.groups()
+    if not int(flags, 16) & _SAMPLED:
+        return b""
+    if traceparent.startswith("00") and further_parts:
         return b""  # version 0 has four parts
-    return checked(bytes.fromhex(found[1] + found[2]))
+    return checked(bytes.fromhex(trace_id + span_id))
 
 
 def checked(context: bytes) -> bytes:
     """The context if it is valid, otherwise empty bytes."""
-    is_right = len(context) == CONTEXT_BYTES
-    return context if is_right and any(context[:16]) and any(context[16:]) else b""
+    if len(context) != CONTEXT_BYTES:
+        return b""
+    trace_id = context[:TRACE_ID_BYTES]
+    span_id = context[TRACE_ID_BYTES:]
+    return context if any(trace_id) and any(span_id) else b""  # an id of zeros is invalid
