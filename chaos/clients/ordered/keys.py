@@ -23,7 +23,7 @@ import attrs
 
 from chaos.clients.redis.link import Command, ErrorReply
 from chaos.history.transactions import RecordedStep, Verb
-from cluster.redis.core.ordered.commands.layout import SHORT_TEXT_BYTES
+from cluster.redis.core.ordered.commands.layout import SHORT_STRING_BYTES
 
 TEXT, GUARDED, LIST, MEMBERS = "text", "guarded", "list", "members"
 TASKS: Final = "tasks"
@@ -39,7 +39,7 @@ PADDING: Final = "."
 GONE: Final = "gone"
 """The element that stands for the deletion of a group."""
 
-_UNUSED_BYTES: Final = ("unused",) * (SHORT_TEXT_BYTES - 1)
+_UNUSED_BYTES: Final = ("unused",) * (SHORT_STRING_BYTES - 1)
 """How a bitmap begins. Its second element makes it a long text, which is patched in place."""
 _READS: Final[Mapping[str, Command]] = {
     "hash": ["HVALS"],

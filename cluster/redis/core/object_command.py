@@ -41,7 +41,7 @@ def inspect(cell: Value, subcommand: bytes) -> Answer:
 def _encoding(cell: Value) -> bytes:
     match cell.type_name():
         case "string":
-            return _text_encoding(cell.text() or b"")
+            return _text_encoding(cell.string() or b"")
         case "list":
             return _list_encoding(cell)
         case "hash":
@@ -60,10 +60,10 @@ def _encoding(cell: Value) -> bytes:
             raise CommandError(WRONG_TYPE)
 
 
-def _text_encoding(text: bytes) -> bytes:
-    if _is_integer(text):
+def _text_encoding(string: bytes) -> bytes:
+    if _is_integer(string):
         return b"int"
-    return b"embstr" if len(text) <= _EMBEDDED_BYTES else b"raw"
+    return b"embstr" if len(string) <= _EMBEDDED_BYTES else b"raw"
 
 
 def _list_encoding(cell: Value) -> bytes:
@@ -82,12 +82,12 @@ def _set_encoding(cell: Value) -> bytes:
     return b"listpack" if len(members) <= _PACKED_MEMBERS and _are_short(members) else b"hashtable"
 
 
-def _are_short(texts: Iterable[bytes]) -> bool:
-    return all(len(text) <= _PACKED_MEMBER_BYTES for text in texts)
+def _are_short(strings: Iterable[bytes]) -> bool:
+    return all(len(string) <= _PACKED_MEMBER_BYTES for string in strings)
 
 
-def _is_integer(text: bytes) -> bool:
+def _is_integer(string: bytes) -> bool:
     with suppress(CommandError):
-        integer(text)
+        integer(string)
         return True
     return False

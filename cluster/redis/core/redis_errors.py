@@ -27,7 +27,7 @@ _STARTS: Final = (
     "Number of keys can't be ",
     "at least 1 input key is needed",
     *(f"{option} can't be negative" for option in ("COUNT", "LIMIT", "MAXLEN")),
-    # keys, texts and bits
+    # keys, strings and bits
     "no such key",
     "source and destination objects are the same",
     "invalid expire time in",

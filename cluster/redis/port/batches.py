@@ -547,9 +547,9 @@ def _done(answers: list[Answer]) -> list[Answer]:
 
 
 def is_simple(record: Any) -> bool:
-    """Whether there is no record, or that of a small text without an expiry."""
+    """Whether there is no record, or that of a small string without an expiry."""
     return record is None or (
-        type(record) is bytes and len(record) <= SMALL_BYTES and record[FLAGS_AT] in _TEXTS
+        type(record) is bytes and len(record) <= SMALL_BYTES and record[FLAGS_AT] in _STRINGS
     )
 
 
@@ -628,7 +628,7 @@ def joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
         return _of_sketches(join, answers)
     if problems and command.is_write:
         return _failure_of_write(problems, answers)
-    if join is Join.LIST:  # as Redis: no text, no value
+    if join is Join.LIST:  # as Redis: no string, no value
         problems = [each for each in problems if each.code != "WRONGTYPE"]
         if not problems:
             return [None if isinstance(each, Problem) else each for each in answers]
@@ -657,7 +657,7 @@ def _of_sets(join: Join, sets: Sequence[SetMembers]) -> SetMembers:
 def _of_sketches(join: Join, answers: Sequence[Answer]) -> Answer:
     """Join the values of HyperLogLogs. The first key that has an error decides, as in Redis."""
 
-    def texts() -> Iterator[bytes]:
+    def strings() -> Iterator[bytes]:
         for answer in answers:
             if isinstance(answer, Problem):
                 raise CommandError(answer)
@@ -665,7 +665,7 @@ def _of_sketches(join: Join, answers: Sequence[Answer]) -> Answer:
                 yield answer
 
     try:
-        return count_of(texts()) if join is Join.ESTIMATE else merged(texts())
+        return count_of(strings()) if join is Join.ESTIMATE else merged(strings())
     except CommandError as error:
         return error.problem
 
@@ -680,12 +680,12 @@ def _failure_of_write(problems: Sequence[Problem], answers: Sequence[Answer]) ->
 
 
 _BYTES: Final = bytes((BYTES,))
-"""With what the body of a text begins."""
+"""With what the body of a string begins."""
 _SETS_ALWAYS: Final = frozenset((b"mset", b"set"))
 """Commands that store their argument, if that is the only one."""
 _PLAIN: Final = 2
 """Words of such a call."""
 _STORED: Final[Sequence[Answer]] = (OK,)
 _GET_CALLS: Final = ([[b"get"]], [[b"mget"]])
-_TEXTS: Final = frozenset((BYTES, STR))
-"""Flags of records that hold a text and have no expiry."""
+_STRINGS: Final = frozenset((BYTES, STR))
+"""Flags of records that hold a string and have no expiry."""

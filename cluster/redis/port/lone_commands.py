@@ -88,7 +88,7 @@ _GETS: Final = frozenset((b"GET", b"get"))
 _GET_WORDS: Final = 2
 _SETS: Final = frozenset((b"SET", b"set"))
 _SET_WORDS: Final = 3
-_TEXT: Final = bytes((BYTES,))
+_STRING: Final = bytes((BYTES,))
 _STORED: Final = encoded(OK)
 
 
@@ -331,7 +331,7 @@ class LoneCommands:
             return served.ordered.begin_lone(commands) if served.may(_BOTH, [prefix]) else None
         if len(words) == _SET_WORDS and words[0] in _SETS:
             sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
-            values = {prefix + key: _TEXT + value for _, key, value in sets}
+            values = {prefix + key: _STRING + value for _, key, value in sets}
             is_short = len(sets) == len(commands) < LONG_COMMANDS
             return self._begin_write(served, values, 0) if is_short else None
         if len(words) == _GET_WORDS and words[0] in _GETS:

@@ -106,17 +106,17 @@ def dropped_commands_count_as_done():
     return patch.object(TransactionCommands, "_queue", queue)
 
 
-def _on_empty_text(cell, bit_count, changes=bitmaps.BitChanges):
+def _on_empty_string(cell, bit_count, changes=bitmaps.BitChanges):
     if bit_count:  # it writes
         cell.put(b"")
     return changes(cell, bit_count)
 
 
 def setbit_forgets_other_bits():
-    """SETBIT begins with an empty text."""
-    return patch.object(bitmaps, "BitChanges", _on_empty_text)
+    """SETBIT begins with an empty string."""
+    return patch.object(bitmaps, "BitChanges", _on_empty_string)
 
 
 def bitfield_forgets_other_bits():
-    """BITFIELD begins with an empty text."""
-    return patch.object(fields, "BitChanges", _on_empty_text)
+    """BITFIELD begins with an empty string."""
+    return patch.object(fields, "BitChanges", _on_empty_string)

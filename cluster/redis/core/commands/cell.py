@@ -1,8 +1,8 @@
 """The value and expiry of one key, while a command reads and changes them.
 
-Redis knows texts only; clients of the SDK also store integers, lists and the like. So a command
-reads `str`, `bytes` and integers as the same text. It keeps the type that it finds: an integer that
-grows stays one for the SDK, and a text stays a text while it is valid UTF-8.
+Redis knows strings only; clients of the SDK also store integers, lists and the like. So a command
+reads `str`, `bytes` and integers as the same string. It keeps the type that it finds: an integer
+that grows stays one for the SDK, and a string stays a string while it is valid UTF-8.
 """
 
 import random
@@ -81,7 +81,7 @@ CellState: TypeAlias = tuple[bytes | None, Collection | None, int, bool]
 
 
 Patches: TypeAlias = Mapping[int, bytes]
-"""New parts of a text, by their offsets. A text that is too short is padded with zeros."""
+"""New parts of a string, by their offsets. A string that is too short is padded with zeros."""
 
 
 class CommandError(CoreError):
@@ -203,14 +203,14 @@ class KeyCell:
         if body is None:
             return "none"
         with suppress(CommandError):
-            self.text()
+            self.string()
             return "string"
         with suppress(NoCollectionError):
             return TYPE_NAMES[type(collection_of(body))]
         return "msgpack"
 
-    def text(self) -> bytes | None:
-        """The value as text; None if the key is absent.
+    def string(self) -> bytes | None:
+        """The value as string; None if the key is absent.
 
         Raises:
             CommandError: it holds another type of value.
@@ -228,26 +228,26 @@ class KeyCell:
         return b"%d" % number
 
     def peek(self) -> bytes:
-        """The same as `text`, but empty if the key is absent."""
-        return self.text() or b""
+        """The same as `string`, but empty if the key is absent."""
+        return self.string() or b""
 
     def patch(self, patches: Patches) -> None:
-        """Overwrite parts of a text, and keep the expiry."""
+        """Overwrite parts of a string, and keep the expiry."""
         self.put(patched(self.peek(), patches, self.value_max))
 
-    def put(self, text: bytes) -> None:
-        """Replace the value by a text, and keep the expiry."""
-        if len(text) > self.value_max:
+    def put(self, string: bytes) -> None:
+        """Replace the value by a string, and keep the expiry."""
+        if len(string) > self.value_max:
             raise CommandError(TOO_LONG)
         body = self._body if self._is_packed else None
-        if body is not None and body[0] == STR and is_utf8(text):
-            self.body = _STR + text
+        if body is not None and body[0] == STR and is_utf8(string):
+            self.body = _STR + string
         else:
-            self.body = _BYTES + text
+            self.body = _BYTES + string
         self.is_changed = True
 
     def put_integer(self, number: int) -> None:
-        """Replace the value by an integer: a text if the key holds one."""
+        """Replace the value by an integer: a string if the key holds one."""
         body = self.body
         if body is not None and body[0] in (BYTES, STR):
             self.body = body[:1] + b"%d" % number
@@ -255,10 +255,10 @@ class KeyCell:
             self.body = body_of_integer(number)
         self.is_changed = True
 
-    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
-        """Replace a value of any type by a text, and set its expiry."""
+    def replace(self, string: bytes, expiry_ms: int = 0) -> None:
+        """Replace a value of any type by a string, and set its expiry."""
         self.body = None
-        self.put(text)
+        self.put(string)
         self.expire_at(expiry_ms)
 
     def members(self, kind: type[_M]) -> _M:
@@ -322,64 +322,64 @@ def check_upgraded(feature: str, outdated: Iterable[str]) -> None:
     """Raise `CommandError` if there are nodes whose release lacks a feature."""
     if nodes := sorted(outdated):
         why = f"{nodes[0]} runs release 0.4.0 or an earlier one"
-        text = f"ERR {feature} need an upgrade of all nodes: {why}"
-        raise CommandError(Problem(text, is_limit=True))
+        string = f"ERR {feature} need an upgrade of all nodes: {why}"
+        raise CommandError(Problem(string, is_limit=True))
 
 
-def patched_size(text: bytes | bytearray, patches: Patches, value_max: int) -> int:
-    """Return the size that a text has with some patches; raises `CommandError` if too large."""
-    size_bytes = max(len(text), *(offset + len(part) for offset, part in patches.items()))
+def patched_size(string: bytes | bytearray, patches: Patches, value_max: int) -> int:
+    """Return the size that a string has with some patches; raises `CommandError` if too large."""
+    size_bytes = max(len(string), *(offset + len(part) for offset, part in patches.items()))
     if size_bytes > value_max:
         raise CommandError(TOO_LONG)
     return size_bytes
 
 
-def patched(text: bytes | bytearray, patches: Patches, value_max: int) -> bytes:
-    """Return a copy of a text with some patches; raises as `patched_size`."""
-    copy = bytearray(text)
-    copy += bytes(patched_size(text, patches, value_max) - len(text))
+def patched(string: bytes | bytearray, patches: Patches, value_max: int) -> bytes:
+    """Return a copy of a string with some patches; raises as `patched_size`."""
+    copy = bytearray(string)
+    copy += bytes(patched_size(string, patches, value_max) - len(string))
     for offset, part in patches.items():
         copy[offset : offset + len(part)] = part
     return bytes(copy)
 
 
-def integer(text: bytes) -> int:
+def integer(string: bytes) -> int:
     """Read an integer of 64 bits, as Redis does: no sign but a minus, and no leading zeros.
 
     Raises:
         CommandError: it is none.
     """
-    number = int(text) if _INTEGER.fullmatch(text) else INTEGER_MAX + 1
+    number = int(string) if _INTEGER.fullmatch(string) else INTEGER_MAX + 1
     if not INTEGER_MIN <= number <= INTEGER_MAX:
         raise CommandError(NOT_INTEGER)
     return number
 
 
-def integer_from(least: int, text: bytes, error: str) -> int:
-    """Read an integer that is at least this large; else raise `CommandError` with this text."""
+def integer_from(least: int, string: bytes, error: str) -> int:
+    """Read an integer that is at least this large; else raise `CommandError` with this string."""
     with suppress(CommandError):
-        if (number := integer(text)) >= least:
+        if (number := integer(string)) >= least:
             return number
     raise CommandError(error)
 
 
-def no_float(text: bytes, error: str) -> CommandError:
-    """The error for a text that was not read as a number. Redis reads more, such as `0x10`."""
-    return CommandError(UNUSUAL_FLOAT if _FLOAT_OF_C.fullmatch(text) else error)
+def no_float(string: bytes, error: str) -> CommandError:
+    """The error for a string that was not read as a number. Redis reads more, such as `0x10`."""
+    return CommandError(UNUSUAL_FLOAT if _FLOAT_OF_C.fullmatch(string) else error)
 
 
-def long_double_in(text: bytes, error: str) -> Decimal:
+def long_double_in(string: bytes, error: str) -> Decimal:
     """Read a decimal number exactly. Redis reads increments and timeouts as `long double`.
 
     Raises:
-        CommandError: with this text, if it is no number, or overflows or underflows that type.
+        CommandError: with this string, if it is no number, or overflows or underflows that type.
     """
-    if len(text) > _LONG_DOUBLE_CHARS_MAX or _IGNORED_BY_DECIMAL.search(text):
-        raise no_float(text, error)
+    if len(string) > _LONG_DOUBLE_CHARS_MAX or _IGNORED_BY_DECIMAL.search(string):
+        raise no_float(string, error)
     try:
-        number = Decimal(text.decode("ascii"))
+        number = Decimal(string.decode("ascii"))
     except (InvalidOperation, ValueError):
-        raise no_float(text, error) from None
+        raise no_float(string, error) from None
     if number.is_nan():
         raise CommandError(error)
     is_exact = number.is_zero() or number.is_infinite()
@@ -408,10 +408,10 @@ def count_in(arguments: Sequence[bytes], command: str = "") -> int:
     return integer(arguments[0])
 
 
-def is_utf8(text: bytes) -> bool:
-    """Whether a text is valid UTF-8."""
+def is_utf8(string: bytes) -> bool:
+    """Whether a string is valid UTF-8."""
     try:
-        text.decode()
+        string.decode()
     except UnicodeDecodeError:
         return False
     return True

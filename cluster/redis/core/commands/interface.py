@@ -125,22 +125,22 @@ class Value(Protocol):
     def type_name(self) -> str:
         """The answer to TYPE."""
 
-    def text(self) -> bytes | None:
-        """The value as text."""
+    def string(self) -> bytes | None:
+        """The value as string."""
 
     def peek(self) -> bytes | bytearray:
-        """The text, for a command that reads a part of it. The next change may alter it."""
+        """The string, for a command that reads a part of it. The next change may alter it."""
 
     def patch(self, patches: Patches) -> None:
-        """Overwrite parts of a text, and keep the expiry."""
+        """Overwrite parts of a string, and keep the expiry."""
 
-    def put(self, text: bytes) -> None:
-        """Replace a text, and keep the expiry."""
+    def put(self, string: bytes) -> None:
+        """Replace a string, and keep the expiry."""
 
     def put_integer(self, number: int) -> None:
-        """Replace a text by an integer, and keep the expiry."""
+        """Replace a string by an integer, and keep the expiry."""
 
-    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
+    def replace(self, string: bytes, expiry_ms: int = 0) -> None:
         """Replace a value of any type, and its expiry."""
 
     @overload

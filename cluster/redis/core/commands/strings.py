@@ -1,4 +1,4 @@
-"""Commands on texts and counters: SET, APPEND, INCR and the like."""
+"""Commands on strings and counters: SET, APPEND, INCR and the like."""
 
 from collections.abc import Sequence
 from decimal import Decimal
@@ -25,7 +25,7 @@ _FLOAT_CHARS_MAX: Final = 256
 
 def get(cell: Value, _: Sequence[bytes]) -> Answer:
     """GET key."""
-    return cell.text()
+    return cell.string()
 
 
 def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -50,7 +50,7 @@ def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
             raise CommandError(SYNTAX)
         at += 1
     expiry_ms = 0 if time is None else expiry_of(cell, *time, "set")
-    before = cell.text() if gets else None
+    before = cell.string() if gets else None
     if condition and (condition == b"XX") == cell.is_absent:
         return before
     cell.replace(value, cell.expiry_ms if keeps else expiry_ms)
@@ -83,14 +83,14 @@ def _set_until(cell: Value, arguments: Sequence[bytes], unit: bytes, name: str) 
 
 def getset(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """GETSET key value."""
-    before = cell.text()
+    before = cell.string()
     cell.replace(arguments[0])
     return before
 
 
 def getdel(cell: Value, _: Sequence[bytes]) -> Answer:
     """GETDEL key."""
-    before = cell.text()
+    before = cell.string()
     cell.end()
     return before
 
@@ -102,7 +102,7 @@ def getex(cell: Value, options: Sequence[bytes]) -> Answer:
     has_time = expiry_option(word) and len(options) == 2  # noqa: PLR2004 - the unit and the time
     if options and not (is_persist or has_time):
         raise CommandError(SYNTAX)
-    before = cell.text()
+    before = cell.string()
     if options and before is not None:
         cell.expire_at(expiry_of(cell, word, options[1], "getex") if has_time else 0)
     return before
@@ -123,11 +123,11 @@ def append(cell: Value, arguments: Sequence[bytes]) -> Answer:
 def getrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """GETRANGE key start end."""
     start, end = map(integer, arguments)
-    text = cell.peek()
+    string = cell.peek()
     if start < 0 and end < 0 and start > end:
         return b""
-    start, end = (at + len(text) if at < 0 else at for at in (start, end))
-    return bytes(text[max(0, start) : max(0, end) + 1])
+    start, end = (at + len(string) if at < 0 else at for at in (start, end))
+    return bytes(string[max(0, start) : max(0, end) + 1])
 
 
 def setrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -166,8 +166,8 @@ def decrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def _add(cell: Value, amount: int) -> int:
-    text = cell.text()
-    total = (0 if text is None else integer(text)) + amount
+    string = cell.string()
+    total = (0 if string is None else integer(string)) + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
         raise CommandError("ERR increment or decrement would overflow")
     cell.put_integer(total)
@@ -176,15 +176,15 @@ def _add(cell: Value, amount: int) -> int:
 
 def incrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """INCRBYFLOAT key increment."""
-    text = cell.text()
-    total = added(b"0" if text is None else text, arguments[0])
+    string = cell.string()
+    total = added(b"0" if string is None else string, arguments[0])
     cell.put(total)
     return total
 
 
-def added(text: bytes, amount: bytes) -> bytes:
+def added(string: bytes, amount: bytes) -> bytes:
     """The sum of two decimal numbers, as Redis writes it."""
-    increment, before = _decimal(amount), _decimal(text)
+    increment, before = _decimal(amount), _decimal(string)
     if not (increment.is_finite() and before.is_finite()):
         raise CommandError(NOT_FINITE)
     total = increment + before
@@ -194,8 +194,8 @@ def added(text: bytes, amount: bytes) -> bytes:
     return digits.encode() if digits not in ("-0", "") else b"0"
 
 
-def _decimal(text: bytes) -> Decimal:
-    number = long_double_in(text, "ERR value is not a valid float")
-    if max(len(text), abs(number.adjusted())) > _FLOAT_CHARS_MAX:
+def _decimal(string: bytes) -> Decimal:
+    number = long_double_in(string, "ERR value is not a valid float")
+    if max(len(string), abs(number.adjusted())) > _FLOAT_CHARS_MAX:
         raise CommandError(UNUSUAL_FLOAT)
     return number

@@ -211,9 +211,9 @@ class Snapshot:
         """Some members of a key, and where the next one is; empty if there is none."""
         kind = _TYPE_NAMES.get(row[:1])
         if kind is None:
-            long_key = layout.TEXT + layout.digest_of(layout.stand_in(key_in(row)))
-            text = self._rows.get(long_key) if row[:1] == layout.TEXT else _content_of(row)
-            return [[text or b""]], b""
+            long_key = layout.STRING + layout.digest_of(layout.stand_in(key_in(row)))
+            string = self._rows.get(long_key) if row[:1] == layout.STRING else _content_of(row)
+            return [[string or b""]], b""
         members, left = list[Member](), weight_max
         own = ((at, _member_of(kind, at, value)) for at, value in self._member_rows(row, start))
         for place, member in chain(own, notes):

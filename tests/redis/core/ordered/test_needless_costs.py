@@ -6,7 +6,7 @@ from cluster.core.messages import operations as op
 from cluster.core.reserved_keys import ROOM_PREFIX
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.redis.core.ordered.budget import transaction_bytes_max
-from cluster.redis.core.ordered.commands.layout import SHORT_TEXT_BYTES
+from cluster.redis.core.ordered.commands.layout import SHORT_STRING_BYTES
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
 from cluster.redis.core.ordered.sending.deadlines import RESEND_BYTES_S
 from cluster.redis.core.ordered.storing import page_prefix
@@ -17,7 +17,7 @@ from tests.redis.core.ordered.test_late_batches import GET, answers_to, calm, le
 
 LIMITS = OrderedLimits(value_max=1 << 20, timeout_s=2.0)
 TASK = b"t" * 5000
-SESSION = bytes(SHORT_TEXT_BYTES)
+SESSION = bytes(SHORT_STRING_BYTES)
 GETEX = [b"getex", b"k", b"ex", b"600"]
 
 

@@ -1,4 +1,4 @@
-"""Commands on the bits of a text: `bitmaps` has those on single bits, `fields` those on integers.
+"""Commands on the bits of a string: `bitmaps` has those on single bits, `fields` those on integers.
 
-Bit 0 is the highest bit of the first byte. Bits beyond the end of a text read as 0.
+Bit 0 is the highest bit of the first byte. Bits beyond the end of a string read as 0.
 """

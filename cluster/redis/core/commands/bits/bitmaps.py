@@ -10,7 +10,7 @@ from cluster.redis.core.commands.interface import Value
 
 BYTE_BITS: Final = 8
 OFFSET_MAX: Final = (1 << 32) - 1
-"""The last bit of the longest text of Redis. Nodes refuse to write beyond `--value-max`."""
+"""The last bit of the longest string of Redis. Nodes refuse to write beyond `--value-max`."""
 
 _NO_OFFSET: Final = "ERR bit offset is not an integer or out of range"
 _UNIT_BITS: Final = {b"BIT": 1, b"BYTE": BYTE_BITS}
@@ -22,9 +22,9 @@ _OPERATIONS: Final[Mapping[bytes, Callable[[int, int], int]]] = {
 _INVERTED: Final = bytes(reversed(range(256)))
 
 
-def offset_in(text: bytes, unit_bits: int = 1) -> int:
+def offset_in(string: bytes, unit_bits: int = 1) -> int:
     """Read the place of a bit, given in units of so many bits; raises `CommandError`."""
-    offset = integer_from(0, text, _NO_OFFSET) * unit_bits
+    offset = integer_from(0, string, _NO_OFFSET) * unit_bits
     if offset > OFFSET_MAX:
         raise CommandError(_NO_OFFSET)
     return offset
@@ -34,22 +34,22 @@ def _bytes_around(bits: range) -> slice:
     return slice(bits.start // BYTE_BITS, -(-bits.stop // BYTE_BITS))
 
 
-def read_bits(text: bytes | bytearray, bits: range) -> int:
-    """Return some bits of a text as a number without a sign."""
+def read_bits(string: bytes | bytearray, bits: range) -> int:
+    """Return some bits of a string as a number without a sign."""
     around = _bytes_around(bits)
-    whole = int.from_bytes(text[around].ljust(around.stop - around.start, b"\0"))
+    whole = int.from_bytes(string[around].ljust(around.stop - around.start, b"\0"))
     return (whole >> (-bits.stop % BYTE_BITS)) & ((1 << len(bits)) - 1)
 
 
 class BitChanges:
-    """The changes of one command in the text of a key. They take effect by `store`.
+    """The changes of one command in the string of a key. They take effect by `store`.
 
     Args:
-        cell: has the text.
-        bit_count: the text grows to at least so many bits.
+        cell: has the string.
+        bit_count: the string grows to at least so many bits.
 
     Raises:
-        CommandError: the key holds no text, or that would be too long.
+        CommandError: the key holds no string, or that would be too long.
     """
 
     def __init__(self, cell: Value, bit_count: int) -> None:
@@ -59,7 +59,7 @@ class BitChanges:
         if self._size_bytes > cell.value_max:
             raise CommandError(TOO_LONG)
         self._flips: Final[dict[int, int]] = {}
-        """By the offset of a byte, its bits that differ from the text."""
+        """By the offset of a byte, its bits that differ from the string."""
 
     def read(self, bits: range) -> int:
         """Return some bits as a number without a sign."""
@@ -76,7 +76,7 @@ class BitChanges:
             self._flips[at] = self._flips.get(at, 0) ^ flips
 
     def store(self) -> None:
-        """Write the key, unless its text stays as it was."""
+        """Write the key, unless its string stays as it was."""
         patches = {
             at: bytes([int.from_bytes(self._text[at : at + 1]) ^ flips])
             for at, flips in self._cell.counted(self._flips.items())
@@ -115,25 +115,25 @@ def _unit_in(words: Sequence[bytes]) -> int:
     return _UNIT_BITS[unit]
 
 
-def _bits_between(text: bytes, first: int, last: int, unit_bits: int) -> range:
-    """The bits of a text from one unit to another; negative ones count from the end."""
-    length = len(text) * BYTE_BITS // unit_bits
+def _bits_between(string: bytes, first: int, last: int, unit_bits: int) -> range:
+    """The bits of a string from one unit to another; negative ones count from the end."""
+    length = len(string) * BYTE_BITS // unit_bits
     first, last = (max(0, at + length) if at < 0 else at for at in (first, last))
     return range(first * unit_bits, min(last + 1, length) * unit_bits)
 
 
 def bitcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """BITCOUNT key [start end [BYTE | BIT]]."""
-    text = cell.text()
-    if text is None:
+    string = cell.string()
+    if string is None:
         return 0
     if len(arguments) == 1 or arguments[3:]:
         raise CommandError(SYNTAX)
     first, last = map(integer, arguments[:2] or (b"0", b"-1"))
     if last < first < 0:
         return 0
-    bits = _bits_between(text, first, last, _unit_in(arguments[2:]))
-    return read_bits(text, bits).bit_count() if bits else 0
+    bits = _bits_between(string, first, last, _unit_in(arguments[2:]))
+    return read_bits(string, bits).bit_count() if bits else 0
 
 
 def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -141,38 +141,38 @@ def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
     wanted, bounds = integer(arguments[0]), arguments[1:]
     if wanted not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
-    text = cell.text()
-    if text is None:
+    string = cell.string()
+    if string is None:
         return -1 if wanted else 0
     if bounds[3:]:
         raise CommandError(SYNTAX)
     first = integer(bounds[0]) if bounds else 0
     unit_bits = _unit_in(bounds[2:])
     has_end = len(bounds) > 1
-    bits = _bits_between(text, first, integer(bounds[1]) if has_end else -1, unit_bits)
+    bits = _bits_between(string, first, integer(bounds[1]) if has_end else -1, unit_bits)
     if not bits:
         return -1
-    matches = read_bits(text if wanted else text.translate(_INVERTED), bits)
+    matches = read_bits(string if wanted else string.translate(_INVERTED), bits)
     if not matches and (wanted or has_end):
         return -1
-    return bits.stop - matches.bit_length()  # without an end, the 0 behind the text counts
+    return bits.stop - matches.bit_length()  # without an end, the 0 behind the string counts
 
 
-def combined(operation: bytes, texts: Iterable[bytes], count: int) -> bytes:
-    """Return the result of BITOP for so many texts. It holds only one of them at a time.
+def combined(operation: bytes, strings: Iterable[bytes], count: int) -> bytes:
+    """Return the result of BITOP for so many strings. It holds only one of them at a time.
 
     Raises:
-        CommandError: the operation is unknown, or takes another number of texts.
+        CommandError: the operation is unknown, or takes another number of strings.
     """
     if operation.upper() == b"NOT":
         if count != 1:
             raise CommandError("ERR BITOP NOT must be called with a single source key.")
-        return b"".join(texts).translate(_INVERTED)
+        return b"".join(strings).translate(_INVERTED)
     join = _OPERATIONS.get(operation.upper())
     if join is None:
         raise CommandError(SYNTAX)
     result, size_bytes = -1 if join is and_ else 0, 0
-    for text in texts:  # with the first byte as the lowest, short texts end in zeros
-        result = join(result, int.from_bytes(text, "little"))
-        size_bytes = max(size_bytes, len(text))
+    for string in strings:  # with the first byte as the lowest, short strings end in zeros
+        result = join(result, int.from_bytes(string, "little"))
+        size_bytes = max(size_bytes, len(string))
     return result.to_bytes(size_bytes, "little")

@@ -1,4 +1,4 @@
-"""BITFIELD and BITFIELD_RO: integers of any width within a text."""
+"""BITFIELD and BITFIELD_RO: integers of any width within a string."""
 
 import re
 from collections.abc import Iterator, Sequence

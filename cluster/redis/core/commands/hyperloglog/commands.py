@@ -15,39 +15,39 @@ SKETCH_MEMBERS: Final = 1_000
 def pfadd(cell: Value, elements: Iterable[bytes]) -> Answer:
     """Add elements; answers whether the key has changed."""
     cell.handled += SKETCH_MEMBERS
-    text = cell.text()
-    before = EMPTY if text is None else sketch_in(text)
+    string = cell.string()
+    before = EMPTY if string is None else sketch_in(string)
     after = with_elements(before, elements)
-    if text is not None and after == before:
+    if string is not None and after == before:
         return 0
-    cell.put(text_of(after, may_be_sparse=text is None or not is_dense(text)))
+    cell.put(text_of(after, may_be_sparse=string is None or not is_dense(string)))
     return 1
 
 
 def pfcount(cell: Value, _: Sequence[bytes]) -> Answer:
     """Estimate the number of distinct elements of one key."""
     cell.handled += SKETCH_MEMBERS
-    return count_of([cell.text()])
+    return count_of([cell.string()])
 
 
-def count_of(texts: Iterable[bytes | None]) -> int:
+def count_of(strings: Iterable[bytes | None]) -> int:
     """Estimate the number of distinct elements in some values; None stands for an absent key."""
-    sketch, _ = _union_of(texts)
+    sketch, _ = _union_of(strings)
     return estimate(sketch)
 
 
-def merged(texts: Iterable[bytes | None]) -> bytes:
+def merged(strings: Iterable[bytes | None]) -> bytes:
     """Return a value with the elements of some values; None stands for an absent key."""
-    sketch, has_dense = _union_of(texts)
+    sketch, has_dense = _union_of(strings)
     return text_of(sketch, may_be_sparse=not has_dense)
 
 
-def _union_of(texts: Iterable[bytes | None]) -> tuple[bytes, bool]:
+def _union_of(strings: Iterable[bytes | None]) -> tuple[bytes, bool]:
     """The union of their sketches, and whether any of them is dense."""
     sketch = EMPTY
     has_dense = False
-    for text in texts:
-        if text is not None:
-            sketch = union(sketch, sketch_in(text))
-            has_dense |= is_dense(text)
+    for string in strings:
+        if string is not None:
+            sketch = union(sketch, sketch_in(string))
+            has_dense |= is_dense(string)
     return sketch, has_dense

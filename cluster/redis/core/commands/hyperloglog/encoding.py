@@ -47,19 +47,19 @@ _TO_RANKS: Final = bytes.maketrans(_LETTERS, bytes(range(64)))
 _TO_LETTERS: Final = bytes.maketrans(bytes(range(64)), _LETTERS)
 
 
-def is_dense(text: bytes) -> bool:
+def is_dense(string: bytes) -> bool:
     """Whether a string has dense ranks; raises `CommandError` if it holds no sketch."""
-    if text.startswith(_DENSE) and len(text) == _DENSE_BYTES:
+    if string.startswith(_DENSE) and len(string) == _DENSE_BYTES:
         return True
-    if text.startswith(_SPARSE) and len(text) >= _HEAD_BYTES:
+    if string.startswith(_SPARSE) and len(string) >= _HEAD_BYTES:
         return False
     raise CommandError(NO_SKETCH)
 
 
-def sketch_in(text: bytes) -> bytes:
+def sketch_in(string: bytes) -> bytes:
     """Read a string; raises `CommandError` if it holds no sketch, or a damaged one."""
-    ranks = text[_HEAD_BYTES:]
-    if is_dense(text):
+    ranks = string[_HEAD_BYTES:]
+    if is_dense(string):
         return b64encode(ranks[::-1]).translate(_TO_RANKS)[::-1]
     if len(ranks) > 2 * BUCKETS:
         raise CommandError(DAMAGED)
@@ -77,9 +77,9 @@ def text_of(sketch: bytes, *, may_be_sparse: bool) -> bytes:
     """Write a sketch, without a cached count."""
     if may_be_sparse and not sketch.translate(None, delete=_SPARSE_RANKS):
         codes = [_code_of(run) for run, _ in _RUN.findall(sketch)]
-        text = b"".join([_SPARSE, _REST_OF_HEAD, *codes])
-        if len(text) <= SPARSE_BYTES_MAX:
-            return text
+        string = b"".join([_SPARSE, _REST_OF_HEAD, *codes])
+        if len(string) <= SPARSE_BYTES_MAX:
+            return string
     return _DENSE + _REST_OF_HEAD + b64decode(sketch[::-1].translate(_TO_LETTERS))[::-1]
 
 

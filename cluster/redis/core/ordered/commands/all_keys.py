@@ -54,7 +54,7 @@ def _scan(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 def _randomkey(keys: KeyRows, _: Sequence[bytes]) -> Answer:
     while True:
         found = layout.around(keys.rows, layout.KEY, keys.rng.randbytes(layout.DIGEST_BYTES))
-        some = list(islice(_seen(keys, map(keys.without_text, found)), 1 + SPARE_CANDIDATES))
+        some = list(islice(_seen(keys, map(keys.without_string, found)), 1 + SPARE_CANDIDATES))
         if not some:
             return None
         if cells := _living(keys, some):

@@ -277,7 +277,7 @@ def _elements(keys: KeyRows, elements: Sequence[bytes]) -> Iterator[bytes]:
 def _texts(keys: KeyRows, names: Sequence[bytes]) -> Iterator[bytes | None]:
     for name in names:
         keys.rows.spend(SKETCH_STEPS)
-        yield keys.cell(name).text()
+        yield keys.cell(name).string()
 
 
 @ON_ROWS.executes("pfadd")
@@ -293,16 +293,16 @@ def _pfcount(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("pfmerge")
 def _pfmerge(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    text = merged(_texts(keys, arguments))
-    keys.cell(arguments[0]).put(text)
+    string = merged(_texts(keys, arguments))
+    keys.cell(arguments[0]).put(string)
     return OK
 
 
 @ON_ROWS.executes("bitop")
 def _bitop(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     operation, destination, *sources = arguments
-    texts = (keys.cell(source).text() or b"" for source in sources)
-    result = combined(operation, texts, len(sources))
+    strings = (keys.cell(source).string() or b"" for source in sources)
+    result = combined(operation, strings, len(sources))
     if result:
         keys.cell(destination).replace(result)
     else:

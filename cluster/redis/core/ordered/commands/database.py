@@ -43,7 +43,7 @@ _UNBUDGETED: Final = frozenset(
 @ON_ROWS.executes("mget")
 def _mget(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     cells = map(keys.cell, arguments)
-    return [cell.text() if cell.type_name() == "string" else None for cell in cells]
+    return [cell.string() if cell.type_name() == "string" else None for cell in cells]
 
 
 @ON_ROWS.executes("mset")

@@ -27,7 +27,7 @@ from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.collection import RowCollection
 from cluster.redis.core.ordered.commands.elements import RowList
 from cluster.redis.core.ordered.commands.entries import RowStream
-from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, TEXT, number_bytes
+from cluster.redis.core.ordered.commands.layout import EXPIRY, HEAD, KEY, STRING, number_bytes
 from cluster.redis.core.ordered.commands.members import RowHash, RowSet, RowSortedSet
 from cluster.redis.core.ordered.rows import Rows
 
@@ -35,7 +35,7 @@ NAMES_MIN: Final = 100
 NAMES_MAX: Final = 1_000_000
 """Databases with so many keys get an index of their names, once KEYS asks for a prefix."""
 ROWS_AT_ONCE: Final = 100
-"""Whoever needs many keys, but not their texts, reads so many rows at a time."""
+"""Whoever needs many keys, but not their strings, reads so many rows at a time."""
 
 T = TypeVar("T")
 _C = TypeVar("_C", bound=RowCollection)
@@ -59,7 +59,7 @@ class KeyRows:
     Attributes:
         rows: hold them.
         wall_ms: the wall clock.
-        value_max: most bytes of a text or a member.
+        value_max: most bytes of a string or a member.
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
         outdated: the nodes that may lead later, and do not know long keys.
@@ -97,12 +97,12 @@ class KeyRows:
         return self._unless_expired(RowCell(self, key, digest, row))
 
     def candidates(self, prefix: bytes) -> Iterable[bytes]:
-        """The rows of all keys that begin with a prefix, and maybe of others; see `without_text`.
+        """The rows of all keys that begin with a prefix, and maybe of others; see `without_string`.
 
         The index is only in memory. Deleted keys stay in it, since a delete may be undone.
         """
         rows = self.rows
-        every = (self.without_text(row) for _, row in layout.below(rows, KEY))
+        every = (self.without_string(row) for _, row in layout.below(rows, KEY))
         if not prefix or not NAMES_MIN <= layout.counter(rows, layout.KEY_COUNT) < NAMES_MAX:
             return every
         if rows.names is None:
@@ -112,15 +112,15 @@ class KeyRows:
             rows.names = names
         prefix = prefix[: layout.KEPT_BYTES]
         found = takewhile(lambda name: name.startswith(prefix), rows.names.irange(prefix))
-        return self._rows_without_text([*map(layout.digest_of, found)])
+        return self._rows_without_string([*map(layout.digest_of, found)])
 
-    def _rows_without_text(self, digests: Sequence[bytes]) -> Iterator[bytes]:
+    def _rows_without_string(self, digests: Sequence[bytes]) -> Iterator[bytes]:
         for start in range(0, len(digests), ROWS_AT_ONCE):
             some = self.rows.get_many(KEY + each for each in digests[start : start + ROWS_AT_ONCE])
-            yield from map(self.without_text, filter(None, some))
+            yield from map(self.without_string, filter(None, some))
 
-    def without_text(self, row: bytes) -> bytes:
-        """Cut a short text off the row of its key: a search for keys keeps and counts no values."""
+    def without_string(self, row: bytes) -> bytes:
+        """Cut a short string off the row of its key: a search keeps and counts no values."""
         letter, _, key_bytes = HEAD.unpack_from(row)
         if letter != _SHORT:
             return row
@@ -135,7 +135,7 @@ class KeyRows:
 
     def expire(self, digests: Sequence[bytes]) -> None:
         """Delete those of some keys that have expired."""
-        for row in [*self._rows_without_text(digests)]:
+        for row in [*self._rows_without_string(digests)]:
             self.cell_in(row)
 
     def _unless_expired(self, cell: "RowCell") -> "RowCell":
@@ -211,50 +211,50 @@ class RowCell:
         """About how many bytes its rows have."""
         own = len(KEY + self._digest) + HEAD.size + len(self.key)
         if self._collection is None:
-            return own + len(self.text() or b"")
+            return own + len(self.string() or b"")
         return own + len(self._content) + self._collection.size_bytes(samples)
 
-    def text(self) -> bytes | None:
-        """The value as text."""
+    def string(self) -> bytes | None:
+        """The value as string."""
         if self._collection is not None:
             raise CommandError(WRONG_TYPE)
         if self._letter == _LONG:
-            return self._rows.get(TEXT + self._digest)
+            return self._rows.get(STRING + self._digest)
         return None if self.is_absent else self._content
 
     def peek(self) -> bytes | bytearray:
-        """The text, for a command that reads a part of it. The next change may alter it."""
+        """The string, for a command that reads a part of it. The next change may alter it."""
         if self._letter == _LONG:
-            return self._rows.peek(TEXT + self._digest)
-        return self.text() or b""
+            return self._rows.peek(STRING + self._digest)
+        return self.string() or b""
 
     def patch(self, patches: Patches) -> None:
-        """Overwrite parts of a text, and keep the expiry."""
+        """Overwrite parts of a string, and keep the expiry."""
         if self._letter == _LONG:
             size_bytes = patched_size(self.peek(), patches, self.value_max)
-            self._rows.patch(TEXT + self._digest, patches, size_bytes)
+            self._rows.patch(STRING + self._digest, patches, size_bytes)
             self._keys.note_write(self)
         else:
             self.put(patched(self.peek(), patches, self.value_max))
 
-    def put(self, text: bytes) -> None:
-        """Replace a text, and keep the expiry."""
-        self.replace(text, self.expiry_ms)
+    def put(self, string: bytes) -> None:
+        """Replace a string, and keep the expiry."""
+        self.replace(string, self.expiry_ms)
 
     def put_integer(self, number: int) -> None:
-        """Replace a text by an integer, and keep the expiry."""
+        """Replace a string by an integer, and keep the expiry."""
         self.put(b"%d" % number)
 
-    def replace(self, text: bytes, expiry_ms: int = 0) -> None:
+    def replace(self, string: bytes, expiry_ms: int = 0) -> None:
         """Replace a value of any type, and its expiry."""
-        if len(text) > self.value_max:
+        if len(string) > self.value_max:
             raise CommandError(TOO_LONG)
         self._drop()
-        if len(text) > layout.SHORT_TEXT_BYTES:
-            self._rows.put(TEXT + self._digest, text)
+        if len(string) > layout.SHORT_STRING_BYTES:
+            self._rows.put(STRING + self._digest, string)
             self._write(_LONG, b"", expiry_ms)
         else:
-            self._write(_SHORT, text, expiry_ms)
+            self._write(_SHORT, string, expiry_ms)
 
     def members(self, kind: type) -> Any:
         """The collection, given the class that it has in ordinary databases."""
@@ -294,7 +294,7 @@ class RowCell:
         """Move or copy value and expiry to another key. A move touches no members."""
         collection = self._collection
         if collection is None:
-            other.replace(self.text() or b"", self.expiry_ms)
+            other.replace(self.string() or b"", self.expiry_ms)
         else:
             other.end()
             other.keep(collection.duplicate() if is_copy else collection)
@@ -309,7 +309,7 @@ class RowCell:
             self._collection.drop()
             self._collection = None
         elif self._letter == _LONG:
-            self._rows.delete(TEXT + self._digest)
+            self._rows.delete(STRING + self._digest)
 
     def _write(self, letter: bytes, content: bytes, expiry_ms: int) -> None:
         """Write the row of the key, and keep the number of keys and the index by expiry right."""

@@ -6,7 +6,7 @@ BLAKE2b of 16 bytes. It keeps row keys short, and gives names the order in which
 | row key | value |
 |---|---|
 | `k`, digest of the key | type (1), expiry or 0, length of the key (2), key, content |
-| `t`, digest of the key | a long text |
+| `t`, digest of the key | a long string |
 | `f`, digest of the key | a long key |
 | `e`, expiry, digest of the key | empty |
 | `n` | number of keys; absent if there is none |
@@ -18,7 +18,7 @@ A **long** key has more than 1,024 bytes. Leaders up to release 0.4.0 cannot del
 it expires. So everywhere but in its row `f`, also for its digest, it is replaced by a **stand-in**
 of 1,024 bytes: its beginning and the digest of all of it.
 
-The types are `s` (a text, which is the content), `t` (a long text, without content), and the
+The types are `s` (a string, which is the content), `t` (a long string, without content), and the
 collections `l` (list), `h` (hash), `u` (set), `z` (sorted set) and `x` (stream). The content of a
 collection is its id, its length, and two numbers that are 0 unless they are named here:
 
@@ -54,7 +54,7 @@ from cluster.core.values import KEY_BYTES_MAX
 from cluster.redis.core.ordered.rows import Rows
 
 KEY: Final = b"k"
-TEXT: Final = b"t"
+STRING: Final = b"t"
 LONG_KEY: Final = b"f"
 EXPIRY: Final = b"e"
 KEY_COUNT: Final = b"n"
@@ -66,9 +66,10 @@ BY_SCORE: Final = b"s"
 NOTES: Final = 1 << 63
 
 SHORT_BYTES: Final = 256
-SHORT_TEXT_BYTES: Final = 512
-"""A text of up to this size lies in the row of its key, which saves a page for each read and write.
-A longer one would slow down searches for keys, and new expiries. Readers take any size of both."""
+SHORT_STRING_BYTES: Final = 512
+"""A string of up to this size lies in the row of its key, which saves a page for each read and
+write. A longer one would slow down searches for keys, and new expiries. Readers take any size of
+both."""
 DIGEST_BYTES: Final = 16
 CURSOR_BYTES: Final = 6
 """A cursor is the beginning of a digest. Lua and JavaScript have exact integers up to 2^53."""
@@ -110,9 +111,9 @@ def number_bytes(number: int) -> bytes:
     return number.to_bytes(8)
 
 
-def sized(text: bytes) -> bytes:
-    """A text after its length."""
-    return len(text).to_bytes(_LENGTH_BYTES) + text
+def sized(string: bytes) -> bytes:
+    """A string after its length."""
+    return len(string).to_bytes(_LENGTH_BYTES) + string
 
 
 def sized_at(data: bytes, at: int = 0) -> tuple[bytes, int]:

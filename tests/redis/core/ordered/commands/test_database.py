@@ -251,7 +251,7 @@ def test_memory_usage_grows_with_the_members():
 def test_the_strings_of_keys_do_not_count_against_a_search_for_them(pattern):
     store = Store()
     for number in range(300):
-        store(f"SET session:{number}", bytes(layout.SHORT_TEXT_BYTES))
+        store(f"SET session:{number}", bytes(layout.SHORT_STRING_BYTES))
     store("KEYS", pattern)  # makes the index of names, if the pattern has a prefix
-    store.rows.allow(10**9, 150 * layout.SHORT_TEXT_BYTES)
+    store.rows.allow(10**9, 150 * layout.SHORT_STRING_BYTES)
     assert len(store.view().call(COMMANDS["keys"], [b"keys", pattern])) == 300
