@@ -10,34 +10,50 @@ from chaos.world import World
 NODES = 3
 OPTIONS = {"tombstone_ttl_ms": 60_000}
 KEYS = 300
-ENDS = {"set_ttl": 4, "delete": 1}
-ORDINARY = {"set": 2, "get": 1}
-FORGOTTEN_S = 130
+ENDING_CALLS = {"set_ttl": 4, "delete": 1}
+ORDINARY_CALLS = {"set": 2, "get": 1}
+QUIET_S = 50
+"""Seconds without calls, before the ordinary ones begin."""
+PURGED_S = 130
 """Seconds after which most expired registers are purged, where that is allowed."""
 
 
 async def scenario(world: World) -> None:
-    """Let registers expire while n3 is cut off; write the same keys during a long ring change.
-
-    Then do the same with the new owners, of which one leaves in the end.
-    """
+    """Write over expired registers during a long ring change, and again with the new owners."""
     joiner = await world.add_node()
-    empty = world.drop("n*", joiner, rate=1.0, message="TransferReply")
-    await world.change("join", joiner)
-    ending = {"levels": ("LINEARIZABLE",), "mixed": True, "ttl_s": (0.5, 2.0), "timeout_s": 0.5}
-    for _ in range(2):
-        away = world.isolate("n3")
-        async with world.workload(keys=KEYS, rate=120, mix=ENDS, **ending):
-            await world.sleep(3)
-        await world.sleep(12)  # so that n3 purges later than the others
-        away.stop()
-        await world.sleep(50)
-        async with world.workload(keys=KEYS, rate=5, mix=ORDINARY):
-            await world.sleep(FORGOTTEN_S - 50)
-        empty.stop()
-        await world.changed()
+    lost_transfers = world.drop("n*", joiner, rate=1.0, message="TransferReply")
+    await world.change("join", joiner)  # it cannot end while transfers are lost
+    await _expire_registers_without_n3(world)
+    await _write_while_purges_are_due(world)
+    lost_transfers.stop()
+    await world.changed()
+
+    await _expire_registers_without_n3(world)
+    await _write_while_purges_are_due(world)
     await world.change("leave", "n1")
     await world.changed()
-    await world.sleep(2 * FORGOTTEN_S)
+    await world.sleep(2 * PURGED_S)
     await world.settle()
     world.check_all()
+
+
+async def _expire_registers_without_n3(world: World) -> None:
+    isolation = world.isolate("n3")
+    async with world.workload(
+        keys=KEYS,
+        rate=120,
+        mix=ENDING_CALLS,
+        levels=("LINEARIZABLE",),
+        mixed=True,  # on the keys of ordinary calls
+        ttl_s=(0.5, 2.0),
+        timeout_s=0.5,
+    ):
+        await world.sleep(3)
+    await world.sleep(12)  # so that n3 purges later than the others
+    isolation.stop()
+
+
+async def _write_while_purges_are_due(world: World) -> None:
+    await world.sleep(QUIET_S)
+    async with world.workload(keys=KEYS, rate=5, mix=ORDINARY_CALLS):
+        await world.sleep(PURGED_S - QUIET_S)
