@@ -24,6 +24,8 @@ def quiet(seed, **options):
 
 
 QUIET_PLAN = quiet(3)
+IDLE_PLAN = attrs.evolve(QUIET_PLAN, loads=(Load(number=1, options={"clients": 1, "rate": 1}),))
+"""For tests that look only at the steps."""
 
 
 def step(number, at_s, method, *subjects, for_s=None, undo="", **options):
@@ -59,7 +61,7 @@ def test_steps_begin_and_end_at_their_times_and_overlap():
         step(2, 3.0, "pause", "n2", for_s=1.0),
         step(3, 9.0, "partition", ("n1",), ("n2", "n3"), for_s=50.0),
     )
-    run = play_plan(attrs.evolve(QUIET_PLAN, steps=steps)).run
+    run = play_plan(attrs.evolve(IDLE_PLAN, steps=steps)).run
     faults = [each for each in run.events if each.text != "heal the network"][:3]
     start_s = faults[0].at_s - 1.0  # the clients were there first
     assert 0.0 <= start_s < 0.5
@@ -85,7 +87,7 @@ def test_a_step_that_makes_no_sense_any_more_is_left_out():
 
 def test_a_node_that_crashes_to_come_back_is_restarted():
     steps = (step(1, 2.0, "crash", "n1", for_s=0.5, undo="restart"),)
-    run = play_plan(attrs.evolve(QUIET_PLAN, steps=steps)).run
+    run = play_plan(attrs.evolve(IDLE_PLAN, steps=steps)).run
     assert ("node", "restart n1, empty") in texts(run)
 
 
