@@ -123,7 +123,8 @@ class Arguments:
 
     def _within(self, name: str, default: N, kind: type[N], bounds: tuple[N, N], what: str) -> N:
         number = self._taken(name, self.given.get(name, default), kind, f"a number of {what}")
-        if not bounds[0] <= number <= bounds[1]:
+        lowest, highest = bounds
+        if not lowest <= number <= highest:
             raise InvalidValue(f"{self.topic}: {name} is a number of {what}")
         return number
 
@@ -159,8 +160,9 @@ def _as_number(value: Any, kind: type[N]) -> N:
 
 
 def _scalar(value: Any) -> Any:
+    """Write a mapping or list as one text with commas; other values stay as they are."""
     if isinstance(value, Mapping):
-        return ",".join(name if said is None else f"{name}={said}" for name, said in value.items())
+        return ",".join(name if item is None else f"{name}={item}" for name, item in value.items())
     if isinstance(value, list | tuple):
         return ",".join(value)
     return value

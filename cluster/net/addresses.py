@@ -7,8 +7,10 @@ PORT_MAX: Final = 65_535
 HOST_CHARS_MAX: Final = 253
 """Longest host name, without the dot that may end it."""
 
-_BRACKETED: Final = re.compile(r"\[([0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?)\]:([0-9]{1,5})")
-_PLAIN: Final = re.compile(r"([A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?):([0-9]{1,5})")
+_BRACKETED: Final = re.compile(
+    r"\[(?P<host>[0-9A-Fa-f:.]+(?:%[A-Za-z0-9_.-]+)?)\]:(?P<port>[0-9]{1,5})"
+)
+_PLAIN: Final = re.compile(r"(?P<host>[A-Za-z0-9_-]+(?:\.[A-Za-z0-9_-]+)*\.?):(?P<port>[0-9]{1,5})")
 
 
 def parse_address(text: str) -> tuple[str, int]:
@@ -18,13 +20,13 @@ def parse_address(text: str) -> tuple[str, int]:
         ValueError: the text is neither, or the port is above 65535.
     """
     match = _BRACKETED.fullmatch(text) or _PLAIN.fullmatch(text)
-    if match is None or len(match[1].removesuffix(".")) > HOST_CHARS_MAX:
+    if match is None or len(match["host"].removesuffix(".")) > HOST_CHARS_MAX:
         raise ValueError(f"an address is host:port or [ipv6]:port, not {text!r:.300}")
-    port = int(match[2])
+    port = int(match["port"])
     if port > PORT_MAX:
         raise ValueError(f"a port is 0 to {PORT_MAX}, not {port}")
     # Few resolvers know `localhost` with a dot at the end, so leave it out.
-    host = "localhost" if match[1].lower() == "localhost." else match[1]
+    host = "localhost" if match["host"].lower() == "localhost." else match["host"]
     return host, port
 
 

@@ -48,5 +48,8 @@ _CAUSES: Final = {
 def cause_of(error: BaseException | None) -> DialCause:
     """Return the cause of an error of a dial or handshake, or of one that was raised from it."""
     errors = () if error is None else (error, error.__cause__)
-    found = (cause for each in errors for kind, cause in _CAUSES.items() if isinstance(each, kind))
-    return next(found, DialCause.OTHER)
+    for each in errors:
+        for kind, cause in _CAUSES.items():
+            if isinstance(each, kind):
+                return cause
+    return DialCause.OTHER

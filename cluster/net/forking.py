@@ -124,12 +124,12 @@ class _NoFurther(trio.abc.Instrument):
 
     def after_task_step(self, task: trio.lowlevel.Task) -> NoReturn:  # noqa: ARG002  # trio's signature
         """End the process: the task that forked has yielded to trio, or has ended."""
-        said = (
+        warning = (
             "this process was forked off within trio.run and cannot go on there: with trio "
             f"{trio.__version__} it would take events from its parent. Start processes by "
             "trio.run_process or multiprocessing's 'spawn', or leave this one by os._exit.\n"
         )
-        os.write(2, said.encode())
+        os.write(2, warning.encode())
         os._exit(1)
 
 

@@ -33,7 +33,8 @@ async def run_handler(
         await handler(connection)
         code, reason = CLOSE_NORMAL, ""
     except ConnectionLost as lost:
-        code, reason = CLOSE_NORMAL, str(lost)
+        code = CLOSE_NORMAL
+        reason = str(lost)
         if isinstance(lost, BadFrame):
             on_error(connection.remote, lost)
     except Exception as error:  # noqa: BLE001 - whatever it is, it ends this connection only

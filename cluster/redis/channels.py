@@ -154,15 +154,15 @@ class ChannelListener:
     def sending(self) -> Iterator[bytes]:
         """Take the first messages that wait. They count until the block ends."""
         waiting, size_bytes = self._waiting, 0
-        some = list[SharedBytes]()
-        while waiting and (not some or size_bytes + len(waiting[0].data) <= TAKEN_BYTES_MAX):
-            some.append(waiting.popleft())
-            size_bytes += len(some[-1].data)
-        self.taken += len(some)
+        messages = list[SharedBytes]()
+        while waiting and (not messages or size_bytes + len(waiting[0].data) <= TAKEN_BYTES_MAX):
+            messages.append(waiting.popleft())
+            size_bytes += len(messages[-1].data)
+        self.taken += len(messages)
         try:
-            yield b"".join([each.data for each in some])
+            yield b"".join([each.data for each in messages])
         finally:
-            self._reservation.unshare(some)
+            self._reservation.unshare(messages)
 
 
 class Channels:
@@ -200,8 +200,10 @@ class Channels:
             self._with_patterns[listener] = None
         elif name not in listener.channels:
             listener.channels[name] = None
-            listener.shard_count += is_shard(name)
-            self._shard_count += is_shard(name) and name not in self._by_name
+            if is_shard(name):
+                listener.shard_count += 1
+                if name not in self._by_name:
+                    self._shard_count += 1
             self._by_name.setdefault(name, {})[listener] = None
 
     def leave(self, listener: ChannelListener, name: bytes, *, is_pattern: bool) -> None:

@@ -100,7 +100,7 @@ class TokenCredential:
             return NO_PROOF, ()
         token = given.removeprefix(BEARER)
         digest = digest_of(token)
-        tells = (
+        reveals_token = (
             challenge.wants_token
             and not is_known_by_hash(token)
             and (
@@ -110,8 +110,8 @@ class TokenCredential:
         )
         self._session_secret = self._session_secret or self.nonce()
         session = session_covered(self._session_secret, digest, transcript)
-        told = token if tells else ""
-        return Proof(hint_of(digest), covered(token, transcript), told, session), (digest,)
+        plain_token = token if reveals_token else ""
+        return Proof(hint_of(digest), covered(token, transcript), plain_token, session), (digest,)
 
     def objection(self, welcome: Welcome) -> str:
         """Why to refuse a node that has sent no challenge; see `Credential`.

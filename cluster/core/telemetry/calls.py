@@ -31,6 +31,10 @@ Step: TypeAlias = tuple[float, str, str, str, int, float]
 
 The kind `note` has the types `Stall`, with its length, and `Size`, with bytes in place of a chain.
 """
+STEP_TIME: Final = 0
+STEP_NODE: Final = 3
+STEP_CHAIN: Final = 4
+"""Positions in a `Step`."""
 _TIME: Final = 0
 _KIND: Final = 1
 _CHAIN: Final = 4

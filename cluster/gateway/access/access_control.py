@@ -249,25 +249,28 @@ class AccessControl:
         """
         if self.authority.is_open:
             return self._principal(ANONYMOUS, remote), _unsealed
-        proof, wants_token = Proof(), self._identities.verifier is not None
+        proof = Proof()
+        wants_token = self._identities.verifier is not None
         try:
             if not hello.nonce:
                 claim = self._claim_of_old(hello, names)
                 return self._principal(claim, remote, is_old=True), _unsealed
             challenge = Challenge(self._environment.entropy(NONCE_BYTES), wants_token)
-            proof, talk = await ask(challenge), transcript_of(hello, challenge)
-            claim = await self._claim(hello, proof, talk, names, remote)
+            proof = await ask(challenge)
+            transcript = transcript_of(hello, challenge)
+            claim = await self._claim(hello, proof, transcript, names, remote)
             principal = self._principal(claim, remote)
             if claim.kind is Shown.TOKEN and len(proof.session) == SESSION_SECRET_BYTES:
-                principal.session_secret = session_covered(proof.session, claim.digest, talk)
+                principal.session_secret = session_covered(proof.session, claim.digest, transcript)
         except Unavailable as error:
             return Reject(str(error))
         except (DeniedError, Unauthorized, Overloaded) as error:
-            text, has_tried = str(error), bool(proof.answer)
+            text = str(error)
+            has_tried = bool(proof.answer)
             if wants_token and proof.hint and not proof.token:
                 text += _UNTOLD
             return Reject(str(self._refused(text, remote, has_tried=has_tried)), is_unknown=True)
-        return principal, partial(_sealed, claim.digest, talk)
+        return principal, partial(_sealed, claim.digest, transcript)
 
     async def principal_of(self, token: str, names: tuple[str, ...], remote: str) -> Principal:
         """Authenticate an HTTP request.
@@ -330,7 +333,8 @@ class AccessControl:
                 failed.
             Unavailable: the verifier does not answer, or too many tokens wait for it.
         """
-        authority, now = self.authority, self._environment.now()
+        authority = self.authority
+        now = self._environment.now()
         claim = authority.token_claim(token)
         verifier = self._identities.verifier
         if verifier is None or authority.knows(claim, self._environment.wall_ms()):

@@ -50,10 +50,10 @@ class ClientSlots:
         name, quota = principal.counts_as, principal.identity.quota
         usage = self._usages.enter(name, quota, self._places)
         if usage is None:
-            most = quota.connections_of(self._places)
+            limit = quota.connections_of(self._places)
             return (
-                f"{name} has {most} connections to {self._node_id}, as many as it may: close some, "
-                "or ask another node"
+                f"{name} has {limit} connections to {self._node_id}, as many as it may: "
+                "close some, or ask another node"
             )
         self._taken[number] = name, InFlight(usage)
         return None

@@ -20,17 +20,18 @@ def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
     if os.name != "posix":
         return ""
     try:
-        mode, above = Path(path).stat().st_mode, Path(path).resolve().parent
-        is_replaceable = above.stat().st_mode & (stat.S_IWOTH | stat.S_ISVTX) == stat.S_IWOTH
+        mode, folder = Path(path).stat().st_mode, Path(path).resolve().parent
+        is_replaceable = folder.stat().st_mode & (stat.S_IWOTH | stat.S_ISVTX) == stat.S_IWOTH
     except OSError:
         return ""  # the file was removed a moment ago
     if mode & stat.S_IWOTH or is_replaceable:
-        mend = f"chmod o-{'r' * is_secret}w {shlex.quote(path)}"
+        rights = "rw" if is_secret else "w"
+        command = f"chmod o-{rights} {shlex.quote(path)}"
         if is_replaceable:
-            mend = f"chmod o-w {shlex.quote(str(above))}"
+            command = f"chmod o-w {shlex.quote(str(folder))}"
         return (
             f"{option}: every user of this machine can change {path}, and so decide who gets in: "
-            f"{mend}"
+            f"{command}"
         )
     if is_secret and mode & stat.S_IROTH:
         return (

@@ -108,7 +108,8 @@ def is_opened(headers: Headers) -> bool:
 def _host_name(headers: Headers) -> str:
     """The host that a request is for, without its port."""
     host = headers.get("host", "").lower()
-    name = host.rpartition(":")[0] if host.rpartition(":")[2].isdecimal() else host
+    before_port, _, port = host.rpartition(":")
+    name = before_port if port.isdecimal() else host
     return name.removesuffix(".")
 
 

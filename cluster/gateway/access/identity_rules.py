@@ -66,7 +66,7 @@ class _Grant:
     def of(self, name: str) -> Identity:
         """The identity with this name, these permissions and these limits."""
         given = {each.name: getattr(self, f"{each.name}_max") for each in attrs.fields(Quota)}
-        quota = Quota(**{name: most for name, most in given.items() if most is not None})
+        quota = Quota(**{name: limit for name, limit in given.items() if limit is not None})
         return Identity(name, frozenset(self.scopes), tuple(self.key_prefixes or ()), quota)
 
 
@@ -182,21 +182,22 @@ def parse_verified(row: Mapping[str, Any]) -> tuple[Identity, int]:
     return found.of(found.id), found.expires or 0
 
 
-def _with_plain_texts(said: Any) -> Any:
+def _with_plain_texts(parsed: Any) -> Any:
     """Convert every text to a plain `str`: enumeration members and XML texts are subclasses."""
-    match said:
+    match parsed:
         case str():
-            return str.__str__(said)
+            return str.__str__(parsed)
         case list():
-            return list(map(_with_plain_texts, said))
+            return list(map(_with_plain_texts, parsed))
         case Mapping():
-            return {name: _with_plain_texts(value) for name, value in said.items()}
-    return said
+            return {name: _with_plain_texts(value) for name, value in parsed.items()}
+    return parsed
 
 
 def _place(entry: re.Match[str]) -> str:
     """Name an entry by its number, counted from 1."""
-    return f"[[{entry[1]}]] {int(entry[2]) + 1}: "
+    table, index = entry.group(1, 2)
+    return f"[[{table}]] {int(index) + 1}: "
 
 
 def _by(what: str, pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:

@@ -285,11 +285,11 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             case ControlRequest():
                 self._ask(ctx, message)
             case SendInvalidations():
-                told = message if self._may_follow() else OVER
+                notice = message if self._may_follow() else OVER
                 if self._large:  # it must not overtake a reply with an older value
-                    self._large.append((_NO_HEADER, told.message))
+                    self._large.append((_NO_HEADER, notice.message))
                 else:
-                    self._outbox.put(_NO_HEADER, [told.message], ctx.now())
+                    self._outbox.put(_NO_HEADER, [notice.message], ctx.now())
             case SendRing():
                 self._outbox.put(message.header, [message.state], ctx.now())
             case _Answered():
@@ -385,13 +385,15 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
     def _next_replies(self) -> tuple[list[tuple[FrameHeader, Any]], int]:
         """Take the next replies that are sent together, and how many bytes they hold."""
-        replies, size_bytes = list[tuple[FrameHeader, Any]](), 0
+        replies = list[tuple[FrameHeader, Any]]()
+        size_bytes = 0
         while self._large:
-            more = _record_bytes(self._large[0][1])
-            if replies and size_bytes + more > SLICE_BYTES:
+            _, reply = self._large[0]
+            reply_bytes = _record_bytes(reply)
+            if replies and size_bytes + reply_bytes > SLICE_BYTES:
                 break
             replies.append(self._large.popleft())
-            size_bytes += more
+            size_bytes += reply_bytes
         return replies, size_bytes
 
     @asynccontextmanager

@@ -480,7 +480,9 @@ class ClientReader:
         for each in messages:
             if isinstance(each, UNANSWERED):
                 answered -= 1
-        flight, samples, environment = self._flight, context.samples, context.node.environment
+        flight = self._flight
+        samples = context.samples
+        environment = context.node.environment
         flight.begin(answered, arrived.size_bytes)
         batch = ClientBatch(
             self._session_id,

@@ -64,7 +64,8 @@ class FaultTally:
         """Count a frame; False if the fault is used up."""
         with self._lock:
             is_hit = self.frames < self.frames_max
-            self.frames += is_hit
+            if is_hit:
+                self.frames += 1
         return is_hit
 
 

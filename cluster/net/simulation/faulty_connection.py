@@ -185,14 +185,22 @@ class LineTimers:
         """Calls `fn` at `when`; calls for the same time run in the order of booking."""
         self._count += 1
         heapq.heappush(self._heap, (when, self._count, fn))
-        if self._heap[0][1] == self._count:
+        _, first_booking, _ = self._heap[0]
+        if first_booking == self._count:
             self._sooner.set()
 
     async def run(self) -> None:
         """Makes the calls that are due, until cancelled."""
         while True:
-            while self._heap and self._heap[0][0] <= trio.current_time():
-                heapq.heappop(self._heap)[2]()
+            while self._next_due_at() <= trio.current_time():
+                _, _, call = heapq.heappop(self._heap)
+                call()
             self._sooner = trio.Event()
-            with trio.move_on_at(self._heap[0][0] if self._heap else math.inf):
+            with trio.move_on_at(self._next_due_at()):
                 await self._sooner.wait()
+
+    def _next_due_at(self) -> float:
+        if not self._heap:
+            return math.inf
+        due_at, _, _ = self._heap[0]
+        return due_at

@@ -162,7 +162,9 @@ class FrameDelivery:
         self, source: Host, target: Host, order: Direction, frame: bytes, verb: str,
         rule: FaultRule, delay_s: float = 0.0, ago_s: float = 0.0,
     ) -> None:  # fmt: skip
-        if (on_hit := self._faults.on_hit) and rule.tally.text:
+        """Report to the trace that a fault rule has hit a frame."""
+        on_hit = self._faults.on_hit
+        if on_hit and rule.tally.text:
             way = ">".join(host if isinstance(host, str) else host[0] for host in (source, target))
             at = self._scheduler.current_time() - ago_s
             on_hit(FrameHit(at, way, order.greeting, frame, f"{verb}: {rule.tally.text}", delay_s))
@@ -198,6 +200,7 @@ class FrameDelivery:
             arrive()
 
     def _arrive(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
+        """Deliver a frame at the end of its way, unless a fault holds it up or loses it."""
         path = self._faults.path(source, target)
         if path is CLEAR and not self._waiting:
             self._owner.deliver(order, frame)

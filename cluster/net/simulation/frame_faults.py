@@ -159,13 +159,13 @@ def _by_message(
 
 def _damaged(frame: bytes, rng: random.Random) -> bytes:
     """The frame, damaged so that every reader rejects it."""
-    how = rng.randrange(3) if frame else 2
-    if how == 0:
+    how = rng.choice(("flip bits", "truncate", "extend")) if frame else "extend"
+    if how == "flip bits":
         damaged = bytearray(frame)
         for _ in range(rng.randint(0, _FLIPS_MAX)):
             damaged[rng.randrange(len(frame))] ^= 1 << rng.randrange(8)
         damaged[0] = _NO_FIRST_BYTE
         return bytes(damaged)
-    if how == 1:
+    if how == "truncate":
         return frame[: rng.randrange(len(frame))]
     return frame + rng.randbytes(rng.randint(1, _GARBAGE_BYTES_MAX))

@@ -43,8 +43,9 @@ async def open_listeners(address: str, backlog: int) -> list[socket.socket]:
     found = await trio.socket.getaddrinfo(
         host, port, type=socket.SOCK_STREAM, flags=socket.AI_PASSIVE
     )
-    places: list[_Place] = list(dict.fromkeys((each[0], each[4]) for each in found))
-    if places[0][1][0] == "::" and not socket.has_dualstack_ipv6():
+    places: list[_Place] = list(dict.fromkeys((family, place) for family, *_, place in found))
+    _, (first_ip, *_) = places[0]
+    if first_ip == "::" and not socket.has_dualstack_ipv6():
         places.append((socket.AF_INET, ("0.0.0.0", port)))  # noqa: S104 - as was asked for
     attempts = 1 if port else ATTEMPTS_MAX
     while True:
@@ -71,13 +72,14 @@ async def open_port(address: str, backlog: int, serves: str, option: str) -> lis
 
 
 def _listen(places: Sequence[_Place], backlog: int) -> list[socket.socket]:
+    """Listen at those of the addresses that this machine has, all on the port of the first."""
     opened: list[socket.socket] = []
     missing: OSError | None = None
     with ExitStack() as stack:
         for family, (host, port, *scope) in places:
-            same = opened[0].getsockname()[1] if opened else port
+            shared_port = opened[0].getsockname()[1] if opened else port
             try:
-                listener = _bound(family, (host, same, *scope))
+                listener = _bound(family, (host, shared_port, *scope))
             except OSError as error:
                 if error.errno not in _NOT_HERE:
                     raise

@@ -60,9 +60,11 @@ async def _first_to_answer(places: list[SocketAddress]) -> trio.socket.SocketTyp
     errors: list[OSError] = []
 
     async def attempt(place: SocketAddress, has_failed: trio.Event) -> None:
+        family, address = place
         try:
-            opened.append(sock := trio.socket.socket(place[0], socket.SOCK_STREAM))
-            await sock.connect(place[1])
+            sock = trio.socket.socket(family, socket.SOCK_STREAM)
+            opened.append(sock)
+            await sock.connect(address)
         except OSError as error:
             errors.append(error)
             has_failed.set()
@@ -73,7 +75,8 @@ async def _first_to_answer(places: list[SocketAddress]) -> trio.socket.SocketTyp
     try:
         async with trio.open_nursery() as nursery:
             for place in places:
-                nursery.start_soon(attempt, place, has_failed := trio.Event())
+                has_failed = trio.Event()
+                nursery.start_soon(attempt, place, has_failed)
                 with trio.move_on_after(HEAD_START_S):
                     await has_failed.wait()
         if not connected:
@@ -114,9 +117,9 @@ async def addresses_of(address: str) -> list[str]:
         found = await trio.socket.getaddrinfo(host, port, type=socket.SOCK_STREAM)
     except (OSError, UnicodeError):
         return []
-    families = [
-        {format_address(str(each[4][0]), port) for each in found if each[0] == family}
-        for family in (socket.AF_INET, socket.AF_INET6)
-    ]
-    most = max(families, key=len)
-    return sorted(most) if len(most) > 1 else [address]
+    by_family = {socket.AF_INET: set[str](), socket.AF_INET6: set[str]()}
+    for family, *_, (ip, *_) in found:
+        if family in by_family:
+            by_family[family].add(format_address(str(ip), port))
+    machines = max(by_family.values(), key=len)
+    return sorted(machines) if len(machines) > 1 else [address]

@@ -110,13 +110,15 @@ class Certificates:
         return put_in_force
 
     def _read(self) -> CurrentFiles:
+        """Read the certificate files into TLS contexts, and try whether peers would accept them."""
         files, verify = self.files, self._verify
         websocket = accepting_context(files, verify, ["http/1.1"])
-        dialling, another = dialling_context(files), dialling_context(files)
-        another.check_hostname = False
-        why_rejected, shown = "", dict[str, Any]()
+        dialling, trial_context = dialling_context(files), dialling_context(files)
+        trial_context.check_hostname = False
+        why_rejected = ""
+        certificate = dict[str, Any]()
         try:
-            shown = _shown(websocket, another)
+            certificate = _shown(websocket, trial_context)
         except TlsFailed as error:
             why_rejected = f"--tls-cert: other nodes would reject {files.cert}: {error}"
         return CurrentFiles(
@@ -124,8 +126,8 @@ class Certificates:
             http=accepting_context(files, verify, ["h2", "http/1.1"]),
             dialling=dialling,
             itself=_itself(files),
-            names=names_in(shown),
-            ends_at_s=ssl.cert_time_to_seconds(shown["notAfter"]) if shown else 0,
+            names=names_in(certificate),
+            ends_at_s=ssl.cert_time_to_seconds(certificate["notAfter"]) if certificate else 0,
             why_rejected=why_rejected,
         )
 

@@ -93,4 +93,6 @@ def why_not(error: ssl.SSLError, *, accepts: bool = False) -> str:
 
 def _name_in(message: str) -> str:
     """The name that OpenSSL quotes in `... certificate is not valid for 'NAME'.`."""
-    return message.partition("'")[2].partition("'")[0] or "the name that was dialled"
+    _, _, after_quote = message.partition("'")
+    name, _, _ = after_quote.partition("'")
+    return name or "the name that was dialled"

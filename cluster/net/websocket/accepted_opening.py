@@ -150,7 +150,8 @@ async def read_request(stream: "ByteStream") -> bytes | Refusal:
         refusal = objection(head) if head else None
         if refusal is not None:
             return refusal
-        end, key = _END.search(head), _KEY.search(head)
+        end = _END.search(head)
+        key = _KEY.search(head)
         if end is not None and key is not None:
             stream.put_back(head[end.end() :])
             return key[1]

@@ -69,8 +69,8 @@ class ClientWebSocket(WebSocketProtocol):
             self._needed = len(data) + 1
             return 0
         elif status == [b"503"] and body:
-            said = body[:SAID_BYTES_MAX].decode(errors="replace").strip()
-            self.ended = f"refused: {said.removesuffix('.')}"
+            reason = body[:SAID_BYTES_MAX].decode(errors="replace").strip()
+            self.ended = f"refused: {reason.removesuffix('.')}"
         else:
             code = b"".join(status).decode(errors="replace")
             self.ended = f"no websocket there: HTTP status {code:.9}; is it the management port?"

@@ -287,9 +287,9 @@ class LinkConnection:
 def _why_not_open(failure: Exception | None) -> str:
     """Why the websocket handshake failed."""
     if isinstance(failure, trio_websocket.ConnectionRejected):
-        said = (failure.body or b"")[:REASON_SHOWN_BYTES].decode(errors="replace").strip()
-        if failure.status_code == _NO_ROOM and said:
-            return f"refused: {said.removesuffix('.')}"
+        reason = (failure.body or b"")[:REASON_SHOWN_BYTES].decode(errors="replace").strip()
+        if failure.status_code == _NO_ROOM and reason:
+            return f"refused: {reason.removesuffix('.')}"
         return f"no websocket there: HTTP status {failure.status_code}; is it the management port?"
     if failure is None:
         return "closed by the other side before the websocket handshake was done"

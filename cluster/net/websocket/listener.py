@@ -215,4 +215,6 @@ async def _listen(address: str) -> tuple[list[trio.SocketListener], str]:
         reason = system_text(error).lower()
         raise OSError(error.errno, f"cannot listen on {address}: {reason}") from error
     listeners = [trio.SocketListener(trio.socket.from_stdlib_socket(each)) for each in sockets]
-    return listeners, format_address(parse_address(address)[0], sockets[0].getsockname()[1])
+    host, _ = parse_address(address)
+    _, bound_port, *_ = sockets[0].getsockname()
+    return listeners, format_address(host, bound_port)

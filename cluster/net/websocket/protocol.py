@@ -120,7 +120,9 @@ class WebSocketProtocol:
 
     def forget(self) -> None:
         """Free the memory of an incomplete message; nothing is received afterwards."""
-        self._pieces, self._held, self._message = [], 0, None
+        self._pieces = []
+        self._held = 0
+        self._message = None
 
     def framed(self, message: bytes) -> bytes:
         """A message as it is sent."""
@@ -166,9 +168,11 @@ class WebSocketProtocol:
         size = len(data)
         if size <= _SHORT_BYTES or data[0] != _WHOLE:
             return None
-        length, at = data[1] - self._mask_bit, 2
-        if length == TWO_BYTES:
-            length, at = data[2] << 8 | data[3], 4
+        length = data[1] - self._mask_bit
+        at = _HEAD_BYTES_MIN
+        if length == TWO_BYTES:  # the real length follows, high byte first
+            length = data[at] << 8 | data[at + 1]
+            at += 2
         elif length > TWO_BYTES:
             return None
         if self._mask_bit:
@@ -185,12 +189,15 @@ class WebSocketProtocol:
 
     def _read(self, data: bytes, start: int, messages: list[bytes]) -> int:
         """Decode whole frames; returns where the first incomplete one begins."""
-        size, mask_bit = len(data), self._mask_bit
+        size = len(data)
+        mask_bit = self._mask_bit
         self.has_more = False
         for _ in range(self._frames_at_once):
             if size - start < _HEAD_BYTES_MIN or self.ended or data[start] not in _FIRST_BYTES:
                 break
-            first, length, at = data[start], data[start + 1] - mask_bit, start + 2
+            first = data[start]
+            length = data[start + 1] - mask_bit
+            at = start + 2
             if not 0 <= length < TWO_BYTES:
                 at, length = self._long_head(data, start, length)
                 if not at:
@@ -225,10 +232,11 @@ class WebSocketProtocol:
         if not 0 <= length <= EIGHT_BYTES:
             self._fail(CLOSE_PROTOCOL_ERROR, "frames of clients have a mask, and no others")
             return 0, 0
-        at = start + (4 if length == TWO_BYTES else 10)
+        length_bytes = 2 if length == TWO_BYTES else 8
+        at = start + _HEAD_BYTES_MIN + length_bytes
         if at > len(data):
             return 0, 0
-        length = int.from_bytes(data[start + 2 : at], "big")
+        length = int.from_bytes(data[start + _HEAD_BYTES_MIN : at], "big")
         if length > self.frame_bytes_max:
             self._fail_size(length)
             return 0, 0
@@ -273,8 +281,8 @@ class WebSocketProtocol:
         self._fail(CLOSE_PROTOCOL_ERROR, f"a frame that begins with {first:#04x}")
 
     def _fail_size(self, size: int) -> None:
-        most = self.frame_bytes_max
-        self._fail(CLOSE_TOO_BIG, f"a message of {size} bytes, at most {most} bytes are taken")
+        limit = self.frame_bytes_max
+        self._fail(CLOSE_TOO_BIG, f"a message of {size} bytes, at most {limit} bytes are taken")
 
     def _fail(self, code: int, what: str) -> None:
         self.close(code, what)
@@ -317,5 +325,5 @@ def _is_close_code(code: int) -> bool:
 def _reason_of(payload: bytes | bytearray) -> str:
     """Why the other end has closed."""
     code = int.from_bytes(payload[:_CODE_BYTES], "big") if payload else CLOSE_NORMAL
-    said = payload[_CODE_BYTES:].decode(errors="replace")
-    return f"closed by the other side ({code})" + (f": {said}" if said else "")
+    reason = payload[_CODE_BYTES:].decode(errors="replace")
+    return f"closed by the other side ({code})" + (f": {reason}" if reason else "")

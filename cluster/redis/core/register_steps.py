@@ -49,8 +49,8 @@ def _execute(
     If the calls have written, the second has stamp and expiry of the first, so that a client knows
     when the key may be absent.
     """
-    seen = held if held is not None and rec.is_visible(held, wall_ms) else None
-    if condition and condition != unchanged(seen, wall_ms):
+    visible = held if held is not None and rec.is_visible(held, wall_ms) else None
+    if condition and condition != unchanged(visible, wall_ms):
         return held, None
     calls, value_max, version = calls_of_body(body)
     if version and not has_version(held, version, wall_ms):
@@ -58,15 +58,15 @@ def _execute(
     outcome = execute(calls, cell_of(held, wall_ms, value_max, stamp), is_sent=True)
     if version is not None and (limit := limit_in(outcome.answers)):
         return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
-    told = answer_body(outcome.answers)
+    answers = answer_body(outcome.answers)
     if not outcome.is_changed:
-        return held, rec.make(_UNWRITTEN, told)
+        return held, rec.make(_UNWRITTEN, answers)
     if outcome.body is None:
-        return rec.tombstone(stamp), rec.make(stamp, told, expiry_ms=1)
+        return rec.tombstone(stamp), rec.make(stamp, answers, expiry_ms=1)
     after = rec.make(stamp, outcome.body, outcome.expiry_ms)
-    is_lock = keeps_lock(seen, after, calls, version) if seen else takes_lock(calls, version)
+    is_lock = keeps_lock(visible, after, calls, version) if visible else takes_lock(calls, version)
     after = locks.noted(after, is_lock=is_lock)
-    return after, rec.make(rec.stamp_of(after), told, outcome.expiry_ms)
+    return after, rec.make(rec.stamp_of(after), answers, outcome.expiry_ms)
 
 
 def keeps_lock(held: bytes, after: bytes, calls: Sequence[Call], version: bytes | None) -> bool:

@@ -554,7 +554,9 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._core.on_store_replies(replies.replies, replies.disk_s)
 
     def _on_heard(self, ctx: _Context, heard: OrderedHeard) -> None:
-        if (hops := self._node.trace.hops) and (batch := batch_of(heard.part)):
+        """Hand a part of a peer's message to the core; a malformed one is logged."""
+        hops = self._node.trace.hops
+        if hops and (batch := batch_of(heard.part)):
             hops.work(batch, "OrderedPart", ctx.path)
         try:
             self._core.on_part(heard.sender, heard.part)

@@ -501,7 +501,10 @@ class RedisActor(Behaviour[ToRedisPort]):
 
     async def _answer(self, connection: RespConnection, pipeline: PipelineStream) -> str:
         """Answer commands until the connection has to end; returns the error to send, if any."""
-        client, parser, problem, is_first = connection.call.client, connection.parser, "", True
+        client = connection.call.client
+        parser = connection.parser
+        problem = ""
+        is_first = True
         turns = PipelineTurns(self._services.access_control.turns)
         while not problem and not client.is_leaving:
             if (

@@ -255,21 +255,30 @@ class CommandBatch:
 
     def _takes(self, words: Sequence[bytes], weight: int) -> bool:
         """Count a command if there is room for it."""
-        size_bytes, count = self._size_bytes + sum(map(len, words)), self._words + len(words)
+        size_bytes = self._size_bytes + sum(map(len, words))
+        count = self._words + len(words)
         weight += self._weight
         is_full = weight > BATCH_WEIGHT_MAX or count > BATCH_WORDS_MAX
         if (is_full or size_bytes > self._value_max) and self._jobs:
             return False
-        self._size_bytes, self._words, self._weight = size_bytes, count, weight
+        self._size_bytes = size_bytes
+        self._words = count
+        self._weight = weight
         return True
 
     def _weigh(self, command: RedisCommand, key: bytes, call: Call) -> int:
+        """How much a call on a key adds to this batch, which is full at `BATCH_WEIGHT_MAX`."""
         step = self._steps.get(key)
         if not command.is_write:
             return KEPT_WEIGHT if step is not None and step.is_write else self._reader.weight
         is_plain = len(call) == _PLAIN and call[0] in _SETS_ALWAYS
         kind = REPLACE if is_plain else kind_of(call[0], call)
-        weight = 1 if kind is REPLACE else EXECUTED_WEIGHT if kind is STEP else KEPT_WEIGHT
+        if kind is REPLACE:
+            weight = 1
+        elif kind is STEP:
+            weight = EXECUTED_WEIGHT
+        else:
+            weight = KEPT_WEIGHT
         if step is not None and not step.is_write:  # the reads before it cannot be repeated now
             weight += KEPT_WEIGHT * len(step.calls)
         return weight
@@ -289,7 +298,7 @@ class CommandBatch:
 
         In that case, see `apart`.
         """
-        steps = [item for item in self._steps.items() if not item[1].answers]
+        steps = [(key, step) for key, step in self._steps.items() if not step.answers]
         while steps:
             room = self._room
             size = REDIS_REQUEST_KEYS_MAX if room is None else room.keys_at_once or FIRST_READS
@@ -369,7 +378,8 @@ class CommandBatch:
                 not (local.contended and local.is_contended(key))
                 and (new := replaced(step, self._wall_ms, self._value_max)) is not None
             ):
-                writes.setdefault(new[0], {})[key] = new[1]
+                ttl_ms, body = new
+                writes.setdefault(ttl_ms, {})[key] = body
             elif not step.answers:
                 executed.append(key)
         with local:
@@ -403,7 +413,8 @@ class CommandBatch:
     async def _answer_from(self, keys: Sequence[bytes], records: Sequence[Any]) -> None:
         """Execute the calls on keys, given the record or error of each."""
         room, leaves_out = self._room, self._leaves_out
-        wall_ms, read_bytes = self._wall_ms(), 0
+        wall_ms = self._wall_ms()
+        read_bytes = 0
         if room is not None:
             sizes = [len(each) for each in records if isinstance(each, bytes)]
             is_small = max(sizes, default=0) <= SMALL_BYTES
@@ -528,8 +539,10 @@ async def execute_each(
         found = await store.execute(bodies, [*map(condition_of, wanted.values())])
         outcomes.update(zip(bodies, found, strict=True))
 
-    much = READ, TAKE
-    apart = {key: None for key in calls for call in calls[key] if kind_of(call[0], call) in much}
+    large_kinds = READ, TAKE
+    apart = {
+        key: None for key in calls for call in calls[key] if kind_of(call[0], call) in large_kinds
+    }
     if len(calls) == 1:
         await ask([*calls])
     else:
@@ -590,23 +603,25 @@ async def run_large(
     prefix: bytes,
 ) -> Answer:
     """Execute a command with very many keys, some of them at a time; see `CommandBatch.add`."""
-    whole, join, answers = command, command.join, list[Answer]()
-    size = KEYS_AT_ONCE * command.step
+    original = command
+    join = command.join
+    answers = list[Answer]()
+    words_at_once = KEYS_AT_ONCE * command.step
     if join is Join.ESTIMATE:  # the counts of parts cannot be added, and a union takes long
         command = attrs.evolve(command, join=Join.SKETCH)
-        size = READS_AT_ONCE
-    for at in range(command.first, len(words), size):
+        words_at_once = READS_AT_ONCE
+    for at in range(command.first, len(words), words_at_once):
         if answers:
             await trio.lowlevel.checkpoint()  # without other owners, the keys before took no wait
         if answers and join is Join.DIFFERENCE:  # of all further sets nothing may be left
             command = attrs.evolve(command, join=Join.UNION)
         batch = new_batch(room=None) if command.is_write else new_batch()  # writes answer little
-        batch.add(command, [words[0], *words[at : at + size]], prefix)
+        batch.add(command, [words[0], *words[at : at + words_at_once]], prefix)
         answers += await batch.run() or ()
         if answers[-1] is TOO_LONG or answers[-1] is NO_ROOM:
             return answers[-1]
     if join is not Join.LIST:
-        return joined(whole, answers)
+        return joined(original, answers)
     problem = next((each for each in answers if isinstance(each, Problem)), None)
     return problem or [each for part in answers if isinstance(part, list) for each in part]
 
@@ -623,7 +638,8 @@ def answer_of(job: Job) -> Answer:
 
 def joined(command: RedisCommand, answers: Sequence[Answer]) -> Answer:
     """The answer to a command, given those for each of its keys."""
-    join, problems = command.join, [each for each in answers if isinstance(each, Problem)]
+    join = command.join
+    problems = [each for each in answers if isinstance(each, Problem)]
     if join in JOINS_OF_SKETCHES:
         return _of_sketches(join, answers)
     if problems and command.is_write:

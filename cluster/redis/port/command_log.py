@@ -17,7 +17,16 @@ from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import chain_of
 from cluster.core.reserved_keys import DATABASES
-from cluster.core.telemetry.calls import OK, SLOW_S, STEPS_MAX, Call, Step
+from cluster.core.telemetry.calls import (
+    NO_CHAIN,
+    OK,
+    SLOW_S,
+    STEP_CHAIN,
+    STEP_NODE,
+    STEPS_MAX,
+    Call,
+    Step,
+)
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.telemetry.slow_requests import KEPT_KEYS_MAX, SlowRequest, SlowRequests
 from cluster.core.telemetry.spans import EndedSpan, SpanKind
@@ -67,6 +76,10 @@ _REASONS: Final = {
 }
 """By outcome, for the failures that no error of the cluster explains."""
 _FIRST: Final = itemgetter(0)
+_SLOWLOG_DEFAULT: Final = 10
+_SLOWLOG_ALL: Final = -1
+"""Counts of SLOWLOG GET."""
+_CLIENT_NAME_BYTES_MAX: Final = 100
 
 
 @attrs.define(eq=False)
@@ -126,11 +139,15 @@ class RunningCall:
     def keys(self) -> Iterator[tuple[bytes, bool]]:
         """The full names of the keys in `commands`, each with whether it is written."""
         database = self.client.database
-        names = {*(x.name.encode() for x in self.counts), *(x[0].upper() for x in self.commands)}
+        names = {totals.name.encode() for totals in self.counts}
+        names |= {words[0].upper() for words in self.commands}
         if names & {b"SELECT", b"RESET"}:
             return  # a key under the wrong database would be shown to the wrong identities
-        for words in self.commands if self.client.principal else ():
-            if (command := command_of(words)) and command.takes(len(words)):
+        if not self.client.principal:
+            return
+        for words in self.commands:
+            command = command_of(words)
+            if command and command.takes(len(words)):
                 for key in plan_of(command, words).keys:
                     name = name_of(database, key) if database else key
                     yield name[: 2 * KEY_BYTES_MAX], command.is_write
@@ -187,11 +204,14 @@ class CommandLog:
 
     def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> float:
         """Do `add` and `end` for commands of one name, more cheaply. Returns how long they took."""
-        now, times, trace = self.now(), len(commands), self._trace
+        now = self.now()
+        times = len(commands)
+        trace = self._trace
         took_s = now - call.started  # type: ignore[operator]  # it has begun
         if call.outcome or (took_s >= SLOW_S and self._is_listed(now, took_s)):
             self.add(call, commands)
-            call.steps += filter(None, [steps])
+            if steps:
+                call.steps.append(steps)
             self.end(call)
             return took_s
         totals = self._spelled[commands[0][0]]
@@ -199,19 +219,24 @@ class CommandLog:
         totals.seconds += took_s
         call.received += times
         call.started = None
+        request_chain = steps[-1][STEP_CHAIN] if steps else NO_CHAIN
+        name = totals.name if times == 1 else f"PIPELINE {totals.name}"
         trace.append((
-            trace.next_seq(), now, "call", self._path, 0, steps[-1][4] if steps else 0, 0,
-            chain_of(call.session, call.received),
-            totals.name if times == 1 else f"PIPELINE {totals.name}", 0, 0.0, took_s, OK, times,
+            trace.next_seq(), now, "call", self._path, 0, request_chain, 0,
+            chain_of(call.session, call.received), name, 0, 0.0, took_s, OK, times,
         ))  # fmt: skip
         return took_s
 
     def end(self, call: RunningCall) -> None:
         """Record a call whose answers are sent, or never will be."""
-        started, call.started, counts, steps = call.started, None, call.counts, call.steps
+        started = call.started
+        call.started = None
+        counts, steps = call.counts, call.steps
         if started is None or not counts:
             return
-        now, total, trace = self.now(), sum(counts.values()), self._trace
+        now = self.now()
+        total = sum(counts.values())
+        trace = self._trace
         busy_s = now - started - call.blocked_s
         for totals, times in counts.items():
             totals.calls += times
@@ -224,14 +249,19 @@ class CommandLog:
             ended = Call(name, started, now, steps=steps, chain=chain, outcome=call.outcome or OK)
             self._record(call, ended, is_slow=is_slow)
         else:
+            request_chain = steps[0][0][STEP_CHAIN] if steps else NO_CHAIN
             trace.append((
-                trace.next_seq(), now, "call", self._path, 0, steps[0][0][4] if steps else 0, 0,
+                trace.next_seq(), now, "call", self._path, 0, request_chain, 0,
                 chain, name, 0, 0.0, now - started, OK, 0,
             ))  # fmt: skip
         if call.client.database in DATABASES:
             self._sample(call)
-        call.commands, call.counts, call.steps = (), {}, []
-        call.blocked_s, call.outcome, call.chain = 0.0, "", 0
+        call.commands = ()
+        call.counts = {}
+        call.steps = []
+        call.blocked_s = 0.0
+        call.outcome = ""
+        call.chain = 0
 
     def _is_listed(self, now: float, took_s: float) -> bool:
         if self._second != int(now):
@@ -239,6 +269,7 @@ class CommandLog:
         return self._listed < SLOW_PER_S or took_s > self.slow.floor_s
 
     def _record(self, call: RunningCall, ended: Call, *, is_slow: bool) -> None:
+        """Write an ended call to the trace, and where it applies to the slow log and a span."""
         client, spans = call.client, self.node.spans
         keys = [*dict(call.keys())] if is_slow or call.outcome else []
         ended.key, ended.key_count = b"".join(keys[:1]), len(keys)
@@ -250,7 +281,7 @@ class CommandLog:
                 took_s=ended.took_s - call.blocked_s, at_ms=self.node.environment.wall_ms(),
                 op=ended.name, level="", outcome=ended.outcome, chain=ended.chain,
                 keys=keys[:KEPT_KEYS_MAX], key_count=len(keys), database=client.database,
-                client=f"{client.remote} {client.name[:100].decode()}".rstrip(),
+                client=f"{client.remote} {client.name[:_CLIENT_NAME_BYTES_MAX].decode()}".rstrip(),
                 reason=ended.reason,
             )  # fmt: skip
             self.slow.add(row)
@@ -290,22 +321,22 @@ class CommandLog:
 
     def slowlog(self, asker: Identity, arguments: Sequence[bytes]) -> Answer:
         """SLOWLOG GET [count] | LEN | RESET; the asker sees the calls whose keys it may read."""
-        what, rest = arguments[0].lower(), arguments[1:]
+        subcommand, rest = arguments[0].lower(), arguments[1:]
         rows = [(number, row) for number, row in self._slowlog if row.is_within(asker.key_prefixes)]
-        if what == b"reset" and not rest:
+        if subcommand == b"reset" and not rest:
             for each in rows:
                 self._slowlog.remove(each)
             return DONE
-        if what == b"len" and not rest:
+        if subcommand == b"len" and not rest:
             return len(rows)
-        if what != b"get" or rest[1:]:
+        if subcommand != b"get" or rest[1:]:
             return wrong_subcommand("slowlog", arguments[0], ("get", "len", "reset"))
-        if (most := integer(rest[0]) if rest else 10) < -1:
+        count = integer(rest[0]) if rest else _SLOWLOG_DEFAULT
+        if count < _SLOWLOG_ALL:
             raise CommandError("ERR count should be greater than or equal to -1")
-        return [
-            _slowlog_entry(number, row, asker)
-            for number, row in (rows if most < 0 else rows[:most])
-        ]
+        if count != _SLOWLOG_ALL:
+            rows = rows[:count]
+        return [_slowlog_entry(number, row, asker) for number, row in rows]
 
 
 def _slowlog_entry(number: int, row: SlowRequest, asker: Identity) -> Answer:
@@ -316,7 +347,9 @@ def _slowlog_entry(number: int, row: SlowRequest, asker: Identity) -> Answer:
 
 
 def _is_one_request(steps: Sequence[Step], node: str) -> bool:
-    return steps[0][3] == steps[-1][3] == node and steps[0][4] == steps[-1][4]
+    """Whether the steps begin and end with the same request to `node`."""
+    first, last = steps[0], steps[-1]
+    return first[STEP_NODE] == last[STEP_NODE] == node and first[STEP_CHAIN] == last[STEP_CHAIN]
 
 
 def _name_of(names: Sequence[str]) -> str:

@@ -158,6 +158,7 @@ async def _auth(services: Services, client: RespClient, arguments: Sequence[byte
 
 @HANDLERS.executes("hello")
 async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """HELLO [protocol [AUTH user password] [SETNAME name]]."""
     protocol = client.protocol
     if arguments:
         try:
@@ -167,7 +168,8 @@ async def _hello(_: Services, client: RespClient, arguments: Sequence[bytes]) ->
             raise CommandError(text) from None
         if protocol not in (RESP2, RESP3):
             raise CommandError("NOPROTO unsupported protocol version")
-    options, name = list(arguments[1:]), client.name
+    options = list(arguments[1:])
+    name = client.name
     while options:
         word = options.pop(0)
         if word.upper() == b"AUTH" and len(options) > 1:
@@ -240,6 +242,7 @@ def _filtered(clients: list[RespClient], option: bytes, value: bytes) -> list[Re
 
 
 def _client_kill(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """CLIENT KILL address, or CLIENT KILL filter value [filter value ...]."""
     if not arguments:
         return wrong_number("client|kill")
     is_address = len(arguments) == 1
@@ -255,7 +258,9 @@ def _client_kill(services: Services, client: RespClient, arguments: Sequence[byt
         each.is_leaving = True
         if each is not client:
             each.kill()
-    return len(clients) if not is_address else OK if clients else Problem("ERR No such client")
+    if is_address:
+        return OK if clients else Problem("ERR No such client")
+    return len(clients)
 
 
 async def _client_list(
@@ -287,6 +292,7 @@ def _set_name(client: RespClient, arguments: Sequence[bytes]) -> Answer:
 
 
 def _set_info(client: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """CLIENT SETINFO LIB-NAME | LIB-VER value."""
     kind, value = arguments[0].lower(), arguments[1]
     if kind not in (b"lib-name", b"lib-ver"):
         raise CommandError(f"ERR Unrecognized option '{_shown(arguments[0])}'")
@@ -321,7 +327,9 @@ def _shown(word: bytes) -> str:
 
 @HANDLERS.executes("scan")
 async def _scan(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
+    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]."""
+    cursor = cursor_in(arguments[0])
+    options = scan_options(arguments[1:])
     wanted = cursor, min(options.count, LISTED_KEYS_MAX), options.pattern
     page = await services.keyspace.page(client.database, client.identity, *wanted)
     keys = await matching(page.keys, options.pattern)
@@ -332,10 +340,12 @@ async def _scan(services: Services, client: RespClient, arguments: Sequence[byte
 
 @HANDLERS.executes("keys")
 async def _keys(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    glob(arguments[0])  # a pattern is refused before any node lists its keys
+    """KEYS pattern."""
+    pattern = arguments[0]
+    glob(pattern)  # a pattern is refused before any node lists its keys
     found = Written()
-    async for keys in services.keyspace.pages(client.database, client.identity, 0, arguments[0]):
-        found.add(await matching(keys, arguments[0]))
+    async for keys in services.keyspace.pages(client.database, client.identity, 0, pattern):
+        found.add(await matching(keys, pattern))
     return found
 
 
@@ -369,13 +379,16 @@ async def _flush_others(
 async def _flush(
     name: str, services: Services, client: RespClient, arguments: Sequence[bytes]
 ) -> Answer:
+    """FLUSHDB, FLUSHALL, or `FLUSH_OTHERS`, which spares the selected ordered database."""
     check_flush(arguments)
-    identity, own = client.identity, client.database
+    identity, selected = client.identity, client.database
     try:
         if client.port is PortKind.ALL:
-            await services.keyspace.flush(own if name == "flushdb" else None, identity)
+            await services.keyspace.flush(selected if name == "flushdb" else None, identity)
         if name != "flushdb":
-            await services.ordered.flush_all(client.identity, own if name == FLUSH_OTHERS else None)
+            await services.ordered.flush_all(
+                client.identity, selected if name == FLUSH_OTHERS else None
+            )
     except ClusterError as error:
         return _deleted_in_part("keys", error)
     return OK
@@ -394,8 +407,8 @@ def _deleted_in_part(things: str, error: ClusterError) -> Problem:
 async def _script(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
     """Scripts are stored as keys, so only clients that may write change those of the cluster."""
     word, *rest = arguments
-    what = word.lower().decode("latin-1")
-    if what == "load" and len(rest) == 1:
+    subcommand = word.lower().decode("latin-1")
+    if subcommand == "load" and len(rest) == 1:
         given = rest[0], (), (), list, services.value_max
         if problem := run_script(*given, only_compiles=True, limits=services.scripts.limits):
             return problem
@@ -403,11 +416,11 @@ async def _script(services: Services, client: RespClient, arguments: Sequence[by
         if client.principal is not None and client.principal.may((Scope.WRITE,)):
             await services.scripts.share(rest[0])
         return name.encode()
-    if what == "exists" and rest:
+    if subcommand == "exists" and rest:
         return [int(await services.scripts.find(name) is not None) for name in rest]
-    if what == "flush":
+    if subcommand == "flush":
         return await _flush_scripts(services, client, rest)
-    if what == "kill" and not rest:
+    if subcommand == "kill" and not rest:
         return Problem("NOTBUSY No scripts in execution right now.")
     return wrong_subcommand("script", word, ("load", "exists", "kill"))
 
@@ -429,33 +442,38 @@ async def _flush_scripts(services: Services, client: RespClient, words: Sequence
 
 @HANDLERS.executes("publish")
 async def _publish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """PUBLISH channel message."""
     channel = services.publisher.name_of(arguments[0], is_sharded=False)
     return await services.publisher.publish(channel, arguments[1])
 
 
 @HANDLERS.executes("spublish")
 async def _spublish(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
+    """SPUBLISH channel message."""
     channel = services.publisher.name_of(arguments[0], is_sharded=True)
     return await services.publisher.publish(channel, arguments[1])
 
 
 @HANDLERS.executes("pubsub")
 async def _pubsub(services: Services, client: RespClient, arguments: Sequence[bytes]) -> Answer:
-    what, *names = arguments
+    """PUBSUB CHANNELS | NUMSUB | NUMPAT | SHARDCHANNELS | SHARDNUMSUB, for the whole cluster."""
+    subcommand, *names = arguments
     survey = services.publisher.survey
-    name_of = partial(services.publisher.name_of, is_sharded=what.upper().startswith(b"SHARD"))
-    if what.upper() in (b"CHANNELS", b"SHARDCHANNELS") and len(names) <= 1:
+    name_of = partial(
+        services.publisher.name_of, is_sharded=subcommand.upper().startswith(b"SHARD")
+    )
+    if subcommand.upper() in (b"CHANNELS", b"SHARDCHANNELS") and len(names) <= 1:
         found = await survey(name_of(names[0] if names else b"*"))
-        seen = client.identity.key_prefixes or b""
-        return [each for each in map(client_name, found.listeners) if each.startswith(seen)]
-    if what.upper() in (b"NUMSUB", b"SHARDNUMSUB"):
+        prefixes = client.identity.key_prefixes or b""
+        return [each for each in map(client_name, found.listeners) if each.startswith(prefixes)]
+    if subcommand.upper() in (b"NUMSUB", b"SHARDNUMSUB"):
         name_of(b"")  # libraries ask without a name, to learn whether shard channels work
         full_names = [*map(name_of, names)]
         listeners = (await survey(None, full_names)).listeners
         return [part for name in full_names for part in (client_name(name), listeners[name])]
-    if what.upper() == b"NUMPAT" and not names:
+    if subcommand.upper() == b"NUMPAT" and not names:
         return len((await survey()).patterns)
-    return wrong_subcommand("pubsub", what, ("channels", "shardchannels", "numpat"))
+    return wrong_subcommand("pubsub", subcommand, ("channels", "shardchannels", "numpat"))
 
 
 # ---------------------------------------------------------------------- replicas and disks

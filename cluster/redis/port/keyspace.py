@@ -74,7 +74,10 @@ def script_key(name: str) -> bytes:
 def database_of(key: bytes) -> int | None:
     """The database that a key belongs to; None for that of a script."""
     found = OTHER_DATABASE.match(key)
-    return 0 if found is None else int(found[1]) if found[1] else None
+    if found is None:
+        return 0  # its keys have no prefix
+    digits = found[1]
+    return int(digits) if digits else None
 
 
 @attrs.frozen
@@ -129,7 +132,9 @@ class StoredKeys:
             pages[-1].partition == start or len(pages) < count // LONG_PAGE_KEYS_MAX
         ):
             pages.append(await listing.page(cursor, max(count, LISTED_KEYS_MAX)))
-        sure, unsure, after = list[bytes](), list[bytes](), pages[-1].partition
+        sure = list[bytes]()
+        unsure = list[bytes]()
+        after = pages[-1].partition
         for page in pages:
             await trio.lowlevel.checkpoint()
             lists, needed = page.up_to((0, after, b"")), page.witnesses
@@ -149,8 +154,11 @@ class StoredKeys:
             return await self._store.ask(topic, node, **arguments)
         prefix = base64.b64decode(arguments.get("prefix_b64", ""))
         with_claims = arguments.get("claims", False)
-        keys, cursor, pages = list[bytes](), arguments["cursor"], list[RecordPage]()
-        while cursor and (room := arguments["limit"] - len(keys)) and len(pages) < KEYS_ASKS_MAX:
+        keys = list[bytes]()
+        cursor = arguments["cursor"]
+        pages = list[RecordPage]()
+        while cursor and len(keys) != arguments["limit"] and len(pages) < KEYS_ASKS_MAX:
+            room = arguments["limit"] - len(keys)
             pages.append(await self._scan_own(ScanKeys(cursor, room, prefix, b"", with_claims)))
             keys += pages[-1].keys
             cursor = pages[-1].cursor

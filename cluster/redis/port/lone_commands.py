@@ -182,10 +182,13 @@ class LoneCommands:
             pipeline: is idle, and no other task uses it. Its stream stays with the poller,
                 which saves system calls, so call `forget` at its end.
         """
-        parser, call, stream = connection.parser, connection.call, pipeline.stream
+        parser = connection.parser
+        call = connection.call
+        stream = pipeline.stream
         parser.is_known = True
         ordered = connection.ordered if connection.ordered.is_selected else None
-        prefix, own_since = prefix_of(call.client.database), connection.own_since()
+        prefix = prefix_of(call.client.database)
+        own_since = connection.own_since()
         served = _Served(call, call.client, stream, pipeline, ordered, parser, prefix, own_since)
         self._poller.add(stream)
         self._served[stream] = served
@@ -215,7 +218,8 @@ class LoneCommands:
 
     def dismiss(self, stream: RespStream) -> None:
         """End a connection if it waits here for its next command."""
-        if (served := self._served.get(stream)) and served.parsed is None:
+        served = self._served.get(stream)
+        if served and served.parsed is None:
             self._give_back(served, Leftover(is_end=True))
 
     def has_stalled(self, now: float) -> bool:
@@ -347,10 +351,12 @@ class LoneCommands:
         return self._begin_other(served, words) if len(commands) == 1 else None
 
     def _begin_other(self, served: _Served, words: Sequence[bytes]) -> LocalCall | None:
+        """Begin a command on one key that is no plain GET or SET; returns as `_begin`."""
         command = SPELLED.get(words[0])
         if command is None or command.join is not Join.ONE or not command.takes(len(words)):
             return None
-        services, plan = self._services, plan_of(command, words)
+        services = self._services
+        plan = plan_of(command, words)
         key = served.prefix + plan.keys[0]
         if plan.kind is READ:
             return None if Trait.PICKS in command.traits else self._begin_read(served, [key])
@@ -363,7 +369,8 @@ class LoneCommands:
         if new is None:
             return None
         assert step.answers[0] == OK, "so do all commands that ignore what the key holds"
-        return self._begin_write(served, {key: new[1]}, new[0])
+        ttl_ms, body = new
+        return self._begin_write(served, {key: body}, ttl_ms)
 
     def _begin_read(self, served: _Served, keys: list[bytes]) -> LocalCall | None:
         if not served.may(READS, keys):
@@ -404,11 +411,13 @@ class LoneCommands:
         self._send(served, None, b"".join(answers))
 
     def _answer_step(self, served: _Served, call: LocalCall, outcome: StepOutcome | None) -> None:
+        """Answer a command that ran as an atomic step; without an outcome, it is given back."""
         assert served.parsed is not None, "its command is under way"
         if self._served.get(served.stream) is not served:  # its task was cancelled
             return
         if outcome is None:
-            served.call.steps += filter(None, [call.steps])
+            if call.steps:
+                served.call.steps.append(call.steps)
             self._give_back(served, Leftover(served.parsed))
             return
         self._activity.commands += 1
@@ -428,6 +437,7 @@ class LoneCommands:
         self._give_back(served, Leftover(served.parsed, write=write))
 
     def _answer(self, served: _Served, call: LocalCall) -> None:
+        """Answer the reads or plain writes of a finished call, or leave them to the connection."""
         parsed, outcomes = served.parsed, call.outcomes
         assert parsed is not None, "its commands are under way"
         assert outcomes is not None, "the call is done"
@@ -481,7 +491,7 @@ class LoneCommands:
     def _read_answers(
         self, words: Sequence[bytes], records: Sequence[Any], protocol: int
     ) -> bytes | None:
-        """Answer reads like `words`, one for each record; None if one has failed, or it is much."""
+        """Answer reads like `words`, one for each record; None if one failed or they are large."""
         services, is_get = self._services, words[0] in _GETS
         parts: list[bytes] = []
         left_bytes = LARGE_BYTES if is_get else SMALL_BYTES

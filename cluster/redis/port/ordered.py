@@ -20,7 +20,7 @@ import trio
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
-from cluster.core.telemetry.calls import Step
+from cluster.core.telemetry.calls import NO_CHAIN, NO_NODE, STEP_TIME, Step
 from cluster.core.telemetry.metrics import Counter
 from cluster.errors import ClusterError, Effect, Overloaded, Timeout, Unavailable
 from cluster.redis.core.commands.answers import (
@@ -171,10 +171,10 @@ class OrderedAccess:
     _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
     _open: dict[int, tuple[float, list[OrderedCall]]] = attrs.field(factory=dict, init=False)
     """By chain, when each transaction without an outcome was sent, and the calls that share it."""
-    _reads: dict[bool, Counter] = attrs.field(init=False)
+    _reads_by_hit: dict[bool, Counter] = attrs.field(init=False)
     """Count the keys that clients have found (True) and missed (False)."""
 
-    @_reads.default
+    @_reads_by_hit.default
     def _counters_of_reads(self) -> dict[bool, Counter]:
         read = keys_read(self.node.registry)
         return {True: read.labels("hit"), False: read.labels("miss")}
@@ -281,14 +281,18 @@ class OrderedAccess:
             call.on_done = _do_nothing  # a cycle would keep its answers until a rare collection
 
     def _count_reads(self, commands: Sequence[Words], answers: Sequence[bytes]) -> None:
+        """Count the hits and misses among the reads of these commands."""
         for words, answer in zip(commands, answers, strict=False):
-            name = b"" if answer.startswith(b"-") else words[0].lower()
+            if answer.startswith(b"-"):  # an error
+                continue
+            name = words[0].lower()
             if name in _WHOLE_READS:
-                self._reads[not answer.startswith(_MISSES)].value += 1
+                is_hit = not answer.startswith(_MISSES)
+                self._reads_by_hit[is_hit].value += 1
             elif name == b"mget" and isinstance(values := decoded(answer), list):
                 misses = values.count(None)
-                self._reads[False].value += misses
-                self._reads[True].value += len(values) - misses
+                self._reads_by_hit[False].value += misses
+                self._reads_by_hit[True].value += len(values) - misses
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""
@@ -369,7 +373,8 @@ class OrderedCommands:
 
     def close(self) -> None:
         """Note that the connection has ended. If this node ends it, its last pop stays in doubt."""
-        if (popped := self._popped) is not None and not self._access.is_stopping.is_set():
+        popped = self._popped
+        if popped is not None and not self._access.is_stopping.is_set():
             ordered_ref(self._access.node).tell(AbandonPop(popped.database, popped.ticket))
             self._popped = None
 
@@ -382,6 +387,7 @@ class OrderedCommands:
     def _new_call(
         self, commands: Sequence[Words], kind: TransactionKind, **more: Any
     ) -> OrderedCall:
+        """The call that runs these commands as one transaction; `more` are its further fields."""
         client, access = self._client, self._access
         prefixes = client.identity.key_prefixes
         more.setdefault("protocol", client.protocol)
@@ -446,7 +452,8 @@ class OrderedCommands:
         if not self._is_connected():  # no client may ever see the error
             self._refusals.note_dropped(self._client, transaction.commands)
         problem = self._failure_of(call.request, outcome)
-        self._refusals.note(self._client, (transaction.commands or [[b"exec"]])[0], problem)
+        first_command = transaction.commands[0] if transaction.commands else [b"exec"]
+        self._refusals.note(self._client, first_command, problem)
         raise CommandError(problem)
 
     def _failure_of(self, request: RunTransaction, error: ClusterError) -> Problem:
@@ -472,7 +479,7 @@ class OrderedCommands:
         if isinstance(call.outcome, TransactionOutcome):
             self._note_refusals(call, call.outcome)
         self._running.blocked_s += call.blocked_s
-        waited = call.steps[0][0], "wait", "blocked", "", 0, call.blocked_s
+        waited = call.steps[0][STEP_TIME], "wait", "blocked", NO_NODE, NO_CHAIN, call.blocked_s
         return [[waited], call.steps] if call.blocked_s else [call.steps]
 
     def _note_refusals(self, call: OrderedCall, outcome: TransactionOutcome) -> None:
@@ -515,16 +522,19 @@ class OrderedCommands:
 
     def begin_lone(self, commands: Sequence[Words]) -> OrderedCall | None:
         """Begin one command on keys, or some between MULTI and EXEC; None: these are others."""
-        is_whole = commands[0] in _MULTI and commands[-1] in _EXEC
-        inner, command = commands[1:-1] if is_whole else commands, None
-        for words in inner if is_whole or len(inner) == 1 else ():
+        is_multi = commands[0] in _MULTI and commands[-1] in _EXEC
+        if not is_multi and len(commands) != 1:
+            return None
+        inner = commands[1:-1] if is_multi else commands
+        command = None
+        for words in inner:
             command = command_of(words)
             if not (command and command.first and runs(command) and command.takes(len(words))):
                 return None
         if command is None:
             return None
         self.moves_on()
-        if is_whole:
+        if is_multi:
             return self._access.begin(self._new_call(inner, TransactionKind.WHOLE))
         if "blocking" in command.flags:
             try:
@@ -533,9 +543,15 @@ class OrderedCommands:
                 return None
         call = self._new_call(inner, TransactionKind.PIPELINE)
         request = call.request
-        own = request.transaction
+        transaction = request.transaction
         failure = command.is_write, request.patience_s  # commands that share a slot fail alike
-        slot = request.database, own.protocol, own.key_prefixes, own.ticket, failure
+        slot = (
+            request.database,
+            transaction.protocol,
+            transaction.key_prefixes,
+            transaction.ticket,
+            failure,
+        )
         return self._access.begin(call, slot)
 
     def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
@@ -578,7 +594,7 @@ class OrderedCommands:
             return [AFTER_REFUSAL] * len(messages)
         counts = await self._access.publisher.publish_all(messages)
         answers: list[Answer] = [
-            problem_of(x) if isinstance(x, ClusterError) else x for x in counts
+            problem_of(count) if isinstance(count, ClusterError) else count for count in counts
         ]
         self._repeats.note_write(answers[0])  # no message follows one that has failed
         return answers
@@ -609,12 +625,15 @@ class OrderedCommands:
     # ------------------------------------------------------------------ pops that block
 
     def _new_pop(self, command: RedisCommand, words: Words, waited_s: float) -> OrderedCall:
+        """The call for a blocking command that has waited for `waited_s` already."""
+
         def is_allowed() -> bool:
             if self._refusal(command, words):
                 self._was_allowed = False
             return self._was_allowed
 
-        (keys, seconds), redeliver = wait_of(command, words), self._access.redeliver
+        keys, seconds = wait_of(command, words)
+        redeliver = self._access.redeliver
         is_kombu = redeliver == "kombu" and any(KOMBU_MARK in key for key in keys)
         redelivers = command.word in PUSHES and (is_kombu or redeliver == "all")
         kind = TransactionKind.POP if keys else TransactionKind.WHOLE
@@ -676,10 +695,15 @@ class OrderedCommands:
         found: list[Any] = [*map(decoded, outcome.answers)]
         if problems := [each for each in found if isinstance(each, Problem)]:
             raise CommandError(problems[0])
-        ids = [
-            given if given != b"$" else entries[0][0] if entries else b"0-0"
-            for given, entries in zip(read.ids, found, strict=True)
-        ]
+        ids = list[bytes]()
+        for given, entries in zip(read.ids, found, strict=True):
+            if given != b"$":
+                ids.append(given)
+            elif entries:
+                last_id, _ = entries[0]
+                ids.append(last_id)
+            else:
+                ids.append(b"0-0")
         return [*words[: -len(ids)], *ids]
 
     # ------------------------------------------------------------------ transactions
@@ -720,7 +744,8 @@ class OrderedCommands:
             return NO_LIST
         if outcome.ending is not Ending.DONE:
             return discarded(str(decoded(outcome.answers[0])))
-        executed, answers = iter(await self._answers_of(commands, outcome)), Written()
+        executed = iter(await self._answers_of(commands, outcome))
+        answers = Written()
         for at, (command, words) in enumerate(queue):
             if at in early:
                 answer = encoded(early[at], self._client.protocol)

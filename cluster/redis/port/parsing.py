@@ -157,7 +157,8 @@ class RequestParser:
         """
         share = SHORT_SHARE if is_short else 1
         at_once_bytes = self._at_once_max // share
-        buffer, parsed = self._buffer, Parsed([])
+        buffer = self._buffer
+        parsed = Parsed([])
         if self.is_known and not buffer and self._words is None:
             parsed.commands, size_bytes = self._read_at_once(data[:at_once_bytes])
             if size_bytes == len(data):
@@ -236,11 +237,17 @@ class RequestParser:
                 return None
             self._words = max(0, count)  # a list without words is no command
         while self._words:
-            if self._left <= 0 or not (self._due or self._begin_word()) or not self._end_word():
+            if self._left <= 0:
+                return None
+            has_begun = self._due or self._begin_word()
+            if not has_begun or not self._end_word():
                 return None
             self._words -= 1
             self._left -= 1
-        command, self._command, self._command_bytes, self._words = self._command, [], 0, None
+        command = self._command
+        self._command = []
+        self._command_bytes = 0
+        self._words = None
         return command
 
     def _begin_word(self) -> bool:
@@ -313,7 +320,9 @@ def words_of(line: bytes) -> list[bytes]:
     Raises:
         MalformedError: a quote is not closed, or a word follows it without a blank.
     """
-    words, at, end = list[bytes](), 0, len(line.rstrip())
+    words = list[bytes]()
+    at = 0
+    end = len(line.rstrip())
     while at < end:
         if (word := _WORD.match(line, at)) is None:
             raise MalformedError("unbalanced quotes in request")

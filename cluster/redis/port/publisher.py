@@ -199,25 +199,30 @@ class Publisher:
         """
         if len(self._up.keys() & self._owners) < self._needed:
             raise Unavailable(NOT_BEGUN)
-        first, at_ms = self.channels.number_of(self._origin) + 1, self._node.environment.wall_ms()
+        first = self.channels.number_of(self._origin) + 1
+        at_ms = self._node.environment.wall_ms()
         rows = [(number, at_ms, name, data) for number, (name, data) in enumerate(pairs, first)]
         heard = [self.channels.deliver_in_order(self._origin, *row) for row in rows]
         if not self._up:
             await trio.lowlevel.checkpoint()
             return heard
-        since, size_bytes = trio.current_time(), sum(map(_size_of, pairs))
-        own = _Publishing(since, self._owners, self._needed, {*self._up}, rows, size_bytes, heard)
-        self._under_way[own] = None
+        since = trio.current_time()
+        size_bytes = sum(map(_size_of, pairs))
+        publishing = _Publishing(
+            since, self._owners, self._needed, {*self._up}, rows, size_bytes, heard
+        )
+        self._under_way[publishing] = None
         self._has_work.set()
         for node in self._up:
-            self._peers[node].queued[own] = None
+            self._peers[node].queued[publishing] = None
             self._send_next(node)
-        await own.done.wait()
-        now, slowest = trio.current_time(), ", ".join(sorted(own.waiting))
+        await publishing.done.wait()
+        now = trio.current_time()
+        slowest = ", ".join(sorted(publishing.waiting))
         add_steps([(now, "wait", f"the answer of {slowest}", "", 0, now - since)])
-        if own.missing > 0:
+        if publishing.missing > 0:
             raise Timeout("too few nodes took the message: it may or may not have taken effect")
-        return own.heard
+        return publishing.heard
 
     def _send_next(self, node: str) -> None:
         peer = self._peers[node]
@@ -262,27 +267,36 @@ class Publisher:
         return [(await ask(channel=to, message=data))["heard"] for _, to, data in rows]
 
     def _on_answer(self, node: str, first: int, heard: Sequence[int]) -> None:
-        """A node has taken the batch that begins with this number; without counts, it has not."""
-        peer, counts = self._peers.get(node), iter(heard)
-        if peer is None or not peer.sent or peer.sent[0].rows[0][0] != first:
+        """Handle a node's answer to the batch whose first message has the number `first`.
+
+        `heard` counts the subscribers of each message. It is empty if the node took none.
+        """
+        peer = self._peers.get(node)
+        if peer is None or not peer.sent:
             return
+        awaited_number, *_ = peer.sent[0].rows[0]
+        if first != awaited_number:
+            return
+        counts = iter(heard)
         sent, peer.sent = peer.sent, []
         self._send_next(node)
-        for own in sent:
-            more = [next(counts, 0) for _ in own.rows]
-            if own in self._under_way:
-                own.heard = [*map(add, own.heard, more)]
-                own.missing -= bool(heard) and node in own.owners
-                if len(own.waiting) == 1:
-                    self._end(own)
+        for publishing in sent:
+            more = [next(counts, 0) for _ in publishing.rows]
+            if publishing in self._under_way:
+                publishing.heard = [*map(add, publishing.heard, more)]
+                if heard and node in publishing.owners:
+                    publishing.missing -= 1
+                if len(publishing.waiting) == 1:
+                    self._end(publishing)
                 else:
-                    own.waiting.remove(node)
+                    publishing.waiting.remove(node)
 
     def _tick(self, now: float) -> None:
         """End the waits for slow nodes, and send batches again that may have been lost."""
-        for own in [*self._under_way]:
-            if now >= own.began_at + PUBLISH_S + self._store.timeout_s * (own.missing > 0):
-                self._end(own)
+        for publishing in [*self._under_way]:
+            grace_s = self._store.timeout_s if publishing.missing > 0 else 0.0
+            if now >= publishing.began_at + PUBLISH_S + grace_s:
+                self._end(publishing)
         for node, peer in self._peers.items():
             if self._under_way.keys().isdisjoint(peer.sent):
                 peer.sent = []
@@ -345,10 +359,13 @@ class Publisher:
                 await self._check()
 
     async def _check(self) -> None:
-        asked_at, numbers = trio.current_time(), await self._numbers(self._unchecked_from)
+        """Ask a majority for their message numbers, to find messages that this node has missed."""
+        asked_at = trio.current_time()
+        numbers = await self._numbers(self._unchecked_from)
         if numbers is None:
             await trio.sleep(LATE_S)
-            asked_at, numbers = trio.current_time(), await self._numbers(self._unchecked_from)
+            asked_at = trio.current_time()
+            numbers = await self._numbers(self._unchecked_from)
         if numbers is None:
             self.channels.cut_off(NO_MAJORITY)
         elif self.channels.lacks(numbers):
@@ -377,7 +394,8 @@ class Publisher:
     @property
     def _needed(self) -> int:
         """How many other members of the ring make a majority with this node."""
-        return quorum(len(self._owners) or 1) - (self._node.node_id in self._owners)
+        majority = quorum(len(self._owners) or 1)
+        return majority - 1 if self._node.node_id in self._owners else majority
 
     async def _reaches_majority(
         self, call: Callable[[str], Awaitable[None]], patience_s: float
@@ -387,13 +405,16 @@ class Publisher:
         Calls beyond that majority are cancelled after `patience_s`, and the others one timeout
         later.
         """
-        owners, missing, until = self._owners, self._needed, trio.current_time() + patience_s
+        owners = self._owners
+        missing = self._needed
+        until = trio.current_time() + patience_s
 
         async def call_for(node: str) -> None:
             nonlocal missing
             with suppress(ClusterError):  # it does not count
                 await call(node)
-                missing -= node in owners
+                if node in owners:
+                    missing -= 1
             if missing <= 0:
                 nursery.cancel_scope.deadline = until
 

@@ -227,11 +227,12 @@ class ScriptRun:
     def _note(self, command: RedisCommand, channel: bytes, message: bytes) -> Answer:
         """Note a message, to be published later. Raises `CommandError` for a refused channel."""
         name = self._script.publisher.name_of(channel, is_sharded=Trait.SHARDED in command.traits)
-        size_bytes, value_max = len(channel) + len(message), self._cell.value_max
+        size_bytes = len(channel) + len(message)
+        value_max = self._cell.value_max
         if max(len(channel), len(message)) > value_max or size_bytes > self._left_bytes:
-            most = f"{MEMORY_VALUES * value_max} bytes of messages here, and {value_max} in one"
+            limits = f"{MEMORY_VALUES * value_max} bytes of messages here, and {value_max} in one"
             return Problem(
-                f"ERR a script has at most {most} (--value-max)",
+                f"ERR a script has at most {limits} (--value-max)",
                 is_limit=True,
                 cause=ErrorCause.VALUE_MAX,
             )
@@ -242,11 +243,14 @@ class ScriptRun:
 
 def call_on(cell: KeyCell, call: Call) -> tuple[Answer, list[Call]]:
     """Execute a call; returns its answer, and calls that make the same change again."""
-    was_changed, cell.is_changed = cell.is_changed, False
+    was_changed = cell.is_changed
+    cell.is_changed = False
     answer: Any = execute([call], cell).answers[0]
-    is_changed, cell.is_changed = cell.is_changed, cell.is_changed or was_changed
+    is_changed = cell.is_changed
+    cell.is_changed = is_changed or was_changed
     if is_changed and call[0] == b"spop":  # executed again, it would choose other members
-        call = [b"srem", *([answer] if isinstance(answer, bytes) else sorted(answer))]
+        popped = [answer] if isinstance(answer, bytes) else sorted(answer)
+        call = [b"srem", *popped]
     return answer, [call] if is_changed else []
 
 

@@ -41,19 +41,21 @@ async def queues_topic(node: NodeContext, given: Arguments, timeout_s: float) ->
     """The longest `queues` of the databases that this node reports. `gaps`: why some may lack."""
     limit = given.whole("limit", ROWS_DEFAULT, 1, ROWS_MAX)
     found = await reported_by(node, timeout_s)
-    rows: list[dict[str, Any]] = [
-        {
-            "key": text_or_b64(name_of(each.database, queue.key)),
-            "type": queue.type,
-            "length": queue.length,
-            "growth_per_s": round(queue.growth_per_s, 2),
-            "waiting": queue.waiting,
-            "leader": node.node_id if each.has_leader else None,
-        }
-        for each in found
-        for sees in [seen_by(given.asker, each.database, b"")]
-        for queue in [queue for queue in each.queues if sees(queue.key)][:limit]
-    ]
+    rows = list[dict[str, Any]]()
+    for report in found:
+        is_visible = seen_by(given.asker, report.database, b"")
+        visible = [queue for queue in report.queues if is_visible(queue.key)]
+        rows += [
+            {
+                "key": text_or_b64(name_of(report.database, queue.key)),
+                "type": queue.type,
+                "length": queue.length,
+                "growth_per_s": round(queue.growth_per_s, 2),
+                "waiting": queue.waiting,
+                "leader": node.node_id if report.has_leader else None,
+            }
+            for queue in visible[:limit]
+        ]
     rows.sort(key=lambda row: -row["length"])
     gaps = [f"database {database_label(each.database)}: {each.gap}" for each in found if each.gap]
     return {"node": node.node_id, "queues": rows[:limit], "gaps": gaps}

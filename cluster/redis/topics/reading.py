@@ -123,19 +123,19 @@ class OrderedTopics:
         The first request has no `export` and no `cursor`. Further ones go to the same node, with
         those of the answer before. The last answer has no `cursor`.
         """
-        database, cursor, now = (
-            database_in(given),
-            cursor_in(given.text("cursor")),
-            self._node.environment.now(),
-        )
+        database = database_in(given)
+        cursor = cursor_in(given.text("cursor"))
+        now = self._node.environment.now()
         name = given.text("export") or await self._begin_export(database, timeout_s)
         export = self._exports.pop(name, None)
         if export is None or export.database != database:
             raise InvalidValue(f"{self._node.node_id} knows this export no more: begin again")
         self._exports[name] = export
-        request, root = (cursor, given.asker.within(given.raw("prefix"))), export.snapshot.head.root
-        if export.last[0] == request:
-            return export.last[1]
+        request = (cursor, given.asker.within(given.raw("prefix")))
+        root = export.snapshot.head.root
+        last_request, last_answer = export.last
+        if request == last_request:
+            return last_answer
         if now >= export.kept_at + KEEP_AGAIN_S:
             await ask(ordered_ref(self._node), ReadHead(database, KEEP_S, name, root), timeout_s)
             export.kept_at = now
@@ -170,17 +170,19 @@ class OrderedTopics:
         self, database: int, read: Callable[[Snapshot], Loading[T]], timeout_s: float
     ) -> T:
         """Read a database. A page that is gone was freed, unless the next commit needs it, too."""
-        gone, cache = set[bytes](), PageCache()
+        gone = set[bytes]()
+        cache = PageCache()
         for _ in range(ATTEMPTS_MAX):
             head = await ask(ordered_ref(self._node), ReadHead(database), timeout_s)
             snapshot = Snapshot(cache, head, self._node.environment.wall_ms())
             try:
                 return await self._loaded(database, cache, read(snapshot), timeout_s)
             except _PageGoneError as error:
-                if error.args[0] in gone:
+                page_id = error.args[0]
+                if page_id in gone:
                     text = f"ordered database {database} {LOST}"
                     raise Unavailable(text).with_detail(FailureDetail.LASTING) from None
-                gone.add(error.args[0])
+                gone.add(page_id)
         raise Unavailable(f"ordered database {database} changes faster than this node reads it")
 
     async def _loaded(

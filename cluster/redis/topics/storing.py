@@ -52,9 +52,11 @@ class OrderedImport:
         `import` is a random text of the client. `written` and `existing` count keys; the second
         only with `skip_existing`.
         """
-        database, skips = database_in(given), given.flag("skip_existing")
+        database = database_in(given)
+        skips = given.flag("skip_existing")
         pieces = self._pieces_in(given)
-        given.check_keys([name_of(database, x.key) for x in pieces], [Scope.READ] * skips)
+        more_scopes = [Scope.READ] if skips else []  # skipping reveals which keys exist
+        given.check_keys([name_of(database, piece.key) for piece in pieces], more_scopes)
         stages = [_stage_of(given.text("import"), each.key) for each in pieces]
         commands = list[list[bytes]]()
         for piece, stage in zip(pieces, stages, strict=True):

@@ -71,7 +71,8 @@ class MsgpackFormat:
             ProtocolError: it is not msgpack, is incomplete or too deep, or has a list over the
                 limit.
         """
-        size, longest = len(frame), self._list_max
+        size = len(frame)
+        longest = self._list_max
         if size >= SKIMMED_BYTES_MIN and (reason := flaw_of(frame, strict=True)):
             raise ProtocolError(reason)
         try:

@@ -260,13 +260,15 @@ def encoded(answer: Answer, protocol: int = RESP3) -> bytes:
 
 
 def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:  # noqa: C901 - one branch for each type
-    is_new = protocol >= RESP3
+    """Append an answer to `parts`, encoded in a version of RESP."""
+    is_resp3 = protocol >= RESP3
     if type(answer) is bytes:
         parts += (b"$%d\r\n" % len(answer), answer, _END)
     elif answer is None:
-        parts.append(b"_\r\n" if is_new else b"$-1\r\n")
+        parts.append(b"_\r\n" if is_resp3 else b"$-1\r\n")
     elif isinstance(answer, bool):
-        parts.append((b"#t\r\n" if answer else b"#f\r\n") if is_new else b":%d\r\n" % answer)
+        boolean = b"#t\r\n" if answer else b"#f\r\n"
+        parts.append(boolean if is_resp3 else b":%d\r\n" % answer)
     elif isinstance(answer, int):
         parts.append(b":%d\r\n" % answer)
     elif isinstance(answer, str):
@@ -274,8 +276,8 @@ def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:  # noqa: 
         text = answer.replace("\r", " ").replace("\n", " ")
         parts += (kind, text.encode(errors="surrogateescape"), _END)
     elif isinstance(answer, float):
-        text_of = number_text(answer)
-        parts.append(b",%s\r\n" % text_of if is_new else b"$%d\r\n%s\r\n" % (len(text_of), text_of))
+        digits = number_text(answer)
+        parts.append(b",%s\r\n" % digits if is_resp3 else b"$%d\r\n%s\r\n" % (len(digits), digits))
     elif isinstance(answer, bytes):
         parts.append(_marked(answer, protocol))
     elif answer is NO_LIST:
@@ -376,8 +378,11 @@ def decoded(data: bytes) -> Answer:
 
 
 def _read(data: bytes, at: int) -> tuple[Answer, int]:
+    """Decode the RESP answer that begins at `at`; returns it, and where it ends."""
     end = data.index(_END, at)
-    kind, text, end = data[at : at + 1], data[at + 1 : end], end + len(_END)
+    kind = data[at : at + 1]
+    text = data[at + 1 : end]
+    end = end + len(_END)
     if kind == b"$":
         if text == b"-1":  # RESP 2
             return None, end

@@ -162,7 +162,9 @@ class KeyCell:
 
     @body.setter
     def body(self, body: bytes | None) -> None:
-        self._body, self._unpacked, self._is_packed = body, None, True
+        self._body = body
+        self._unpacked = None
+        self._is_packed = True
 
     @property
     def is_absent(self) -> bool:
@@ -295,7 +297,9 @@ class KeyCell:
             return
         if self._fits(len(collection)):
             self._bytes_max = self._most_bytes()
-            self._unpacked, self._is_packed, self.is_changed = collection, False, True
+            self._unpacked = collection
+            self._is_packed = False
+            self.is_changed = True
             return
         self._unpacked = None  # it was changed
         if len(collection) > MEMBERS_MAX:
@@ -355,10 +359,10 @@ def integer(string: bytes) -> int:
     return number
 
 
-def integer_from(least: int, string: bytes, error: str) -> int:
-    """Read an integer that is at least this large; else raise `CommandError` with this string."""
+def integer_from(minimum: int, string: bytes, error: str) -> int:
+    """Read an integer that is at least this large; else raise `CommandError` with this text."""
     with suppress(CommandError):
-        if (number := integer(string)) >= least:
+        if (number := integer(string)) >= minimum:
             return number
     raise CommandError(error)
 

@@ -70,6 +70,7 @@ def pexpireat(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) -> Answer:
+    """EXPIRE, PEXPIRE, EXPIREAT or PEXPIREAT key time [NX | XX | GT | LT]."""
     time, *words = arguments
     options = _options(words)
     expiry_ms = _moment(cell, unit, integer(time), command)
@@ -77,12 +78,12 @@ def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) 
         if expiry_ms <= cell.wall_ms:
             cell.end()  # as a delete, it ends a claim
         return 0
-    before = cell.expiry_ms
+    old_expiry_ms = cell.expiry_ms
     if (
-        ("NX" in options and before)
-        or ("XX" in options and not before)
-        or ("GT" in options and (not before or expiry_ms <= before))
-        or ("LT" in options and before and expiry_ms >= before)
+        ("NX" in options and old_expiry_ms)
+        or ("XX" in options and not old_expiry_ms)
+        or ("GT" in options and (not old_expiry_ms or expiry_ms <= old_expiry_ms))
+        or ("LT" in options and old_expiry_ms and expiry_ms >= old_expiry_ms)
     ):
         return 0
     cell.expire_at(max(1, expiry_ms))

@@ -139,7 +139,8 @@ def _number_in(fields: Named[bytes], field: bytes) -> bytes:
 
 def hincrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HINCRBY key field increment."""
-    field, amount = arguments[0], integer(arguments[1])
+    field = arguments[0]
+    amount = integer(arguments[1])
     fields = cell.members(Hash)
     try:
         total = integer(_number_in(fields, field)) + amount
@@ -154,12 +155,13 @@ def hincrby(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def hincrbyfloat(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HINCRBYFLOAT key field increment."""
-    if arguments[1].strip(b"+-").lower() in (b"inf", b"infinity", b"nan"):
+    field, increment = arguments[:2]
+    if increment.strip(b"+-").lower() in (b"inf", b"infinity", b"nan"):
         raise CommandError("ERR value is NaN or Infinity")
-    added(b"0", arguments[1])
-    field, fields = arguments[0], cell.members(Hash)
+    added(b"0", increment)  # a bad increment is refused before the key is looked at
+    fields = cell.members(Hash)
     try:
-        total = added(_number_in(fields, field), arguments[1])
+        total = added(_number_in(fields, field), increment)
     except CommandError as error:
         if error.problem in (UNUSUAL_FLOAT, NOT_FINITE):
             raise

@@ -83,10 +83,12 @@ class Named(Protocol[_V]):
 class Scores(Named[float], Protocol):
     """A sorted set."""
 
-    def by_score(self, least: float, most: float, *, is_reversed: bool) -> Iterable[Ranked]:
-        """The members with scores from `least` to `most`, in order."""
+    def by_score(
+        self, min_score: float, max_score: float, *, is_reversed: bool
+    ) -> Iterable[Ranked]:
+        """The members with scores from `min_score` to `max_score`, in order."""
 
-    def count(self, least: float, most: float) -> int:
+    def count(self, min_score: float, max_score: float) -> int:
         """How many members `by_score` would give."""
 
     def rank(self, name: bytes, score: float) -> int:

@@ -57,6 +57,7 @@ def rpop(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def _pop(cell: Value, arguments: Sequence[bytes], count: int, *, is_left: bool) -> Answer:
+    """LPOP or RPOP; with a count in `arguments`, the answer is a list."""
     items = cell.members(List)
     if not items:
         return NO_LIST if arguments else None
@@ -109,7 +110,8 @@ def lset(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def lrem(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """LREM key count element."""
-    count, element = integer(arguments[0]), arguments[1]
+    count = integer(arguments[0])
+    element = arguments[1]
     items = cell.members(List)
     removed = items.remove_equal(element, count)
     if removed:
@@ -132,7 +134,8 @@ def ltrim(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def linsert(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """LINSERT key BEFORE | AFTER pivot element."""
-    where, pivot, element = arguments[0].upper(), *arguments[1:]
+    where, pivot, element = arguments
+    where = where.upper()
     if where not in (b"BEFORE", b"AFTER"):
         raise CommandError(SYNTAX)
     items = cell.members(List)
@@ -142,7 +145,7 @@ def linsert(cell: Value, arguments: Sequence[bytes]) -> Answer:
         at = indexOf(items, pivot)
     except ValueError:
         return -1
-    items.insert(at + (where == b"AFTER"), element)
+    items.insert(at + 1 if where == b"AFTER" else at, element)
     cell.keep(items)
     return len(items)
 
@@ -164,7 +167,9 @@ def lpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
             raise CommandError(f"ERR value is out of range, value must between {bounds}")
     if len(options) % 2:
         raise CommandError(SYNTAX)
-    rank, count, longest = given.get(b"RANK", 1), given.get(b"COUNT"), given.get(b"MAXLEN")
+    rank = given.get(b"RANK", 1)
+    count = given.get(b"COUNT")
+    longest = given.get(b"MAXLEN")
     items = cell.members(List)
     seen = enumerate(islice(items if rank > 0 else reversed(items), longest or None))
     equal = (at if rank > 0 else len(items) - 1 - at for at, item in seen if item == element)

@@ -96,14 +96,14 @@ class SortedSet(_Names[float]):
 
     __slots__ = ()
 
-    def by_score(self, least: float, most: float, *, is_reversed: bool) -> list[Ranked]:
+    def by_score(self, min_score: float, max_score: float, *, is_reversed: bool) -> list[Ranked]:
         """The members within a range of scores."""
-        found = [(score, name) for name, score in self.items() if least <= score <= most]
+        found = [(score, name) for name, score in self.items() if min_score <= score <= max_score]
         return sorted(found, reverse=is_reversed)
 
-    def count(self, least: float, most: float) -> int:
+    def count(self, min_score: float, max_score: float) -> int:
         """How many members `by_score` would give."""
-        return sum([least <= score <= most for score in self.values()])
+        return sum([min_score <= score <= max_score for score in self.values()])
 
     def rank(self, name: bytes, score: float) -> int:
         """The place of a member."""

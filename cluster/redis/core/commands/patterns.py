@@ -66,9 +66,10 @@ def may_carry_events(name: bytes, *, is_pattern: bool) -> bool:
 
 
 def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """Translate a set in brackets; returns the position after it."""
-    is_not = pattern[at : at + 1] == b"^"
-    at += is_not
+    """A glob's set in brackets as a regular expression, and the position after the set."""
+    is_negated = pattern[at : at + 1] == b"^"
+    if is_negated:
+        at += 1
     chars = set[int]()
     while at < len(pattern) and pattern[at : at + 1] != b"]":
         if pattern[at : at + 1] == b"\\" and at + 1 < len(pattern):
@@ -81,7 +82,7 @@ def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
         else:
             chars.add(pattern[at])
             at += 1
-    if is_not:
+    if is_negated:
         chars = set(range(256)) - chars
     if not chars:
         return b"(?!)", at + 1

@@ -56,8 +56,10 @@ def hscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """HSCAN key cursor [MATCH pattern] [COUNT count] [NOVALUES]."""
     has_values = [word.upper() for word in arguments[-1:]] != [b"NOVALUES"]
     options = arguments[1:] if has_values else arguments[1:-1]
-    after, items = _page(cursor_in(arguments[0]), cell.members(Hash), options)
-    return [after, [each for item in items for each in (item if has_values else item[:1])]]
+    cursor, items = _page(cursor_in(arguments[0]), cell.members(Hash), options)
+    if has_values:
+        return [cursor, [word for pair in items for word in pair]]
+    return [cursor, [field for field, _ in items]]
 
 
 def sscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -68,8 +70,8 @@ def sscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def zscan(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZSCAN key cursor [MATCH pattern] [COUNT count]."""
-    after, items = _page(cursor_in(arguments[0]), cell.members(SortedSet), arguments[1:])
-    return [after, [each for member, score in items for each in (member, number_text(score))]]
+    cursor, items = _page(cursor_in(arguments[0]), cell.members(SortedSet), arguments[1:])
+    return [cursor, [word for member, score in items for word in (member, number_text(score))]]
 
 
 def _page(

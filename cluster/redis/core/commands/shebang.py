@@ -15,7 +15,8 @@ def flags_of(source: bytes, *, may_write: bool = True) -> list[str] | None:
     if end < 0:
         raise CommandError("ERR Invalid script shebang")
     line = source[:end]
-    (engine, *options), flags = line.decode(errors="surrogateescape").split(), list[str]()
+    engine, *options = line.decode(errors="surrogateescape").split()
+    flags = list[str]()
     if engine != "#!lua":
         raise CommandError(f"ERR Unexpected engine in script shebang: {engine}")
     for option in options:

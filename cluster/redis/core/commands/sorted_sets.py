@@ -50,7 +50,7 @@ def _sorted(cell: Value) -> Scores:
     return members
 
 
-def told(rows: Iterable[Ranked], *, has_scores: bool) -> Answer:
+def members_answer(rows: Iterable[Ranked], *, has_scores: bool) -> Answer:
     """Members as an answer."""
     if has_scores:
         return Pairs([member, score] for score, member in rows)
@@ -62,6 +62,28 @@ def told(rows: Iterable[Ranked], *, has_scores: bool) -> Answer:
 
 def zadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZADD key [NX | XX] [GT | LT] [CH] [INCR] score member [score member ...]."""
+    options, rest = _zadd_options(arguments)
+    pairs = [(score_in(score), member) for score, member in zip(rest[::2], rest[1::2], strict=True)]
+    members = cell.members(SortedSet)
+    added = changed = 0
+    score: float | None = None
+    for given, member in pairs:
+        before = members.get(member)
+        score = _new_score(before, given, options)
+        if score is not None and score != before:
+            members[member] = score
+            if before is None:
+                added += 1
+            changed += 1
+    if changed:
+        cell.keep(members)
+    if b"INCR" in options:
+        return score
+    return changed if b"CH" in options else added
+
+
+def _zadd_options(arguments: Sequence[bytes]) -> tuple[set[bytes], list[bytes]]:
+    """The options of ZADD, checked against each other, and the words after them."""
     options = set[bytes]()
     rest = list(arguments)
     while rest and rest[0].upper() in (b"NX", b"XX", b"GT", b"LT", b"CH", b"INCR"):
@@ -75,22 +97,7 @@ def zadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
         raise CommandError(f"ERR {text}")
     if b"INCR" in options and len(rest) > 2:  # noqa: PLR2004 - one pair
         raise CommandError("ERR INCR option supports a single increment-element pair")
-    pairs = [(score_in(score), member) for score, member in zip(rest[::2], rest[1::2], strict=True)]
-    members = cell.members(SortedSet)
-    count = changed = 0
-    score: float | None = None
-    for given, member in pairs:
-        before = members.get(member)
-        score = _new_score(before, given, options)
-        if score is not None and score != before:
-            members[member] = score
-            count += before is None
-            changed += 1
-    if changed:
-        cell.keep(members)
-    if b"INCR" in options:
-        return score
-    return changed if b"CH" in options else count
+    return options, rest
 
 
 def _new_score(before: float | None, given: float, options: set[bytes]) -> float | None:
@@ -132,10 +139,14 @@ def zpopmax(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def _pop(cell: Value, arguments: Sequence[bytes], *, is_highest: bool) -> Answer:
+    """ZPOPMIN or ZPOPMAX key [count]."""
     taken = take(cell, count_in(arguments), is_highest=is_highest)
     if arguments:
-        return told(taken, has_scores=True)
-    return [taken[0][1], taken[0][0]] if taken else []
+        return members_answer(taken, has_scores=True)
+    if not taken:
+        return []
+    score, member = taken[0]
+    return [member, score]
 
 
 def take(cell: Value, count: int, *, is_highest: bool) -> list[Ranked]:
@@ -174,6 +185,7 @@ def zrevrank(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def _rank(cell: Value, arguments: Sequence[bytes], command: str) -> Answer:
+    """ZRANK or ZREVRANK key member [WITHSCORE]."""
     member, *options = arguments
     if len(options) > 1:
         raise CommandError(f"ERR wrong number of arguments for '{command}' command")
@@ -197,7 +209,7 @@ def zrandmember(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if len(arguments) > 1 and not has_scores:
         raise CommandError(SYNTAX)
     names = chosen(cell, members, picks_in(arguments[0], has_pairs=has_scores))
-    return told([(members[name], name) for name in names], has_scores=has_scores)
+    return members_answer([(members[name], name) for name in names], has_scores=has_scores)
 
 
 # ---------------------------------------------------------------------- ranges
@@ -249,7 +261,7 @@ def _options(words: Sequence[bytes], by: bytes, *, is_reversed: bool, is_fixed: 
 
 
 def _ranged(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Answer:
-    return told(_within(cell, first, last, wanted), has_scores=wanted.has_scores)
+    return members_answer(_within(cell, first, last, wanted), has_scores=wanted.has_scores)
 
 
 def _within(cell: Value, first: bytes, last: bytes, wanted: _Range) -> Iterable[Ranked]:
@@ -267,7 +279,8 @@ def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = Fals
     """The members from one place to another."""
     start, stop = integer(first), integer(last)
     members = _sorted(cell)
-    places, length = places_of(len(members), start, stop), len(members)
+    places = places_of(len(members), start, stop)
+    length = len(members)
     if not places:
         return []
     if is_reversed:
@@ -278,20 +291,22 @@ def _by_rank(cell: Value, first: bytes, last: bytes, *, is_reversed: bool = Fals
 def _by_score(
     cell: Value, low: bytes, high: bytes, *, is_reversed: bool = False
 ) -> Iterable[Ranked]:
-    least, most = _bounds(low, high)
-    return _sorted(cell).by_score(least, most, is_reversed=is_reversed)
+    min_score, max_score = _bounds(low, high)
+    return _sorted(cell).by_score(min_score, max_score, is_reversed=is_reversed)
 
 
 def _bounds(low: bytes, high: bytes) -> tuple[float, float]:
     """The lowest and highest score between two bounds, which `(` leaves out."""
     error = "ERR min or max is not a float"
-    least, most = (float_in(each.removeprefix(b"("), error) for each in (low, high))
-    is_above, is_below = low.startswith(b"("), high.startswith(b"(")
-    if least == most and (is_above or is_below):  # also for infinity, which has no next number
+    min_score, max_score = (float_in(each.removeprefix(b"("), error) for each in (low, high))
+    is_above = low.startswith(b"(")
+    is_below = high.startswith(b"(")
+    # This holds for infinity, too, which has no next number.
+    if min_score == max_score and (is_above or is_below):
         return inf, -inf
-    least = nextafter(least, inf) if is_above else least
-    most = nextafter(most, -inf) if is_below else most
-    return least, most
+    min_score = nextafter(min_score, inf) if is_above else min_score
+    max_score = nextafter(max_score, -inf) if is_below else max_score
+    return min_score, max_score
 
 
 def _by_name(
@@ -356,8 +371,8 @@ def zrevrangebylex(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def zcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZCOUNT key min max."""
-    least, most = _bounds(*arguments)
-    return _sorted(cell).count(least, most)
+    min_score, max_score = _bounds(*arguments)
+    return _sorted(cell).count(min_score, max_score)
 
 
 def zlexcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -366,7 +381,7 @@ def zlexcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     if isinstance(found, Sized):
         return len(found)
     ends = [*islice(found, 1), *islice(_by_name(cell, *arguments, is_reversed=True), 1)]
-    if ends and ends[0][0] == ends[1][0]:  # with one score, all between them are in the range
+    if len({score for score, _ in ends}) == 1:  # then all between the ends are in the range
         first, last = (cell.members(SortedSet).rank(name, score) for score, name in ends)
         return last - first + 1
     return len(list(_by_name(cell, *arguments)))

@@ -31,7 +31,9 @@ def get(cell: Value, _: Sequence[bytes]) -> Answer:
 def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SET key value [NX | XX] [GET] [EX s | PX ms | EXAT s | PXAT ms | KEEPTTL]."""
     value, *options = arguments
-    condition, gets, keeps = b"", False, False
+    condition = b""
+    returns_old = False
+    keeps_ttl = False
     time: tuple[bytes, bytes] | None = None
     at = 0
     while at < len(options):
@@ -40,21 +42,21 @@ def set_(cell: Value, arguments: Sequence[bytes]) -> Answer:
         if word in _CONDITIONS and condition in (b"", word):
             condition = word
         elif word == b"GET":
-            gets = True
+            returns_old = True
         elif word == b"KEEPTTL" and time is None:
-            keeps = True
-        elif expiry_option(word) and not keeps and is_same_unit and at + 1 < len(options):
+            keeps_ttl = True
+        elif expiry_option(word) and not keeps_ttl and is_same_unit and at + 1 < len(options):
             at += 1
             time = word, options[at]
         else:
             raise CommandError(SYNTAX)
         at += 1
     expiry_ms = 0 if time is None else expiry_of(cell, *time, "set")
-    before = cell.string() if gets else None
-    if condition and (condition == b"XX") == cell.is_absent:
+    before = cell.string() if returns_old else None
+    if (condition == b"XX" and cell.is_absent) or (condition == b"NX" and not cell.is_absent):
         return before
-    cell.replace(value, cell.expiry_ms if keeps else expiry_ms)
-    return before if gets else OK
+    cell.replace(value, cell.expiry_ms if keeps_ttl else expiry_ms)
+    return before if returns_old else OK
 
 
 def setnx(cell: Value, arguments: Sequence[bytes]) -> Answer:
@@ -132,7 +134,8 @@ def getrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def setrange(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SETRANGE key offset value."""
-    offset, value = integer(arguments[0]), arguments[1]
+    offset = integer(arguments[0])
+    value = arguments[1]
     if offset < 0:
         raise CommandError("ERR offset is out of range")
     size_bytes = len(cell.peek())

@@ -37,14 +37,17 @@ def wrong_subcommand(name: str, word: bytes, known: Collection[str]) -> Problem:
 
 def misuse_of(name: str, words: Sequence[bytes], at: int = 0) -> Problem | None:
     """The error if a command is `CHECKED_EARLY`, and its subcommand at a position does not fit."""
-    if name not in _CHECKED_EARLY or help_of(name, arguments := words[at:]):
+    if name not in _CHECKED_EARLY:
         return None
-    choices = {each.split()[0].lower(): each for each in _subcommands(name)}
+    arguments = words[at:]
+    if help_of(name, arguments):
+        return None
+    usages = {each.split()[0].lower(): each for each in _subcommands(name)}
     chosen = arguments[0].lower().decode("latin-1")
-    needed, _, options = choices.get(chosen, "").partition("[")
-    spare = len(arguments) - len(needed.split())
-    fits = spare >= 0 if options else not spare
-    return None if fits else wrong_subcommand(name, arguments[0], (*choices, "help"))
+    needed, _, options = usages.get(chosen, "").partition("[")
+    extra_words = len(arguments) - len(needed.split())
+    fits = extra_words >= 0 if options else not extra_words
+    return None if fits else wrong_subcommand(name, arguments[0], (*usages, "help"))
 
 
 def wrong_options(name: str, word: bytes) -> cell.CommandError:

@@ -797,13 +797,15 @@ def names_with(trait: Trait) -> frozenset[str]:
 
 def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:
     """The plan of a command that has enough words. Its keys lack the prefix of their database."""
-    kind = kind_of(command.word, words, 3)
+    kind = kind_of(command.word, words, options_at=3)
     if kind is SCRIPT:
         return CommandPlan(kind, _BOTH if command.is_write else READS, _counted(2, words))
     if kind is not OTHER:
         keys = command.keys_of(words)
-        is_blind = kind is REPLACE or not keys
-        return CommandPlan(kind, READS if kind is READ else WRITES if is_blind else _BOTH, keys)
+        if kind is READ:
+            return CommandPlan(kind, READS, keys)
+        is_blind_write = kind is REPLACE or not keys
+        return CommandPlan(kind, WRITES if is_blind_write else _BOTH, keys)
     return CommandPlan(kind, frozenset(), ()) if command.plan is None else command.plan(words)
 
 
@@ -812,4 +814,6 @@ def kind_of(word: bytes, words: Sequence[bytes] = (), options_at: int = 2) -> Co
     if word != b"set" or len(words) <= options_at:
         return _KINDS.get(word, OTHER)
     options = {*map(bytes.upper, words[options_at:])}
-    return TAKE if b"GET" in options else STEP if options & {b"NX", b"XX", b"KEEPTTL"} else REPLACE
+    if b"GET" in options:
+        return TAKE
+    return STEP if options & {b"NX", b"XX", b"KEEPTTL"} else REPLACE

@@ -144,7 +144,9 @@ class LeaderBudget:
         """The bytes that a database may cache: an equal part, or all that the others leave."""
         share = self._access.size_bytes() // CACHE_SHARE
         others_bytes = self._cached_bytes - self._cached.get(database, 0)
-        caches = len(self._cached) + (database not in self._cached)
+        caches = len(self._cached)
+        if database not in self._cached:
+            caches += 1
         return max(share - others_bytes, share // caches, CACHE_BYTES_MIN)
 
     def note_cached(self, database: int, size_bytes: int) -> None:

@@ -106,9 +106,10 @@ class PopConfirmations:
         tickets = [ticket for ticket, pop in self._open.items() if pop.tag == tag]
         if len(tickets) != 1:
             return 0
-        del self._open[tickets[0]]
-        self._delivered.pop(tickets[0], None)
-        return tickets[0]
+        (ticket,) = tickets
+        del self._open[ticket]
+        self._delivered.pop(ticket, None)
+        return ticket
 
     def doubt(self, tags: Container[int]) -> None:
         """Confirm no pop of these tasks, nor of their copies."""
@@ -167,8 +168,10 @@ class PopConfirmations:
     def take(self) -> tuple[list[int], list[int], list[int]]:
         """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
         now, delivered = self._scheduler.now, self._delivered
-        aged, renewed = list[int](), [each for each in self._late if each in delivered]
-        for ticket in [*takewhile(lambda each: delivered[each].due_at <= now, delivered)]:
+        aged = list[int]()
+        renewed = [each for each in self._late if each in delivered]
+        due = [*takewhile(lambda ticket: delivered[ticket].due_at <= now, delivered)]
+        for ticket in due:
             pop = delivered.pop(ticket)
             if not pop.has_receipt:  # the port has crashed with the element
                 self._never_confirm(ticket)
@@ -179,10 +182,12 @@ class PopConfirmations:
             if not awaits_record and self._is_safe(pop):
                 aged.append(ticket)
             elif awaits_record or (pop.check and now < pop.ended_at + 2 * CHECK_EVERY_S):
-                pop.due_at, delivered[ticket] = now + CONFIRM_S, pop
+                pop.due_at = now + CONFIRM_S
+                delivered[ticket] = pop
                 renewed.append(ticket)
         self._due_at = next((pop.due_at for pop in delivered.values()), inf)
-        confirmed, self._confirmed, self._late = self._confirmed, [], []
+        confirmed, self._confirmed = self._confirmed, []
+        self._late = []
         return confirmed, aged, renewed
 
     def repeat(self, confirmed: list[int]) -> None:

@@ -101,8 +101,9 @@ class OrderedDatabases:
                     )
                     known = head, QueueWatch(self.common, database, tree)
                 self._leaderless[database] = known
-                found.append((yield from known[1].look(None, until)))
-                known[1].close()  # it remembers the queues, so it needs no page again
+                _, watch = known
+                found.append((yield from watch.look(None, until)))
+                watch.close()  # it remembers the queues, so it needs no page again
             else:
                 found.append((yield from look))
         return found

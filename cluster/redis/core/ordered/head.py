@@ -91,14 +91,16 @@ class Head:
 
         All nodes and their numbers may take `bytes_max`.
         """
-        numbers, gone = self.numbers, list[NodeId]()
+        numbers = self.numbers
+        gone = list[NodeId]()
         is_new = numbers.pop(node, None) is None
         numbers[node] = number
         while is_new and (
             len(numbers) > NODES_MAX or sum(len(each) + NODE_BYTES for each in numbers) > bytes_max
         ):
-            gone.append(next(iter(numbers)))
-            self.forgotten = max(self.forgotten, numbers.pop(gone[-1]))
+            oldest = next(iter(numbers))
+            gone.append(oldest)
+            self.forgotten = max(self.forgotten, numbers.pop(oldest))
         return gone
 
     def written(self) -> bytes:

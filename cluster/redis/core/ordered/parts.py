@@ -106,7 +106,7 @@ def _cut(pieces: Sequence[bytes]) -> Iterator[bytes]:
 
 
 def _items_of(message: OrderedMessage) -> list[list[bytes]]:
-    """Its items, each in pieces."""
+    """The items that encode a message, each in pieces; `_message_in` reads them."""
     if isinstance(message, TransactionBatch):
         first = packed_numbers((_BATCH, message.number)) + b"".join(message.traces)
         assert message.is_alone or not message.term, "a bound batch follows an answered one"
@@ -127,7 +127,8 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     if isinstance(message, AnswersAhead):
         first = packed_numbers((_AHEAD, message.number, message.term, *message.outcomes))
         return [[_IGNORED], [_IGNORED], [first], *map(outcome_pieces, message.outcomes.values())]
-    tag, fields = _TAGS[type(message)], attrs.astuple(message, recurse=False)
+    tag = _TAGS[type(message)]
+    fields = attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
     if tag > _EVENTS:
         return [[_IGNORED], [_IGNORED], [numbers]]
@@ -135,6 +136,7 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
 
 
 def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> OrderedMessage:
+    """Decode the items that `_items_of` made. Up to two `_IGNORED` precede the tag."""
     first, *items = items[1:] if items[0] == _IGNORED and items[1:] else items
     if first == _IGNORED and items:
         first, *items = items
@@ -153,8 +155,9 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
     if tag == _COMMITTED:
         number, last, *more = numbers
         term, is_unsaved = more[:2] or (0, 0)
+        keeps_scripts = any(more[2:3])
         outcomes = [*map(outcome_in, items)]
-        return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), any(more[2:3]))
+        return BatchCommitted(number, outcomes, last, term, bool(is_unsaved), keeps_scripts)
     if tag == _RELAYED and not is_relayed:
         inner = _message_in(items[2:], is_relayed=True)
         return Relayed(str(items[0], "utf-8"), str(items[1], "utf-8"), inner)

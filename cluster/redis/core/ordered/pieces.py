@@ -47,7 +47,8 @@ _WEIGHTS: Final = 16 * 1024, 256 * 1024
 
 def weight_max(value_max: int) -> int:
     """The weight of the pieces in one message, which then fits into a frame of such a node."""
-    return min(max(value_max, _WEIGHTS[0]), _WEIGHTS[1])
+    lowest, highest = _WEIGHTS
+    return min(max(value_max, lowest), highest)
 
 
 def weight_of(member: Member) -> int:
@@ -111,36 +112,39 @@ class KeyPiece:
             return max((sum(map(len, each[1:])) for each in self.members), default=0)
         return max(map(len, chain.from_iterable(self.members)))
 
-    def divided(self, most: int) -> Iterator["KeyPiece"]:
+    def divided(self, weight_max: int) -> Iterator["KeyPiece"]:
         """The same members in pieces of at most this weight, unless a single one has more."""
-        start, weight = 0, KEY_WEIGHT + len(self.key)
+        start = 0
+        weight = KEY_WEIGHT + len(self.key)
         for index, member in enumerate(self.members):
             weight += weight_of(member)
-            if weight > most and index > start:
+            if weight > weight_max and index > start:
                 yield attrs.evolve(self, members=self.members[start:index], at=self.at + start)
-                start, weight = index, KEY_WEIGHT + len(self.key) + weight_of(member)
+                start = index
+                weight = KEY_WEIGHT + len(self.key) + weight_of(member)
         yield attrs.evolve(self, members=self.members[start:], at=self.at + start)
 
     def adding(self, key: bytes) -> list[list[bytes]]:
         """The commands that add the members to a key which holds just those before them."""
-        add = TYPES[self.type_name][1]
+        _, add, _ = TYPES[self.type_name]
         if self.type_name != STREAM:
             return [[add, key, *chain.from_iterable(self.members)]]
         entries, notes = self.entries_and_notes()
         commands = [[add, key, *each] for each in entries]
-        if (
-            self.is_last
-            and not notes
-            and id_in(self.last_id) > id_in(entries[-1][0] if entries else b"0")
-        ):
+        last_entry_id = entries[-1][0] if entries else b"0"
+        if self.is_last and not notes and id_in(self.last_id) > id_in(last_entry_id):
+            # An entry that is deleted at once raises the last id of the stream.
             commands += [[add, key, self.last_id, b"", b""], [b"xdel", key, self.last_id]]
         return commands + [[b"xgroup", b"restore", key, *each] for each in notes]
 
     def counting(self, key: bytes) -> list[bytes]:
         """The command that counts the members of a key, just before or after `adding`."""
-        if self.type_name == STREAM and self.entries_and_notes()[1]:
-            return [b"xgroup", b"restore", key]
-        return [TYPES[self.type_name][2], key]
+        if self.type_name == STREAM:
+            _, notes = self.entries_and_notes()
+            if notes:
+                return [b"xgroup", b"restore", key]
+        _, _, count_command = TYPES[self.type_name]
+        return [count_command, key]
 
     def entries_and_notes(self) -> tuple[Sequence[Member], Sequence[Member]]:
         """The two kinds of members of a stream."""
@@ -174,28 +178,35 @@ def checked(piece: KeyPiece) -> KeyPiece:
     if len(piece.key) > LONG_KEY_BYTES_MAX or piece.expiry_ms > WALL_MS_MAX:
         raise UnpackError(f"a key has at most {LONG_KEY_BYTES_MAX} bytes, and a sane expiry")
     is_empty = not members and (kind != STREAM or piece.length > 0)
-    if is_empty or not 0 <= piece.at <= piece.end <= (1 if kind == STRING else piece.length):
+    end_max = 1 if kind == STRING else piece.length
+    if is_empty or not 0 <= piece.at <= piece.end <= end_max:
         raise UnpackError(f"a {kind} cannot have members {piece.at} to {piece.end}")
     if kind == STREAM:
         _check_entries(piece)
-    elif {*map(len, members)} != {TYPES[kind][0]}:
-        raise UnpackError(f"a member of a {kind} has {TYPES[kind][0]} words")
-    elif kind == "zset" and not all(_is_score(score) for score, _ in members):
+        return piece
+    member_words, _, _ = TYPES[kind]
+    if {*map(len, members)} != {member_words}:
+        raise UnpackError(f"a member of a {kind} has {member_words} words")
+    if kind == "zset" and not all(_is_score(score) for score, _ in members):
         raise UnpackError("a member of a zset begins with its score")
     return piece
 
 
 def _check_entries(piece: KeyPiece) -> None:
+    """Raise `UnpackError` unless the entries and notes of a stream's piece are well formed."""
     entries, notes = piece.entries_and_notes()
     if not all(len(each) > 1 and len(each) % 2 for each in entries):
         raise UnpackError("an entry of a stream is an id, and fields with their values")
     try:
-        ids, last_id = [0, *(id_in(each[0]) for each in entries)], id_in(piece.last_id)
+        ids = [0, *(id_in(each[0]) for each in entries)]
+        last_id = id_in(piece.last_id)
         for each in notes:
             note_in(each or [b""])
     except CommandError as error:
         raise UnpackError(f"a stream has a wrong id or note: {error.problem}") from None
-    if any(a >= b for a, b in pairwise(ids)) or last_id < max(ids[-1], 0 if notes else 1):
+    are_rising = all(earlier < later for earlier, later in pairwise(ids))
+    last_id_min = max(ids[-1], 0 if notes else 1)
+    if not are_rising or last_id < last_id_min:
         raise UnpackError("the ids of a stream rise from 0-1 on, up to its last id")
 
 

@@ -204,7 +204,8 @@ class Rows:
 
     def get_many(self, keys: Iterable[bytes]) -> list[bytes | None]:
         """The values of scattered keys. It misses all their pages at once, but no neighbours."""
-        values, missed = list[bytes | None](), dict[PageId, None]()
+        values = list[bytes | None]()
+        missed = dict[PageId, None]()
         for key in keys:
             try:
                 values.append(self.get(key))
@@ -240,9 +241,10 @@ class Rows:
     def _merged(
         self, start: bytes, stop: bytes, reverse: bool
     ) -> Iterator[tuple[bytes, bytes | bytearray | None]]:
+        """The stored rows of a range, overlaid with the changes; a deleted row has None."""
         stored = self._stored(start, stop, reverse)
         row = next(stored, None)
-        for key in self._changes.irange(start, stop, (True, False), reverse):
+        for key in self._changes.irange(start, stop, inclusive=(True, False), reverse=reverse):
             while row is not None and (row[0] >= key if reverse else row[0] <= key):
                 if row[0] != key:
                     yield row
@@ -253,6 +255,7 @@ class Rows:
             yield from stored
 
     def _stored(self, start: bytes, stop: bytes, reverse: bool) -> Iterator[Row]:
+        """The rows of a range in the tree. After a wait for pages, it resumes behind the last."""
         row = None
         while True:
             try:
@@ -261,7 +264,11 @@ class Rows:
             except MissingPagesError as missing:
                 self._wait_for(missing)
                 if row is not None:
-                    start, stop = (start, row[0]) if reverse else (row[0] + b"\0", stop)
+                    last_key, _ = row
+                    if reverse:
+                        stop = last_key
+                    else:
+                        start = last_key + b"\0"
             else:
                 return
 
@@ -274,8 +281,12 @@ class Rows:
 
     def near(self, start: bytes, stop: bytes, place: int) -> bytes:
         """A key of a range with at most `place` rows before it, and not many fewer."""
-        most = place - self._differences(start, stop)[0]
-        return (most > 0 and self._in_tree(self._cache.skip, start, stop, most)[1]) or start
+        added, _ = self._differences(start, stop)
+        skipped_max = place - added
+        if skipped_max <= 0:
+            return start
+        _, key = self._in_tree(self._cache.skip, start, stop, skipped_max)
+        return key or start
 
     def _differences(self, start: bytes, stop: bytes) -> list[int]:
         """How many rows of a range the changes add to the tree, and how many they remove."""
@@ -340,7 +351,10 @@ class Rows:
         self._replace(EMPTY, SortedDict())
 
     def _replace(self, root: PageId, changes: SortedDict) -> None:
-        self.root, self._changes, self._uncounted, self.names = root, changes, None, None
+        self.root = root
+        self._changes = changes
+        self._uncounted = None
+        self.names = None
         self._gaps.clear()
 
     def mark(self) -> int:
@@ -378,7 +392,9 @@ class Rows:
                 if key not in kept and key in self._changes:  # or cleared later
                     kept[key] = self._keep_row(key)
             elif isinstance(step, _Cleared):
-                kept, self._written, self.tail_bytes = {}, {}, 0
+                kept = {}
+                self._written = {}
+                self.tail_bytes = 0
                 self.clears += 1
             if not undo or len(kept) == KEPT_AT_ONCE:
                 for listener in self.on_keep:
@@ -454,14 +470,19 @@ def _written(key: bytes, value: bytes | None) -> bytes:
 
 
 def _changes_in(tail: bytes) -> dict[bytes, bytes | None]:
-    changes, at = dict[bytes, bytes | None](), 0
+    """Decode the rows of a tail; a deleted row has None."""
+    changes = dict[bytes, bytes | None]()
+    at = 0
     while at + _LENGTHS.size <= len(tail):
         key_bytes, value_bytes = _LENGTHS.unpack_from(tail, at)
-        start = at + _LENGTHS.size + key_bytes
-        at = start if value_bytes == _DELETED else start + value_bytes
-        changes[tail[start - key_bytes : start]] = (
-            None if value_bytes == _DELETED else tail[start:at]
-        )
+        key_at = at + _LENGTHS.size
+        at = key_at + key_bytes
+        key = tail[key_at:at]
+        if value_bytes == _DELETED:
+            changes[key] = None
+        else:
+            changes[key] = tail[at : at + value_bytes]
+            at += value_bytes
     if at != len(tail):
         raise UnpackError("a tail ends within a row")
     return changes

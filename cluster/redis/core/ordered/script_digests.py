@@ -41,8 +41,9 @@ class SentScripts:
         if not term:
             return
         for words in _scripts_in(batch):
-            if self._digests.get(words[1]) is None:
-                self._digests.add(words[1], _digest_of(words[1]))
+            source = words[1]
+            if self._digests.get(source) is None:
+                self._digests.add(source, _digest_of(source))
 
     def note_missing(self) -> None:
         """Note that the leader has evicted scripts, so that each source is sent again."""
@@ -56,6 +57,7 @@ class SentScripts:
         return copy
 
     def _with_digest(self, words: Words) -> Words:
+        """Put the digest in place of a script's source, if the leader has that script."""
         digest = self._digests.get(words[1])
         if digest is None:
             return words
@@ -77,13 +79,15 @@ class KeptScripts:
             return None
 
     def _with_source(self, words: Words) -> Words:
-        if words[0] not in _WITH_SOURCE:
-            self._sources.add(_digest_of(words[1]), words[1])
+        """Put the source in place of a script's digest; a source that is given is remembered."""
+        command, script = words[:2]
+        if command not in _WITH_SOURCE:
+            self._sources.add(_digest_of(script), script)
             return words
-        source = self._sources.get(words[1])
+        source = self._sources.get(script)
         if source is None:
             raise _MissingScriptError
-        return [_WITH_SOURCE[words[0]], source, *words[2:]]
+        return [_WITH_SOURCE[command], source, *words[2:]]
 
 
 class _MissingScriptError(Exception):

@@ -101,10 +101,10 @@ class Snapshot:
         end_ms = int.from_bytes(key[len(layout.EXPIRY) : -layout.DIGEST_BYTES])
         return max(0, end_ms - self._wall_ms)
 
-    def verify(self, most: int) -> Loading[None]:
+    def verify(self, pages_max: int) -> Loading[None]:
         """Need all pages above the leaves, and so many others: the same ones in later commits."""
         ids = yield from _loading(lambda: self._cache.reachable(self._rows.root))
-        if some := sorted(ids, key=hash_of)[:most]:
+        if some := sorted(ids, key=hash_of)[:pages_max]:
             yield some
         yield from _loading(lambda: [*map(self._cache.page, some)])
 
@@ -171,8 +171,15 @@ class Snapshot:
         for key, row in found:
             whole = yield from _loading(partial(layout.with_whole_key, self._rows, row))
             rows.append((key[len(layout.KEY) :], whole))
-        after = rows.pop()[0] if len(rows) > KEYS_MAX else None
-        return [x for x in rows if is_wanted(key_in(x[1])) and not self._has_expired(x[1])], after
+        next_cursor = None
+        if len(rows) > KEYS_MAX:
+            next_cursor, _ = rows.pop()
+        wanted = [
+            (digest, row)
+            for digest, row in rows
+            if is_wanted(key_in(row)) and not self._has_expired(row)
+        ]
+        return wanted, next_cursor
 
     def _has_expired(self, row: bytes) -> bool:
         return 0 < int(layout.HEAD.unpack_from(row)[1]) <= self._wall_ms
@@ -201,7 +208,8 @@ class Snapshot:
         notes: Iterable[tuple[bytes, Member]] = ()
         stream = RowStream(self._rows, 0, _content_of(row)) if piece.type_name == STREAM else None
         if stream is not None and (count := stream.count_notes()):
-            piece, notes = attrs.evolve(piece, length=piece.length + count), _notes(stream, start)
+            piece = attrs.evolve(piece, length=piece.length + count)
+            notes = _notes(stream, start)
         members, rest = self._members(row, start, weight_max, notes)
         return attrs.evolve(piece, members=members, at=at), rest
 
@@ -226,14 +234,14 @@ class Snapshot:
 
 def _loading(read: Callable[[], T]) -> Loading[T]:
     """Call a function until it misses no page; each attempt loads twice as many neighbours."""
-    most = NEIGHBOURS_FIRST
+    pages_max = NEIGHBOURS_FIRST
     while True:
         try:
             return read()
         except MissingPagesError as missing:
-            ids = missing.ids[:most]
+            ids = missing.ids[:pages_max]
         yield ids
-        most *= 2
+        pages_max *= 2
 
 
 def _notes(stream: RowStream, start: bytes) -> Iterator[tuple[bytes, Member]]:
@@ -250,7 +258,9 @@ def _content_of(row: bytes) -> bytes:
 def _piece_of(row: bytes) -> KeyPiece:
     """A piece without members for the row of a key."""
     letter, expiry_ms, _ = layout.HEAD.unpack_from(row)
-    kind, length, last_id = _TYPE_NAMES.get(letter, STRING), 1, b""
+    kind = _TYPE_NAMES.get(letter, STRING)
+    length = 1
+    last_id = b""
     if kind != STRING:
         _, length, *numbers = layout.CONTENT.unpack(_content_of(row))
         last_id = b"%d-%d" % tuple(numbers) if kind == STREAM else b""

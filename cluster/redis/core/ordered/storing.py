@@ -176,19 +176,20 @@ class DatabaseStore:
         return key[len(self._prefix) : -_NUMBER_BYTES]
 
     def load(self, ids: Sequence[PageId], bytes_max: float = inf) -> Flow[dict[PageId, bytes]]:
-        """Read the first page, and others until there are so many bytes; returns those found."""
-        left, values = [key for each in ids for key in self.keys_of(each)], dict[bytes, bytes]()
-        while left and (bytes_max > 0 or self.page_of(left[0]) == ids[0]):
-            keys, left = left[:READ_KEYS_MAX], left[READ_KEYS_MAX:]
+        """Read the first page of `ids`, and more up to `bytes_max`; returns the pages found."""
+        unread = [key for each in ids for key in self.keys_of(each)]
+        values = dict[bytes, bytes]()
+        while unread and (bytes_max > 0 or self.page_of(unread[0]) == ids[0]):
+            keys, unread = unread[:READ_KEYS_MAX], unread[READ_KEYS_MAX:]
             reply = yield from self._read_parts(keys)
-            left = [keys[each.index] for each in reply.failures] + left
+            unread = [keys[each.index] for each in reply.failures] + unread
             for key, record in zip(keys, reply.records, strict=True):
                 if value := self._value_in(record):
                     values[key] = value
                     bytes_max -= len(value)
-        whole = [each for each in ids if all(key in values for key in self.keys_of(each))]
-        self._host.counts.pages_loaded += len(whole)
-        return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in whole}
+        complete = [each for each in ids if all(key in values for key in self.keys_of(each))]
+        self._host.counts.pages_loaded += len(complete)
+        return {each: b"".join(map(values.__getitem__, self.keys_of(each))) for each in complete}
 
     def _read_parts(self, keys: list[bytes]) -> Flow[Any]:
         """Read parts of pages; the reply may leave out those that it has no room for.
@@ -320,12 +321,15 @@ def _registers(scheduler: FlowScheduler) -> Flow[dict[int, bytes | None]]:
 def _in_requests(
     values: Mapping[bytes, bytes | memoryview], bytes_max: int
 ) -> Iterator[list[bytes]]:
-    keys, size_bytes = list[bytes](), 0
+    """Divide the keys of these values into requests of limited size."""
+    keys = list[bytes]()
+    size_bytes = 0
     for key, value in values.items():
         size_bytes += len(key) + len(value)
         if keys and (size_bytes > bytes_max or len(keys) == ROUND_KEYS_MAX):
             yield keys
-            keys, size_bytes = [], len(key) + len(value)
+            keys = []
+            size_bytes = len(key) + len(value)
         keys.append(key)
     if keys:
         yield keys

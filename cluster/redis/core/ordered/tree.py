@@ -149,24 +149,30 @@ class PageCache:
             else:
                 yield keys[at], values[at]
 
-    def skip(self, root: PageId, start: bytes, stop: bytes, most: float) -> tuple[int, bytes]:
-        """Pass up to so many rows of a range; returns how many, and its next key or empty bytes."""
+    def skip(self, root: PageId, start: bytes, stop: bytes, rows_max: float) -> tuple[int, bytes]:
+        """Skip up to `rows_max` rows of a range; returns how many, and the next key or `b""`."""
         if root == EMPTY:
             return 0, b""
         page = self.page(root)
         end = bisect_left(page.keys, stop)
         if not page.height:
             keys = page.keys[bisect_left(page.keys, start) : end]
-            return (int(most), keys[int(most)]) if most < len(keys) else (len(keys), b"")
-        first, passed, children = page.child_at(start), 0, page.values
+            if rows_max < len(keys):
+                return int(rows_max), keys[int(rows_max)]
+            return len(keys), b""
+        first = page.child_at(start)
+        skipped = 0
+        children = page.values
         for at in range(first, end):
-            count, key = self._count(children[at], children) if first < at < end - 1 else 0, b""
-            if not count or passed + count > most:
-                count, key = self.skip(children[at], start, stop, most - passed)
-            passed += count
+            is_within_range = first < at < end - 1
+            count = self._count(children[at], children) if is_within_range else 0
+            key = b""
+            if not count or skipped + count > rows_max:
+                count, key = self.skip(children[at], start, stop, rows_max - skipped)
+            skipped += count
             if key:
-                return passed, key
-        return passed, b""
+                return skipped, key
+        return skipped, b""
 
     def _count(self, page_id: PageId, siblings: Sequence[PageId]) -> int:
         if page_id not in self._counts:
@@ -179,10 +185,14 @@ class PageCache:
         """All pages of a tree. Leaves need not be loaded, unless the root is one."""
         level = [] if root == EMPTY else [root]
         found = set(level)
-        while level and (pages := self._all(level))[0].height:
+        while level:
+            pages = self._all(level)
+            height = pages[0].height
+            if height == 0:
+                break
             level = [child for page in pages for child in page.values]
             found.update(level)
-            if pages[0].height == 1:
+            if height == 1:  # the children are leaves
                 break
         return found
 
@@ -243,9 +253,15 @@ class TreeRewrite:
         height = 0 if root == EMPTY else cache.page(root).height
         rows = self._changed(root, keys)
         while rows and (len(rows) > 1 or not height):
-            rows, height = self._paged(rows, height), height + 1
-        root = rows[0][1] if rows else EMPTY
-        while root in self.written and (top := cache.page(root)).height and len(top.keys) == 1:
+            rows = self._paged(rows, height)
+            height += 1
+        root = EMPTY
+        if rows:
+            _, root = rows[0]
+        while root in self.written:  # a new root with a single child gives way to it
+            top = cache.page(root)
+            if not top.height or len(top.keys) != 1:
+                break
             self.growth_bytes -= len(self.written.pop(root))
             cache.drop(root)
             root = top.values[0]
@@ -263,14 +279,16 @@ class TreeRewrite:
             if len(before) == 1 and page.keys[0] not in self._changes:
                 self._unchanged[page.keys[0]] = page_id
             return self._changed_leaf(dict(before), keys)
-        rows, run, after = list[Row](), list[Row](), 0
-        for at, some in _by_child(page, keys):
-            if at > after:
-                rows += self._paged(run, page.height - 1) + before[after:at]
-                run = []
-            run += self._changed(page.values[at], some)
-            after = at + 1
-        return rows + self._paged(run, page.height - 1) + before[after:]
+        rows = list[Row]()
+        changed_rows = list[Row]()
+        next_child = 0
+        for at, child_keys in _by_child(page, keys):
+            if at > next_child:
+                rows += self._paged(changed_rows, page.height - 1) + before[next_child:at]
+                changed_rows = []
+            changed_rows += self._changed(page.values[at], child_keys)
+            next_child = at + 1
+        return rows + self._paged(changed_rows, page.height - 1) + before[next_child:]
 
     def _changed_leaf(self, rows: dict[bytes, bytes], keys: Sequence[bytes]) -> list[Row]:
         for key in keys:
@@ -286,29 +304,37 @@ class TreeRewrite:
         if not rows:
             return []
         ends = [*accumulate(len(key) + len(value) + 2 * SIZE_BYTES for key, value in rows)]
-        page_bytes = self._page_bytes(rows[bisect_left(ends, ends[-1] // 2)][0])
-        each_bytes = ends[-1] // -(-ends[-1] // page_bytes) + 1
-        least = 2 if height else 1  # so that each level has fewer pages than the one below
+        total_bytes = ends[-1]
+        middle_key, _ = rows[bisect_left(ends, total_bytes // 2)]
+        page_bytes = self._page_bytes(middle_key)
+        page_count = (total_bytes + page_bytes - 1) // page_bytes
+        target_bytes = total_bytes // page_count + 1
+        rows_min = 2 if height else 1  # so that each level has fewer pages than the one below
         cuts = [0]
         while cuts[-1] < len(rows):
-            begin = ends[cuts[-1] - 1] if cuts[-1] else 0
-            is_last = ends[-1] - begin <= page_bytes
-            end = len(rows) if is_last else bisect_right(ends, begin + each_bytes)
-            cuts.append(max(end, cuts[-1] + least))
+            begin = cuts[-1]
+            done_bytes = ends[begin - 1] if begin else 0
+            is_last = total_bytes - done_bytes <= page_bytes
+            end = len(rows) if is_last else bisect_right(ends, done_bytes + target_bytes)
+            cuts.append(max(end, begin + rows_min))
         return [self._write(rows[begin:end], height) for begin, end in pairwise(cuts)]
 
     def _write(self, rows: Sequence[Row], height: int) -> Row:
-        if len(rows) == 1 and not height and (same := self._unchanged.get(rows[0][0])):
-            self.replaced.remove(same)
-            self.growth_bytes += self._cache.page(same).stored_bytes
-            return rows[0][0], same
+        """Write rows as one page; returns the row that points to it from its parent."""
+        first_key, _ = rows[0]
+        is_lone_leaf_row = len(rows) == 1 and height == 0
+        if is_lone_leaf_row and first_key in self._unchanged:
+            old_page = self._unchanged[first_key]
+            self.replaced.remove(old_page)
+            self.growth_bytes += self._cache.page(old_page).stored_bytes
+            return first_key, old_page
         keys, values = [key for key, _ in rows], [value for _, value in rows]
         data = b"".join([bytes((height,)), *packed_pieces(keys + values)])
         page_id = self._new_id(len(data))
         self.written[page_id] = data
         self.growth_bytes += len(data)
         self._cache.add(page_id, data, keys, values)
-        return keys[0], page_id
+        return first_key, page_id
 
 
 def _by_child(page: TreePage, keys: Sequence[bytes]) -> Iterator[tuple[int, Sequence[bytes]]]:

@@ -183,7 +183,8 @@ class Bridge:
         if type(value) in (int, float):
             return float(arguments[at])
         if type(value) is bytes and (found := _NUMBER.fullmatch(value)):
-            return hexadecimal(value) if found[1] else float(value)
+            is_hexadecimal = found[1] is not None
+            return hexadecimal(value) if is_hexadecimal else float(value)
         raise self._wrong(arguments, at, "number")
 
     def text(self, arguments: Sequence[Any], at: int) -> bytes:

@@ -131,7 +131,8 @@ class _Reader:
             return self._text("value")
         if kind not in ("T_NUMBER", "T_BOOLEAN", "T_NULL", "T_OBJ_BEGIN", "T_ARR_BEGIN"):
             raise self._unexpected("value")
-        self._token, word = next(self._tokens), token[kind]
+        self._token = next(self._tokens)
+        word = token[kind]
         if kind == "T_NUMBER":
             return hexadecimal(word) if b"x" in word.lower() else float(word)
         if kind in ("T_BOOLEAN", "T_NULL"):
@@ -160,6 +161,7 @@ class _Reader:
         return self._bridge.table(pairs)
 
     def _text(self, wanted: str) -> bytes:
+        """Take a JSON string and resolve its escapes; an error says that `wanted` was expected."""
         token = self._token
         self.take("T_STRING", wanted)
         text = token["T_STRING"][1:-1]
@@ -168,12 +170,13 @@ class _Reader:
 
         def unescaped(found: re.Match[bytes]) -> bytes:
             self._bridge.count()
-            if found[4] is None:
-                units = b"".join(filter(None, found.groups())).decode()
-                return bytes.fromhex(units).decode("utf-16-be").encode()
-            if found[4][0] in _SHORT:
-                return bytes((_SHORT[found[4][0]],))
-            what = "invalid unicode escape code" if found[4] == b"u" else "invalid escape code"
+            *code_units, letter = found.groups()
+            if letter is None:
+                digits = b"".join(filter(None, code_units)).decode()
+                return bytes.fromhex(digits).decode("utf-16-be").encode()
+            if letter[0] in _SHORT:
+                return bytes((_SHORT[letter[0]],))
+            what = "invalid unicode escape code" if letter == b"u" else "invalid escape code"
             raise _expected(wanted, what, token.start("T_STRING") + 1 + found.start())
 
         return _ESCAPE.sub(unescaped, text)

@@ -25,6 +25,7 @@ NESTING_MAX: Final = 16
 _SINGLE: Final = struct.Struct(">f")
 _SINGLE_MAX: Final = (2 - 2.0**-23) * 2.0**127
 _BAD: Final = "Bad data format in input."
+_FLOAT32_TAG: Final = b"\xca"
 
 
 def _pack(bridge: Bridge, arguments: Sequence[Any]) -> list[bytes]:
@@ -35,6 +36,7 @@ def _pack(bridge: Bridge, arguments: Sequence[Any]) -> list[bytes]:
 
 
 def _packed(bridge: Bridge, packer: msgpack.Packer, value: Any, depth: int) -> bytes:
+    """A Lua value as MessagePack. A table whose keys are 1 to n becomes an array."""
     kind = bridge.type_of(value)
     if kind == "string":
         return packer.pack(value.decode(errors="surrogateescape"))
@@ -42,14 +44,18 @@ def _packed(bridge: Bridge, packer: msgpack.Packer, value: Any, depth: int) -> b
         return packer.pack(int(value))
     if kind == "number":
         fits = abs(value) <= _SINGLE_MAX and _SINGLE.unpack(_SINGLE.pack(value)) == (value,)
-        return b"\xca" + _SINGLE.pack(value) if fits or isinf(value) else packer.pack(float(value))
+        if fits or isinf(value):
+            return _FLOAT32_TAG + _SINGLE.pack(value)
+        return packer.pack(float(value))
     if kind != "table" or depth == NESTING_MAX:
         return packer.pack(value if kind == "boolean" else None)
     pairs = list(bridge.pairs(value))
     if all(type(key) is int and 0 < key <= len(pairs) for key, _ in pairs):
-        head, items = packer.pack_array_header(len(pairs)), [item for _, item in sorted(pairs)]
+        head = packer.pack_array_header(len(pairs))
+        items = [item for _, item in sorted(pairs)]
     else:
-        head, items = packer.pack_map_header(len(pairs)), [part for pair in pairs for part in pair]
+        head = packer.pack_map_header(len(pairs))
+        items = [part for pair in pairs for part in pair]
     return head + b"".join([_packed(bridge, packer, each, depth + 1) for each in items])
 
 
@@ -107,7 +113,8 @@ def _unpack_one(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
 
 def _unpack_limit(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
     """Returns the offset of the next value, or -1 after the last one; then the values."""
-    data, limit = bridge.text(arguments, 0), truncated(bridge.number(arguments, 1))
+    data = bridge.text(arguments, 0)
+    limit = truncated(bridge.number(arguments, 1))
     offset = truncated(bridge.number(arguments, 2)) if any(arguments[2:3]) else 0
     if limit < 0 or offset < 0:
         asked = f"offset of {offset} and limit of {len(data)}"

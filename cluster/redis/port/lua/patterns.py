@@ -86,9 +86,14 @@ def _members(one: bytes) -> frozenset[int]:
         return _EVERY if one == b"." else frozenset(one)
     if one.startswith(b"%"):
         return _CLASSES.get(one[1], frozenset(one[1:]))
-    is_negated, members = one.startswith(b"[^"), set[int]()
-    for escaped, low, high, alone in set(_IN_SET.findall(one[1 + is_negated : -1])):
-        members.update(range(low[0], high[0] + 1) if low else alone or _members(b"%" + escaped))
+    is_negated = one.startswith(b"[^")
+    inside_brackets = one[1:-1].removeprefix(b"^")
+    members = set[int]()
+    for escaped, low, high, literal in set(_IN_SET.findall(inside_brackets)):
+        if low:
+            members.update(range(ord(low), ord(high) + 1))
+        else:
+            members.update(literal or _members(b"%" + escaped))
     return _EVERY - members if is_negated else frozenset(members)
 
 
@@ -104,17 +109,24 @@ def _parsed(bridge: Bridge, pattern: bytes) -> list[_Item]:
 
     They end where the pattern is malformed, since Lua stops there with an error.
     """
-    parts, at, choices = [("-", b".")], 0, 0
+    parts = [("-", b".")]
+    at = 0
+    choices = 0
     while found := _ITEM.match(pattern, at):
         bridge.count()
-        kind, at = found.lastgroup or "", found.end()
-        parts.append(
-            (found["times"].decode(), found["one"]) if found["one"] else (kind, found[kind])
-        )
-        choices += bool(parts[-1][0])
+        at = found.end()
+        if found["one"]:
+            kind = found["times"].decode()  # empty without a quantifier
+            parts.append((kind, found["one"]))
+        else:
+            kind = found.lastgroup or ""
+            parts.append((kind, found[kind]))
+        if kind:
+            choices += 1
         if choices > CHOICES_MAX:
             raise ScriptLimitError("the pattern is too much work: it has too many quantifiers")
-    items, first = list[_Item](), _EVERY
+    items = list[_Item]()
+    first = _EVERY  # the bytes with which the rest of the pattern may begin
     for kind, text in reversed(parts):
         bridge.spend()  # an item takes much longer than a value
         members = _members(text) if len(kind) <= 1 or kind == "frontier" else frozenset(text[:1])
@@ -182,17 +194,18 @@ class Trial:
 
     def _most_places(self) -> int:
         """At how many places Lua tries at most: each quantifier at each of its longest run."""
-        most = 1
-        for item in self._items[self._is_anchored :]:
+        places_max = 1
+        items = self._items[1:] if self._is_anchored else self._items  # the first finds the start
+        for item in items:
             if item.kind in ("*", "+", "-") and item.other is not None:
                 self._bridge.spend()
                 marks = self._text.translate(bytes(byte in item.members for byte in range(256)))
-                most *= next(2**power for power in count(1) if b"\1" * 2**power not in marks)
+                places_max *= next(2**power for power in count(1) if b"\1" * 2**power not in marks)
             elif item.kind in ("*", "+", "-", "balance", "again"):
-                most *= len(self._text) + 1
+                places_max *= len(self._text) + 1
             elif item.kind == "?":
-                most *= 2
-        return most
+                places_max *= 2
+        return places_max
 
     def _match(self, first: int, at: int, captures: _Captures) -> int | None:
         self._spend(1)
@@ -217,7 +230,9 @@ class Trial:
         """Where an item with a quantifier may end, in the order in which Lua tries."""
         text = self._text
         if item.kind == "?":
-            yield from (at + 1, at) if at < len(text) and text[at] in item.members else (at,)
+            if at < len(text) and text[at] in item.members:
+                yield at + 1
+            yield at
             return
         other = None if item.other is None else item.other.search(text, at)
         last = len(text) if other is None else other.start()
@@ -230,7 +245,8 @@ class Trial:
                     yield found.start()
             return
         self._spend(last - at)
-        at += item.kind == "+"
+        if item.kind == "+":
+            at += 1
         if at <= last:
             yield last
             yield from reversed([*self._starts(item, at, last)])
@@ -254,9 +270,11 @@ class Trial:
             return at if before not in item.members and here in item.members else None
         if item.kind == "balance":
             return self._balanced(item.text, at)
-        number = int(item.text)
-        start, end = captures[number - 1] if 0 < number <= len(captures) else (0, None)
-        if end is None or end < 0:
+        number = int(item.text)  # `%1` to `%9` match a capture again
+        if not 0 < number <= len(captures):
+            return None
+        start, end = captures[number - 1]
+        if end is None or end < 0:  # it is still open, or captures a position
             return None
         self._spend(end - start)
         return at + end - start if text.startswith(text[start:end], at) else None
@@ -287,19 +305,25 @@ def _closed(captures: _Captures, at: int) -> _Captures:
 def _check(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
     """Raise `LibraryError` if a function of `string`, given by its name, would take long."""
     name, text, pattern, start, is_plain = arguments
-    if name == b"find" and (is_plain or not _SPECIALS.search(pattern.partition(b"\0")[0])):
+    before_nul, _, _ = pattern.partition(b"\0")
+    if name == b"find" and (is_plain or not _SPECIALS.search(before_nul)):
         if text.count(pattern[:1]) * len(pattern) > WORK_MAX:
             raise ScriptLimitError(TOO_MUCH)
         return []
-    pattern = pattern.partition(b"\0")[0]
-    is_anchored = pattern.startswith(b"^") and name != b"gmatch"
-    trial = Trial(bridge, text, pattern[is_anchored:], is_anchored=is_anchored)
-    at = truncated(start)
-    at = min(len(text), max(0, at + len(text) if at < 0 else at - 1))
+    is_anchored = before_nul.startswith(b"^") and name != b"gmatch"
+    pattern = before_nul[1:] if is_anchored else before_nul
+    trial = Trial(bridge, text, pattern, is_anchored=is_anchored)
+    position = truncated(start)  # Lua counts from 1, or back from the end
+    at = position + len(text) if position < 0 else position - 1
+    at = min(len(text), max(0, at))
     finds_all = name in (b"gmatch", b"gsub") and not is_anchored
     with suppress(_HarmlessError):
-        while at <= len(text) and (found := trial.search(at)) and finds_all:
-            at = max(found[1], found[0] + 1)
+        while at <= len(text):
+            found = trial.search(at)
+            if found is None or not finds_all:
+                break
+            match_start, match_end = found
+            at = max(match_end, match_start + 1)
     return []
 
 

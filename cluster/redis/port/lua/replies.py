@@ -45,20 +45,21 @@ def to_lua(bridge: Bridge, answer: Answer, protocol: int) -> Any:
 def _table_of(
     bridge: Bridge, answer: Sequence[Answer] | dict[bytes, Answer] | SetMembers, protocol: int
 ) -> Any:
-    is_old = protocol == RESP2
+    """A list, map or set as the Lua table that Redis gives to a script."""
+    is_resp2 = protocol == RESP2
     if isinstance(answer, dict):
-        if not is_old:
+        if not is_resp2:
             fields = [(key, to_lua(bridge, value, protocol)) for key, value in answer.items()]
             return bridge.table([(b"map", bridge.table(fields))])
         answer = [part for pair in answer.items() for part in pair]
     elif isinstance(answer, SetMembers):
         answer = sorted(answer)  # a script that runs again sees the same order
-        if not is_old:
+        if not is_resp2:
             return bridge.table([(b"set", bridge.table((each, True) for each in answer))])
-    elif isinstance(answer, MapOfPairs) and not is_old:
+    elif isinstance(answer, MapOfPairs) and not is_resp2:
         pairs = [(key, to_lua(bridge, value, protocol)) for key, value in answer]
         return bridge.table([(b"map", bridge.table(pairs))])
-    elif isinstance(answer, Pairs) and is_old:
+    elif isinstance(answer, Pairs) and is_resp2:
         answer = [part for pair in answer for part in pair]
     return bridge.sequence([to_lua(bridge, each, protocol) for each in answer])
 
@@ -76,7 +77,8 @@ def from_lua(bridge: Bridge, value: Any, protocol: int, depth: int = 0) -> Answe
     if kind == "number":
         return truncated(value)
     if kind == "boolean":
-        return (1 if value else None) if protocol == RESP2 else bool(value)
+        in_resp2 = 1 if value else None
+        return in_resp2 if protocol == RESP2 else bool(value)
     if kind != "table":
         return None
     if depth >= DEPTH_MAX:
@@ -86,9 +88,11 @@ def from_lua(bridge: Bridge, value: Any, protocol: int, depth: int = 0) -> Answe
         return marked
     items: list[Answer] = []
     if bridge.type_of(fields.get(b"map")) == "table":
-        items, parts = MapItems(), [part for pair in bridge.pairs(fields[b"map"]) for part in pair]
+        items = MapItems()
+        parts = [part for pair in bridge.pairs(fields[b"map"]) for part in pair]
     elif bridge.type_of(fields.get(b"set")) == "table":
-        items, parts = SetItems(), [key for key, _ in bridge.pairs(fields[b"set"])]
+        items = SetItems()
+        parts = [key for key, _ in bridge.pairs(fields[b"set"])]
     else:
         parts = []
         while len(parts) + 1 in fields:
@@ -104,10 +108,10 @@ def fields_of(bridge: Bridge, table: Any) -> dict[bytes | int, Any]:
 
 def _marked(bridge: Bridge, fields: dict[bytes | int, Any]) -> Answer:
     """The single value that a table such as `{ok = 'OK'}` stands for; None for other tables."""
-    for name, made in ((b"err", Problem), (b"ok", str)):
+    for name, answer_type in ((b"err", Problem), (b"ok", str)):
         if isinstance(text := fields.get(name), bytes):
             line = text.partition(b"\0")[0].decode(errors="surrogateescape")
-            return made(line.strip("\r\n") if made is Problem else line)
+            return answer_type(line.strip("\r\n") if answer_type is Problem else line)
     if bridge.type_of(fields.get(b"double")) == "number":
         return float(fields[b"double"])
     if isinstance(digits := fields.get(b"big_number"), bytes):

@@ -67,6 +67,9 @@ _WRONG_ARGUMENTS: Final = Problem("ERR wrong number or type of arguments")
 _WORD_TYPES: Final = frozenset((bytes, int, float))
 _EVAL: Final = (b"eval",)
 _RANDOM_MAX: Final = 2**31 - 1
+_RAND48_MULTIPLIER: Final = 0x5DEECE66D
+_RAND48_INCREMENT: Final = 0xB
+_RAND48_SEED_LOW_BITS: Final = 0x330E
 
 
 def run_script(
@@ -173,6 +176,7 @@ class _Host:
         self.refusals: Final[dict[RefusedCommand, Problem]] = {}
 
     def _note(self, words: Sequence[bytes], problem: Problem) -> None:
+        """Remember a command of the script that was refused, up to `REFUSALS_MAX` of them."""
         if len(self.refusals) < REFUSALS_MAX and (refusal := refusal_of(words, problem)):
             self.refusals.setdefault(refusal, problem)
 
@@ -204,9 +208,9 @@ class _Host:
         """Set up the sandbox in a new state, and run a script there; see `answer_of`."""
         bridge, limits = self._bridge, self._bridge.limits
         functions = self.call, self.call_with, self.tick, bridge.limit_memory, self.note_limit
-        most = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
+        maxima = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
         errors = limits.too_slow.encode(), limits.too_large.encode()
-        run, bridge.null = lua.execute(_sandbox(), *functions, *most, *errors)
+        run, bridge.null = lua.execute(_sandbox(), *functions, *maxima, *errors)
         return run(lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
 
     def answer_of(self, source: bytes, is_done: bool, result: Any, line: int) -> Answer:
@@ -319,21 +323,24 @@ class _Host:
 
     def random(self, arguments: Sequence[Any]) -> list[float]:
         """`math.random`, by `lrand48` of POSIX: a seed gives the same numbers as in Redis."""
-        self._random = (self._random * 0x5DEECE66D + 0xB) % 2**48
-        share = (self._random >> 17) % _RANDOM_MAX / _RANDOM_MAX
+        self._random = (self._random * _RAND48_MULTIPLIER + _RAND48_INCREMENT) % 2**48
+        high_31_bits = self._random >> 17
+        share = high_31_bits % _RANDOM_MAX / _RANDOM_MAX
         if not arguments:
             return [share]
         if len(arguments) > 2:  # noqa: PLR2004 - the lowest and the highest
             raise LibraryError("wrong number of arguments")
         bounds = [truncated(self._bridge.number(arguments, at)) for at in range(len(arguments))]
-        low, high = [1, *bounds][-2:]
+        low = bounds[0] if len(bounds) > 1 else 1
+        high = bounds[-1]
         if low > high:
             raise ArgumentError(len(arguments) - 1, "interval is empty")
         return [float(floor(share * (high - low + 1)) + low)]
 
     def randomseed(self, arguments: Sequence[Any]) -> list[Any]:
         """`math.randomseed`, by `srand48`."""
-        self._random = truncated(self._bridge.number(arguments, 0)) % 2**32 << 16 | 0x330E
+        seed = truncated(self._bridge.number(arguments, 0)) % 2**32
+        self._random = seed << 16 | _RAND48_SEED_LOW_BITS
         return []
 
 

@@ -10,7 +10,7 @@ import attrs
 
 from cluster.redis.port.lua.bridge import ArgumentError, Bridge, Library, LibraryError, truncated
 
-_OPTION: Final = re.compile(r"([iIc!])(\d{1,10})|.", re.DOTALL)
+_OPTION: Final = re.compile(r"[iIc!](?P<size>\d{1,10})|.", re.DOTALL)
 _SIZES: Final = dict(zip("bBhHlLTiIfdxcs", (1, 1, 2, 2, 8, 8, 8, 4, 4, 4, 8, 1, 1, 0), strict=True))
 _INTEGER_BYTES_MAX: Final = 32
 _WORD_BYTES: Final = 8
@@ -44,10 +44,11 @@ def _fields(bridge: Bridge, arguments: Sequence[Any]) -> Iterator[_Field]:
     """The fields of the format, which is the first argument."""
     order: Literal["little", "big"] = "little"
     alignment = 1
-    for found in _OPTION.finditer(bridge.text(arguments, 0).partition(b"\0")[0].decode("latin-1")):
+    format_text, _, _ = bridge.text(arguments, 0).partition(b"\0")
+    for found in _OPTION.finditer(format_text.decode("latin-1")):
         bridge.count()
-        letter = found[0][0]
-        size = int(found[2] or _SIZES.get(letter, _WORD_BYTES))
+        letter = found.group()[0]
+        size = int(found["size"] or _SIZES.get(letter, _WORD_BYTES))
         if letter in "iI" and size > _INTEGER_BYTES_MAX:
             raise LibraryError(f"integral size {size} is larger than limit of {_INTEGER_BYTES_MAX}")
         if letter in _SIZES:
@@ -91,8 +92,9 @@ def _packed(bridge: Bridge, field: _Field, arguments: Sequence[Any], at: int) ->
 
 
 def _unpack(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
-    """Returns the values, and then the position after them."""
-    data, values = bridge.text(arguments, 1), list[Any]()
+    """`struct.unpack(format, data, start)`: the values, and then the position after them."""
+    data = bridge.text(arguments, 1)
+    values = list[Any]()
     has_start = len(arguments) > 2 and arguments[2] is not None  # noqa: PLR2004 - the third one
     at = truncated(bridge.number(arguments, 2)) - 1 if has_start else 0
     if at < 0:
@@ -106,8 +108,11 @@ def _unpack(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
             size = truncated(values.pop())
         if not 0 <= size <= len(data) - at:
             raise ArgumentError(1, _TOO_SHORT)
-        if field.letter == "s" and not (size := data.find(0, at) + 1 - at) > 0:
-            raise LibraryError("unfinished string in data")
+        if field.letter == "s":
+            nul_at = data.find(b"\0", at)
+            if nul_at < 0:
+                raise LibraryError("unfinished string in data")
+            size = nul_at + 1 - at
         if field.letter != "x":
             values.append(_unpacked(field, data[at : at + size]))
         at += size
@@ -115,6 +120,7 @@ def _unpack(bridge: Bridge, arguments: Sequence[Any]) -> list[Any]:
 
 
 def _unpacked(field: _Field, data: bytes) -> bytes | float:
+    """The value of a field: a text for `c` and `s`, otherwise a number."""
     if field.letter in "cs":
         return data[:-1] if field.letter == "s" else data
     if field.letter in "fd":

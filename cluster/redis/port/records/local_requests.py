@@ -411,13 +411,15 @@ class LocalRequests:
 
     def _submit_next(self) -> None:
         """Submit the gathered requests that leave together."""
-        requests, keys, now = list[_Request](), 0, self._now()
+        requests = list[_Request]()
+        key_count = 0
+        now = self._now()
         while self._gathered and (
-            not keys or keys + len(self._gathered[0].places) <= REDIS_REQUEST_KEYS_MAX
+            not key_count or key_count + len(self._gathered[0].places) <= REDIS_REQUEST_KEYS_MAX
         ):
             request = self._gathered.popleft()
             requests.append(request)
-            keys += len(request.places)
+            key_count += len(request.places)
             slot = request.kind, request.level, request.ttl_ms
             if self._joinable.get(slot) is request:
                 del self._joinable[slot]

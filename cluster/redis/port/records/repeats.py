@@ -133,7 +133,7 @@ def may_outlast_timeout(transaction: Transaction) -> bool:
     if transaction.kind is TransactionKind.POP:
         return True
     return not transaction.watched and all(
-        kind_of(command.word, words, 3) is REPLACE
+        kind_of(command.word, words, options_at=3) is REPLACE
         or (command.word in _IDEMPOTENT and b"incr" not in map(bytes.lower, words[2:6]))
         for words in transaction.commands
         if (command := command_of(words))

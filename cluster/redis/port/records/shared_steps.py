@@ -81,7 +81,8 @@ class SharedSteps:
         is_full = len(step.calls) + len(calls) > CALLS_MAX
         if is_full or step.size_bytes + size_bytes > BYTES_MAX:
             return await self._execute(key, calls)
-        start, since = len(step.calls), trio.current_time()
+        start = len(step.calls)
+        since = trio.current_time()
         step.calls += calls
         step.size_bytes += size_bytes
         await step.is_done.wait()

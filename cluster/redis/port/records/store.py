@@ -23,6 +23,7 @@ from cluster.client.machine.operation import (
 )
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.messages.operations import Atomic, AtomicKind, Delete, FailureDetail, Read, Write
+from cluster.core.telemetry.calls import NO_CHAIN, NO_NODE, STEP_TIME
 from cluster.errors import (
     ClusterError,
     Draining,
@@ -186,7 +187,8 @@ class RecordStore(ClientStore):
 
     async def _elsewhere(self, call: LocalCall, places: Sequence[int]) -> Sequence[Any]:
         """Execute a call for some of its keys by the node's own client, and trace its steps."""
-        made, since = list[BatchOperation](), trio.current_time()
+        made = list[BatchOperation]()
+        since = trio.current_time()
 
         def make(deadline: float) -> BatchOperation:
             made.append(_operation(call, places, deadline))
@@ -194,9 +196,9 @@ class RecordStore(ClientStore):
 
         outcomes = await self._by_client(make, len(places))
         steps = made[0].steps if made else ()
-        sent_at = steps[0][0][0] if steps and steps[0] else trio.current_time()
+        sent_at = steps[0][0][STEP_TIME] if steps and steps[0] else trio.current_time()
         if sent_at >= since + WAIT_MIN_S:
-            add_steps([(sent_at, "wait", "a connection", "", 0, sent_at - since)])
+            add_steps([(sent_at, "wait", "a connection", NO_NODE, NO_CHAIN, sent_at - since)])
         add_steps(*steps)
         return outcomes
 

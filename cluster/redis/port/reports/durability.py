@@ -98,7 +98,8 @@ class Durability:
 
     async def wait(self, arguments: Sequence[bytes]) -> Answer:
         """WAIT numreplicas timeout. It answers at once, since waiting would change nothing."""
-        wanted, timeout_ms = integer(arguments[0]), _timeout_in(arguments[1])
+        wanted = integer(arguments[0])
+        timeout_ms = _timeout_in(arguments[1])
         _, copies = await self._members_and_copies()
         self._check_replicas(b"wait", wanted, copies - 1, timeout_ms)
         return copies - 1
@@ -114,11 +115,15 @@ class Durability:
             raise CommandError(_NO_DISK)
         members, copies = await self._members_and_copies()
         self._check_replicas(b"waitaof", replicas, copies - 1, timeout_ms)
-        wanted = min(copies, 1 + replicas if replicas else local) if self.may_block else 0
-        disks = await self._count_disks(members, copies, wanted, timeout_ms / 1000 or WAIT_MAX_S)
+        asked_disks = 1 + replicas if replicas else local
+        wanted = min(copies, asked_disks) if self.may_block else 0
+        wait_s = timeout_ms / 1000 if timeout_ms else WAIT_MAX_S
+        disks = await self._count_disks(members, copies, wanted, wait_s)
         if disks < wanted and not timeout_ms:  # programs take any answer for a success then
             raise Timeout("too few nodes have confirmed that their disks have the writes")
-        return [min(disks, 1), max(disks - 1, 0)]
+        local_disks = min(disks, 1)
+        replica_disks = max(disks - 1, 0)
+        return [local_disks, replica_disks]
 
     async def _members_and_copies(self) -> tuple[list[str], int]:
         """Return the members of the ring, and how many of them have acknowledged each write."""

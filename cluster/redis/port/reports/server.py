@@ -104,19 +104,19 @@ class Reports:
 
     def command(self, arguments: Sequence[bytes]) -> Answer:
         """COMMAND [COUNT | LIST | INFO [name ...] | DOCS [name ...] | GETKEYS command]."""
-        what, rest = (arguments[0].lower(), arguments[1:]) if arguments else (b"info", ())
-        if what == b"count" and not rest:
+        subcommand, rest = (arguments[0].lower(), arguments[1:]) if arguments else (b"info", ())
+        if subcommand == b"count" and not rest:
             return len(COMMANDS)
-        if what == b"list":
+        if subcommand == b"list":
             return [name.encode() for name in COMMANDS]
         names = [word.lower().decode("latin-1") for word in rest] or list(COMMANDS)
-        if what == b"info":
+        if subcommand == b"info":
             return [_described(COMMANDS[name]) if name in COMMANDS else None for name in names]
-        if what == b"docs":
+        if subcommand == b"docs":
             return {
                 name.encode(): _documented(COMMANDS[name]) for name in names if name in COMMANDS
             }
-        if what == b"getkeys" and rest:
+        if subcommand == b"getkeys" and rest:
             return _keys_of(rest)
         return wrong_subcommand("command", arguments[0], ("count", "getkeys"))
 
@@ -166,28 +166,30 @@ class Reports:
     async def _spread(self, remote: str, kind: PortKind) -> str:
         """The Redis port of the node that a client's host belongs to; empty: that is not up."""
         members = await ask(self.log.node.refs.peers, GetMembers(), self._store.timeout_s)
-        alive, host = [x.id for x in members if x.state == STATE_ALIVE], parse_address(remote)[0]
+        alive = [member.id for member in members if member.state == STATE_ALIVE]
+        host, _ = parse_address(remote)
         node = max(alive or [self._node_id], key=lambda each: hash_of(f"{each} {host}".encode()))
-        return str((await self._status_if_up(node, SPREAD_S) or {}).get(kind, ""))
+        status = await self._status_if_up(node, SPREAD_S) or {}
+        return str(status.get(kind, ""))
 
     async def sentinel(self, arguments: Sequence[bytes], remote: str, kind: PortKind) -> Answer:
         """Answer a client as a sentinel. While this node is down, the client asks the next one."""
         word, *names = arguments
-        what = word.lower().decode("latin-1")
-        if _SENTINEL.get(what) != len(names):
+        subcommand = word.lower().decode("latin-1")
+        if _SENTINEL.get(subcommand) != len(names):
             return wrong_subcommand("sentinel", word, _SENTINEL)
         name = self._master_name.encode()
         if names and names != [name]:
-            is_asked_where = what == "get-master-addr-by-name"
+            is_asked_where = subcommand == "get-master-addr-by-name"
             return NO_LIST if is_asked_where else Problem("ERR No such master with that name")
-        if what in ("replicas", "sentinels", "slaves"):
+        if subcommand in ("replicas", "sentinels", "slaves"):
             return []
         status = await self._status_if_up(self._node_id)
         self._masters.add(kind)
         is_up = status is not None
         other = await self._spread(remote, kind) if is_up and self._spreads else ""
         host, port = parse_address(other or self.addresses[kind])
-        if what == "get-master-addr-by-name":
+        if subcommand == "get-master-addr-by-name":
             return [host.encode(), b"%d" % port] if is_up else NO_LIST
         master: Answer = {
             b"name": name,

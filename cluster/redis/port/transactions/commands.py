@@ -261,10 +261,12 @@ class TransactionCommands:
         return len(self._watch.versions) + len(self._ordered.watched)
 
     async def _read_watched(self, words: Sequence[bytes]) -> Answer:
+        """WATCH key [key ...]: remember the versions of the keys that are not watched yet."""
         if self._ordered.is_selected:
             problem = await self._ordered.watch(words)
             return OK if problem is None else self.refuse("watch", problem)
-        prefix, watched = prefix_of(self._client.database), self._watch.versions
+        prefix = prefix_of(self._client.database)
+        watched = self._watch.versions
         keys = [key for each in dict.fromkeys(words[1:]) if (key := prefix + each) not in watched]
         try:
             await self._shared.watches.add(self._watch, keys)
@@ -325,9 +327,13 @@ class TransactionCommands:
             self._reservation.clear()
 
     async def _execute(self, room: AnswerRoom) -> Answer:
-        queued, watched, until = self._queued, self._watch.versions, self._watch.until
+        """Run the queued commands. A SELECT among them lasts only if they are not stopped."""
+        queued = self._queued
+        watched = self._watch.versions
+        until = self._watch.until
         self._close()
-        client, plan = self._client, TransactionPlan()
+        client = self._client
+        plan = TransactionPlan()
         database = client.database
         try:
             if trio.current_time() > until:

@@ -250,11 +250,12 @@ class Execution:
     async def _read(self, keys: Sequence[bytes], steps: Mapping[bytes, TransactionStep]) -> None:
         """Check and rehearse keys; few records are held at a time until they prove to be small."""
         at, size = 0, READS_AT_ONCE
-        while some := keys[at : at + size]:
+        while batch := keys[at : at + size]:
             if at:
                 await trio.lowlevel.checkpoint()
-            records, read_bytes = await self._records(some), 0
-            for key, record in zip(some, records, strict=True):
+            records = await self._records(batch)
+            read_bytes = 0
+            for key, record in zip(batch, records, strict=True):
                 if key in steps:
                     await self._rehearse(steps[key], record)
                     self._count(steps[key])
@@ -282,7 +283,8 @@ class Execution:
 
     async def _rehearse(self, step: TransactionStep, record: bytes | None) -> None:
         """Execute the calls of a step here, on a record."""
-        services, wall_ms = self._services, self._services.wall_ms()
+        services = self._services
+        wall_ms = self._services.wall_ms()
         cell = cell_of(record, wall_ms, services.value_max, next(services.store.seeds))
         before_bytes = len(cell.body or b"")
         if step.is_local:
@@ -304,8 +306,11 @@ class Execution:
 
     async def _execute_locally(self, step: TransactionStep, cell: KeyCell) -> None:
         """Execute calls and scripts one by one, each with the limits that it has alone."""
-        before, room = cell.copy(), AnswerRoom(self._room.left_bytes)
-        answers, written, written_bytes = list[Answer](), list[Call](), 0
+        before = cell.copy()
+        room = AnswerRoom(self._room.left_bytes)
+        answers = list[Answer]()
+        written = list[Call]()
+        written_bytes = 0
         for at in range(len(step.calls)):
             cell.handled = 0
             answer, calls = self._execute_one(step, at, cell)
@@ -354,16 +359,19 @@ class Execution:
         A coordinator judges commands by their size. So this sends a read of that size.
         """
         growing = [step for wave in order for step in wave if step.growth_bytes > 0]
-        if not growing or growing == order[0][:1] == order[0]:
+        if not growing:
             return
-        most, value_max = max(growing, key=lambda step: step.growth_bytes), self._services.value_max
-        size_bytes = most.size_bytes + sum(
+        if len(growing) == 1 and growing == order[0]:  # it goes first and alone, so it asks itself
+            return
+        largest = max(growing, key=lambda step: step.growth_bytes)
+        value_max = self._services.value_max
+        size_bytes = largest.size_bytes + sum(
             step.growth_bytes + len(step.key) + HEADER_BYTES + RECORD_OVERHEAD_BYTES
             for step in growing
-            if step is not most
+            if step is not largest
         )
         question = [[b"hexists", bytes(min(size_bytes, value_max))]]
-        (outcome,) = await execute_each(self._services.store, {most.key: question}, value_max)
+        (outcome,) = await execute_each(self._services.store, {largest.key: question}, value_max)
         if isinstance(outcome, StoreFull):  # the writes report other errors themselves
             raise self._stop(problem_of(outcome))
 
@@ -387,7 +395,8 @@ class Execution:
 
     async def _attempt(self, steps: Sequence[TransactionStep]) -> list[TransactionStep]:
         """Write steps once; returns those that have to be executed here again."""
-        outcomes, overtaken = await self._outcomes(steps), list[TransactionStep]()
+        outcomes = await self._outcomes(steps)
+        overtaken = list[TransactionStep]()
         failures = list[Problem | None]()
         for step in steps:
             outcome = outcomes[step.key]
@@ -414,11 +423,13 @@ class Execution:
 
     async def _outcomes(self, steps: Sequence[TransactionStep]) -> dict[bytes, Any]:
         """By key: the stamp of a plain write, or as `RecordStore.execute` says."""
-        store, outcomes = self._services.store, dict[bytes, Any]()
+        store = self._services.store
+        outcomes = dict[bytes, Any]()
         values: dict[int, dict[bytes, bytes]] = {}
         for step in steps:
             if step.value is not None:
-                values.setdefault(step.value[0], {})[step.key] = step.value[1]
+                ttl_ms, body = step.value
+                values.setdefault(ttl_ms, {})[step.key] = body
         with store.local:
             begun = [store.begin_write(new, ttl_ms) for ttl_ms, new in values.items()]
         if calls := {step.key: step.sent for step in steps if step.value is None}:
@@ -468,11 +479,13 @@ class ScriptExecution(Execution):
         """Answer scripts by one read and one write. If that is refused, each has to run alone."""
         joined = TransactionStep(steps[0].key, [each.calls[0] for each in steps], is_local=True)
         for at, step in enumerate(steps):
-            joined.scripts[at], step.answers = step.scripts[0], [_INTERRUPTED]
+            joined.scripts[at] = step.scripts[0]
+            step.answers = [_INTERRUPTED]
         try:
             await self._run_step(joined)
         except StoppedError as stopped:
-            is_refused = isinstance(why := stopped.answer, Problem) and why.effect is Effect.NONE
+            why = stopped.answer
+            is_refused = isinstance(why, Problem) and why.effect is Effect.NONE
             for step in steps:
                 step.answers = [] if is_refused else [why]
             return

@@ -128,7 +128,8 @@ class Part:
         step = self.steps.get(key)
         if step is None:
             step = self.steps[key] = TransactionStep(key, database=database, name=name)
-        if is_write and self.listings > (step.types[-1][0] if step.types else 0):
+        listings_served, _ = step.types[-1] if step.types else (0, None)
+        if is_write and self.listings > listings_served:
             step.types = [*step.types, (self.listings, len(step.calls))]
             step.calls.append(_TYPE)
         step.calls.append(call)
@@ -159,7 +160,8 @@ class TransactionPlan:
         """Add a command that concerns no single key."""
         part = self.parts[-1]
         part.entries.append(Keyless(name, arguments, database))
-        part.listings += name in LISTINGS
+        if name in LISTINGS:
+            part.listings += 1
         if name in FLUSHES:
             self.parts.append(Part())
 
@@ -169,10 +171,13 @@ class TransactionPlan:
         if script.keys:
             step, at = part.place(database, script.keys[0], _SCRIPT, is_write=script.writes)
         else:
-            step, at = TransactionStep(b"", [_SCRIPT]), 0
+            step = TransactionStep(b"", [_SCRIPT])
+            at = 0
             part.scripts.append(step)
-        step.scripts[at], step.is_local = script, True
-        part.entries.append(entry := Scripted(step, at))
+        step.scripts[at] = script
+        step.is_local = True
+        entry = Scripted(step, at)
+        part.entries.append(entry)
         return entry
 
     def add_inspection(self, name: bytes, call: Call, database: int) -> None:
@@ -183,7 +188,8 @@ class TransactionPlan:
 
     def add(self, command: RedisCommand, words: Sequence[bytes], database: int) -> Iterator[None]:
         """Add a command on keys; yields after each key, so that the caller can pause."""
-        part, places = self.parts[-1], list[Place]()
+        part = self.parts[-1]
+        places = list[Place]()
         for key, call in command.calls_of(words):
             places.append(part.place(database, key, call, is_write=command.is_write))
             yield
@@ -226,7 +232,13 @@ def waves(
     """
     guarded, kept, deleted = (list[TransactionStep]() for _ in range(3))
     for step in steps:
-        if step.sent:
-            (guarded if step.key in watched else kept if step.size_bytes else deleted).append(step)
+        if not step.sent:
+            continue
+        if step.key in watched:
+            guarded.append(step)
+        elif step.size_bytes:
+            kept.append(step)
+        else:
+            deleted.append(step)
     guarded.sort(key=lambda step: step.key)
     return [wave for wave in (guarded[:1], guarded[1:], kept, deleted) if wave]

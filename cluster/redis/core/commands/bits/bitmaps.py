@@ -90,7 +90,8 @@ class BitChanges:
 
 def setbit(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """SETBIT key offset bit."""
-    offset, bit = offset_in(arguments[0]), arguments[1]
+    offset = offset_in(arguments[0])
+    bit = arguments[1]
     if bit not in (b"0", b"1"):
         raise CommandError("ERR bit is not an integer or out of range")
     bits = range(offset, offset + 1)
@@ -138,7 +139,8 @@ def bitcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 def bitpos(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """BITPOS key bit [start [end [BYTE | BIT]]]."""
-    wanted, bounds = integer(arguments[0]), arguments[1:]
+    wanted = integer(arguments[0])
+    bounds = arguments[1:]
     if wanted not in (0, 1):
         raise CommandError("ERR The bit argument must be 1 or 0.")
     string = cell.string()

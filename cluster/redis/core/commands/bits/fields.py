@@ -70,14 +70,19 @@ class _Operation:
 def _field_in(kind: bytes, offset: bytes) -> tuple[range, range]:
     """Read a type and an offset; returns the bits of the field, and the numbers that it holds."""
     match = _TYPE.fullmatch(kind)
-    if match is None or (width := int(match[2])) > _WIDEST[match[1]]:
+    if match is None:
+        raise CommandError(_NO_TYPE)
+    signedness, digits = match.groups()
+    width = int(digits)
+    if width > _WIDEST[signedness]:
         raise CommandError(_NO_TYPE)
     start = offset_in(offset[1:], width) if offset.startswith(b"#") else offset_in(offset)
-    lowest = -(1 << (width - 1)) if match[1] == b"i" else 0
+    lowest = -(1 << (width - 1)) if signedness == b"i" else 0
     return range(start, start + width), range(lowest, lowest + (1 << width))
 
 
 def _operations_in(words: Sequence[bytes]) -> Iterator[_Operation]:
+    """Read the operations of BITFIELD, each with the OVERFLOW that came before it."""
     at, overflow = 0, b"WRAP"
     while at < len(words):
         name = words[at].upper()

@@ -98,8 +98,10 @@ def _run_of(code: bytes) -> bytes:
 
 @lru_cache(_CACHED_RUNS)
 def _code_of(run: bytes) -> bytes:
-    if rank := run[0]:
-        return bytes([_RANKED + 4 * (rank - 1) + len(run) - 1])
+    """The opcode of the sparse encoding for a run of buckets with the same rank."""
+    rank = run[0]
+    if rank:  # the lowest two bits hold the length
+        return bytes([_RANKED + ((rank - 1) << 2) + len(run) - 1])
     if len(run) <= _SHORT_RUN_MAX:
         return bytes([len(run) - 1])
     return (_LONG + len(run) - 1).to_bytes(2)

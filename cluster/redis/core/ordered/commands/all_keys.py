@@ -22,7 +22,8 @@ SAMPLES: Final = 5
 
 def _seen(keys: KeyRows, found: Iterable[bytes], pattern: bytes = b"*") -> Iterator[bytes]:
     """Those rows of keys that the client may see, and that match."""
-    prefixes, matches = keys.prefixes or b"", glob(pattern)
+    prefixes = keys.prefixes or b""
+    matches = glob(pattern)
     whole = (layout.with_whole_key(keys.rows, row) for row in found)
     return (row for row in whole if (key := key_in(row)).startswith(prefixes) and matches(key))
 
@@ -43,9 +44,12 @@ def _keys(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("scan")
 def _scan(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    cursor, options = cursor_in(arguments[0]), scan_options(arguments[1:])
+    """SCAN cursor [MATCH pattern] [COUNT count] [TYPE type]."""
+    cursor = cursor_in(arguments[0])
+    options = scan_options(arguments[1:])
     cursor, found = layout.page_of(keys.rows, layout.KEY, cursor, options.count)
-    cells, kind = _living(keys, _seen(keys, found, options.pattern)), options.type_name
+    cells = _living(keys, _seen(keys, found, options.pattern))
+    kind = options.type_name
     names = [cell.key for cell in cells if kind in (None, cell.type_name().encode())]
     return [b"%d" % cursor, names]
 
@@ -91,6 +95,7 @@ def _memory(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("object")
 def _object(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    """OBJECT subcommand key."""
     if (answer := help_of("object", arguments) or misuse_of("object", arguments)) is not None:
         return answer
     return inspect(keys.cell(arguments[1]), arguments[0])

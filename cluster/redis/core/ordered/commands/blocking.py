@@ -70,7 +70,9 @@ def _pop_in(
     stop = 1 + integer_from(1, arguments[0], "ERR numkeys should be greater than 0")
     if stop >= len(arguments):
         raise CommandError(SYNTAX)
-    is_first, options, count = is_first_of(ends, arguments[stop]), arguments[stop + 1 :], 1
+    is_first = is_first_of(ends, arguments[stop])
+    options = arguments[stop + 1 :]
+    count = 1
     if len(options) > 1 and options[0].upper() == b"COUNT":
         count = integer_from(1, options[1], "ERR count should be greater than 0")
         options = options[2:]

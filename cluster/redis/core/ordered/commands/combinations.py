@@ -16,7 +16,7 @@ from cluster.redis.core.commands.answers import OK, Answer, SetMembers
 from cluster.redis.core.commands.bits.bitmaps import combined
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, integer, integer_from
 from cluster.redis.core.commands.hyperloglog.commands import count_of, merged, pfadd
-from cluster.redis.core.commands.sorted_sets import range_to_store, score_in, told
+from cluster.redis.core.commands.sorted_sets import members_answer, range_to_store, score_in
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.redis.core.ordered.commands.members import RowSet, RowSortedSet
 
@@ -176,7 +176,7 @@ class _Combination:
     def answer(self, operation: _Operation) -> Answer:
         """Return the members of the result in the order of their scores."""
         ranked = sorted((score, name) for name, score in operation(self.sources, self.join))
-        return told(ranked, has_scores=self.has_scores)
+        return members_answer(ranked, has_scores=self.has_scores)
 
     def store(self, operation: _Operation, keys: KeyRows, key: bytes) -> int:
         """Replace a key by the result; returns how many members that has."""
@@ -202,9 +202,9 @@ def _combination_in(
     combination = _Combination(sources)
     words = iter(arguments[1 + len(sources) :])
     for option in map(bytes.upper, words):
-        wanted = {b"WEIGHTS": len(sources), b"WITHSCORES": 0}.get(option, 1)
-        values = list(islice(words, wanted))
-        if option not in allowed or len(values) < wanted:
+        value_count = {b"WEIGHTS": len(sources), b"WITHSCORES": 0}.get(option, 1)
+        values = list(islice(words, value_count))
+        if option not in allowed or len(values) < value_count:
             raise CommandError(SYNTAX)
         if option == b"WEIGHTS":
             for source, value in zip(sources, values, strict=True):
@@ -264,8 +264,10 @@ def _zintercard(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("zrangestore")
 def _zrangestore(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    found = range_to_store(keys.cell(arguments[1]), arguments[2:])
-    return _store(keys, arguments[0], RowSortedSet, [(name, score) for score, name in found])
+    """ZRANGESTORE destination source min max [option ...]."""
+    destination, source, *wanted = arguments
+    found = range_to_store(keys.cell(source), wanted)
+    return _store(keys, destination, RowSortedSet, [(name, score) for score, name in found])
 
 
 def _elements(keys: KeyRows, elements: Sequence[bytes]) -> Iterator[bytes]:

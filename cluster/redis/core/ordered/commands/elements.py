@@ -27,7 +27,8 @@ class RowList(RowCollection):
         return (element for _, element in self._from_end(is_left=False))
 
     def __getitem__(self, at: int, /) -> bytes:
-        return self._at(range(at, at + 1))[0][1]
+        _, element = self._at(range(at, at + 1))[0]
+        return element
 
     def __setitem__(self, at: int, element: bytes, /) -> None:
         self._check(element)

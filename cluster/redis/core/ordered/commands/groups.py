@@ -23,7 +23,12 @@ from cluster.redis.core.ordered.commands.stream_notes import (
     id_text,
     note_in,
 )
-from cluster.redis.core.ordered.commands.streams import StreamRead, bound_in, read_in, told
+from cluster.redis.core.ordered.commands.streams import (
+    StreamRead,
+    bound_in,
+    entries_answer,
+    read_in,
+)
 
 CLAIMED: Final = 100
 LOOKS_PER_CLAIM: Final = 10
@@ -40,6 +45,8 @@ _NO_LAST_ID: Final = (
     "this consumer by specifying a proper ID, or use the > ID to get new messages. The $ ID would "
     "just return an empty result set."
 )
+_CLAIMED_MAX: Final = INTEGER_MAX // 16
+"""The highest COUNT of XAUTOCLAIM, as in Redis."""
 
 
 def group_at(
@@ -54,15 +61,17 @@ def group_at(
 
 @ON_ROWS.executes("xgroup")
 def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    """XGROUP subcommand key group [argument ...]."""
     if text := help_of("xgroup", arguments) or misuse_of("xgroup", arguments):
         return text
     action = arguments[0].lower().decode()
     if action == "restore":
         return _restore(keys, arguments[1], arguments[2:])
-    (_, key, name, *rest), (creates, read) = arguments, _group_options(action, arguments)
+    _, key, name, *rest = arguments
+    has_mkstream, entries_read = _group_options(action, arguments)
     cell = keys.cell(key)
     stream = cell.collection(RowStream)
-    if cell.is_absent and not creates:
+    if cell.is_absent and not has_mkstream:
         raise CommandError(_NO_KEY)
     if cell.is_absent:
         stream.create()
@@ -77,11 +86,11 @@ def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         return _delete_consumer(keys, key, notes, name, rest[0])
     if action == "createconsumer":
         return int(_add_consumer(keys, key, notes, name, rest[0]))
-    signs = {b"$": stream.last_id} | ({b"-": 0, b"+": ID_MAX} if action == "setid" else {})
-    last_id = signs[rest[0]] if rest[0] in signs else id_in(rest[0])
+    special_ids = {b"$": stream.last_id} | ({b"-": 0, b"+": ID_MAX} if action == "setid" else {})
+    last_id = special_ids[rest[0]] if rest[0] in special_ids else id_in(rest[0])
     if action == "create" and notes.group(name):
         raise CommandError("BUSYGROUP Consumer Group name already exists")
-    notes.put(StreamGroup(name, last_id, read))
+    notes.put(StreamGroup(name, last_id, entries_read))
     keys.note_event(f"xgroup-{action}", key)
     return OK
 
@@ -112,15 +121,20 @@ def _add_consumer(keys: KeyRows, key: bytes, notes: StreamNotes, group: bytes, n
 
 def _group_options(action: str, arguments: Sequence[bytes]) -> tuple[bool, int]:
     """Whether XGROUP has MKSTREAM, and its ENTRIESREAD."""
-    creates, read, options = False, UNKNOWN, iter(arguments[4:])
+    has_mkstream = False
+    entries_read = UNKNOWN
+    options = iter(arguments[4:])
     for option in map(bytes.upper, options):
         if option == b"MKSTREAM" and action == "create":
-            creates = True
-        elif option != b"ENTRIESREAD" or (value := next(options, None)) is None:
+            has_mkstream = True
+            continue
+        value = next(options, None)
+        if option != b"ENTRIESREAD" or value is None:
             raise wrong_options("xgroup", arguments[0])
-        elif (read := integer(value)) < UNKNOWN:
+        entries_read = integer(value)
+        if entries_read < UNKNOWN:
             raise CommandError("ERR value for ENTRIESREAD must be positive or -1")
-    return creates, read
+    return has_mkstream, entries_read
 
 
 def _restore(keys: KeyRows, key: bytes, words: Sequence[bytes]) -> Answer:
@@ -128,7 +142,10 @@ def _restore(keys: KeyRows, key: bytes, words: Sequence[bytes]) -> Answer:
     cell = keys.cell(key)
     stream = cell.collection(RowStream)
     if not words:
-        return len(stream) + (stream.count_notes() or int(stream.notes.past() != StreamPast()))
+        note_count = stream.count_notes()
+        if not note_count and stream.notes.past() != StreamPast():
+            note_count = 1
+        return len(stream) + note_count
     stream.restore(note_in(words))
     cell.keep(stream)
     return OK
@@ -147,35 +164,42 @@ def _visit(
 
 @ON_ROWS.executes("xreadgroup")
 def _xreadgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    wanted, found = read_in(arguments, "xreadgroup"), MapOfPairs()
+    """XREADGROUP GROUP group consumer [option ...] STREAMS key [key ...] id [id ...]."""
+    wanted = read_in(arguments, "xreadgroup")
+    group_name, consumer = wanted.reader
+    found = MapOfPairs()
     error = f"{_NO_KEY_OR_GROUP} in XREADGROUP with GROUP option"
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
-        (stream, group), new = group_at(keys, key, wanted.reader[0], error), list[Answer]()
+        stream, group = group_at(keys, key, group_name, error)
+        new = list[Answer]()
         if text == b"$":
             raise CommandError(_NO_LAST_ID)
         if text != b">":
             found.append([key, _deliver_again(stream, wanted, id_in(text), keys.wall_ms)])
         elif new := _deliver(stream, group, wanted, keys.wall_ms):
             found.append([key, new])
-        _visit(keys, key, stream.notes, group.name, wanted.reader[1], got=new and wanted.needs_ack)
+        _visit(keys, key, stream.notes, group.name, consumer, got=new and wanted.needs_ack)
     return found or NO_LIST
 
 
 def _deliver(stream: RowStream, group: StreamGroup, read: StreamRead, wall_ms: int) -> list[Answer]:
+    """Give a consumer the entries that are new to its group, and advance the group past them."""
     if group.last_id >= stream.last_id:
         return []
     entries = [*islice(stream.between(group.last_id + 1, ID_MAX), read.count)]
     notes, past = stream.notes, stream.notes.past()
-    whole_from = max(stream.first_id(), past.deleted_id + 1) if entries else 0
+    gapless_from = max(stream.first_id(), past.deleted_id + 1) if entries else 0
+    _, consumer = read.reader
     for entry_id, _ in entries:
-        has_no_gap = group.read != UNKNOWN and group.last_id >= whole_from
-        group.read = min(group.read + 1 if has_no_gap else stream.rank(entry_id, past), INTEGER_MAX)
+        has_no_gap = group.read != UNKNOWN and group.last_id >= gapless_from
+        entries_read = group.read + 1 if has_no_gap else stream.rank(entry_id, past)
+        group.read = min(entries_read, INTEGER_MAX)
         group.last_id = entry_id
         if read.needs_ack:
-            notes.put(PendingEntry(group.name, read.reader[1], entry_id, wall_ms))
+            notes.put(PendingEntry(group.name, consumer, entry_id, wall_ms))
     if entries:
         notes.put(group)
-    return told(entries)
+    return entries_answer(entries)
 
 
 def _deliver_again(stream: RowStream, read: StreamRead, after: int, wall_ms: int) -> list[Answer]:
@@ -200,38 +224,49 @@ def _xack(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("xclaim")
 def _xclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    key, name, consumer, least, *rest = arguments
-    (stream, group), now, claimed = group_at(keys, key, name), keys.wall_ms, list[Answer]()
-    idle_ms = integer_from(INTEGER_MIN, least, "ERR Invalid min-idle-time argument for XCLAIM")
+    """XCLAIM key group consumer min-idle-time id [id ...] [option ...]."""
+    key, name, consumer, idle_text, *rest = arguments
+    stream, group = group_at(keys, key, name)
+    now = keys.wall_ms
+    idle_ms = integer_from(INTEGER_MIN, idle_text, "ERR Invalid min-idle-time argument for XCLAIM")
     ids = [*map(id_in, takewhile(ID.fullmatch, rest))]
     options = _claim_options(rest[len(ids) :], now)
     if options["LASTID"] > group.last_id:
         stream.notes.put(StreamGroup(name, options["LASTID"], group.read))
-    at_ms, count = options["TIME"] if 0 <= options["TIME"] <= now else now, options["RETRYCOUNT"]
+    at_ms = options["TIME"] if 0 <= options["TIME"] <= now else now
+    is_just_id = "JUSTID" in options
+    claimed = list[Answer]()
     for entry_id in ids:
-        old, words = stream.notes.pending_at(name, entry_id), stream.entry(entry_id)
-        if not words:
+        old = stream.notes.pending_at(name, entry_id)
+        fields = stream.entry(entry_id)
+        may_claim = max(0, now - old.at_ms) >= idle_ms if old else "FORCE" in options
+        if not fields:
             stream.notes.acknowledge(name, entry_id)
-        elif max(0, now - old.at_ms) >= idle_ms if old else "FORCE" in options:
+        elif may_claim:
             old = old or PendingEntry(name, consumer, entry_id, at_ms)
-            usual = old.count + ("JUSTID" not in options)
-            _hand_over(stream, old, consumer, at_ms, usual if count < 0 else count)
-            claimed.append(id_text(entry_id) if "JUSTID" in options else [id_text(entry_id), words])
+            deliveries = options["RETRYCOUNT"]
+            if deliveries < 0:  # not given
+                deliveries = old.count if is_just_id else old.count + 1
+            _hand_over(stream, old, consumer, at_ms, deliveries)
+            claimed.append(id_text(entry_id) if is_just_id else [id_text(entry_id), fields])
     _visit(keys, key, stream.notes, name, consumer, got=claimed)
     return claimed
 
 
 def _claim_options(words: Sequence[bytes], wall_ms: int) -> dict[str, int]:
     """The options of XCLAIM by their names; IDLE becomes TIME."""
-    options, rest = {"TIME": wall_ms, "RETRYCOUNT": UNKNOWN, "LASTID": 0}, iter(words)
+    options = {"TIME": wall_ms, "RETRYCOUNT": UNKNOWN, "LASTID": 0}
+    rest = iter(words)
     for word in rest:
         name = word.upper().decode("latin-1")
         error = f"ERR Invalid {name} option argument for XCLAIM"
         if name in ("FORCE", "JUSTID"):
             options[name] = 1
-        elif name not in (*options, "IDLE") or (value := next(rest, None)) is None:
+            continue
+        value = next(rest, None)
+        if name not in (*options, "IDLE") or value is None:
             raise CommandError(f"ERR Unrecognized XCLAIM option '{word.decode(errors='replace')}'")
-        elif name == "IDLE":
+        if name == "IDLE":
             options["TIME"] = wall_ms - integer_from(INTEGER_MIN, value, error)
         elif name == "LASTID":
             options[name] = id_in(value)
@@ -242,27 +277,48 @@ def _claim_options(words: Sequence[bytes], wall_ms: int) -> dict[str, int]:
 
 @ON_ROWS.executes("xautoclaim")
 def _xautoclaim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    (key, name, consumer, least, start), options = arguments[:5], iter(arguments[5:])
-    idle_ms = integer_from(INTEGER_MIN, least, "ERR Invalid min-idle-time argument for XAUTOCLAIM")
-    first, count, has_words = bound_in(start, is_start=True), CLAIMED, True
-    for option in map(bytes.upper, options):
-        if option == b"JUSTID":
-            has_words = False
-        elif option != b"COUNT" or (value := next(options, None)) is None:
-            raise CommandError(SYNTAX)
-        elif (count := integer_from(1, value, error := "ERR COUNT must be > 0")) > INTEGER_MAX >> 4:
-            raise CommandError(error)
-    (stream, _), claimed, deleted = group_at(keys, key, name), list[Answer](), list[Answer]()
-    pending = iter([*islice(stream.notes.pending(name, first=first), count * LOOKS_PER_CLAIM + 1)])
-    for old in islice(pending, count * LOOKS_PER_CLAIM):
-        text, words = id_text(old.entry_id), stream.entry(old.entry_id)
-        if not words:
-            stream.notes.acknowledge(name, old.entry_id)
-            deleted.append(text)
-        elif max(0, keys.wall_ms - old.at_ms) >= idle_ms:
-            _hand_over(stream, old, consumer, keys.wall_ms, old.count + has_words)
-            claimed.append([text, words] if has_words else text)
+    """XAUTOCLAIM key group consumer min-idle-time start [COUNT count] [JUSTID]."""
+    key, group, consumer, idle_text, start, *options = arguments
+    error = "ERR Invalid min-idle-time argument for XAUTOCLAIM"
+    idle_ms_min = integer_from(INTEGER_MIN, idle_text, error)
+    first = bound_in(start, is_start=True)
+    count, is_just_id = _autoclaim_options(options)
+    stream, _ = group_at(keys, key, group)
+    looks_max = count * LOOKS_PER_CLAIM
+    # Read them before any is changed, and one more for the cursor.
+    pending = iter([*islice(stream.notes.pending(group, first=first), looks_max + 1)])
+    claimed, deleted = list[Answer](), list[Answer]()
+    for old in islice(pending, looks_max):
+        entry_id = id_text(old.entry_id)
+        fields = stream.entry(old.entry_id)
+        if not fields:
+            stream.notes.acknowledge(group, old.entry_id)
+            deleted.append(entry_id)
+        elif max(0, keys.wall_ms - old.at_ms) >= idle_ms_min:
+            deliveries = old.count if is_just_id else old.count + 1
+            _hand_over(stream, old, consumer, keys.wall_ms, deliveries)
+            claimed.append(entry_id if is_just_id else [entry_id, fields])
         if len(claimed) + len(deleted) == count:
             break
-    _visit(keys, key, stream.notes, name, consumer, got=claimed)
-    return [id_text(next((each.entry_id for each in pending), 0)), claimed, deleted]
+    _visit(keys, key, stream.notes, group, consumer, got=claimed)
+    cursor = next((each.entry_id for each in pending), 0)
+    return [id_text(cursor), claimed, deleted]
+
+
+def _autoclaim_options(words: Sequence[bytes]) -> tuple[int, bool]:
+    """The COUNT of XAUTOCLAIM, and whether it has JUSTID."""
+    count = CLAIMED
+    is_just_id = False
+    options = iter(words)
+    for option in map(bytes.upper, options):
+        if option == b"JUSTID":
+            is_just_id = True
+            continue
+        value = next(options, None)
+        if option != b"COUNT" or value is None:
+            raise CommandError(SYNTAX)
+        error = "ERR COUNT must be > 0"
+        count = integer_from(1, value, error)
+        if count > _CLAIMED_MAX:
+            raise CommandError(error)
+    return count, is_just_id

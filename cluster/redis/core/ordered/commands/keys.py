@@ -167,7 +167,9 @@ class RowCell:
 
     def __init__(self, keys: KeyRows, key: bytes, digest: bytes, row: bytes | None) -> None:
         self.key: Final = key
-        self.wall_ms, self.value_max, self.handled = keys.wall_ms, keys.value_max, 0
+        self.wall_ms = keys.wall_ms
+        self.value_max = keys.value_max
+        self.handled = 0
         self._keys: Final = keys
         self._rows: Final = keys.rows
         self._digest: Final = digest
@@ -313,7 +315,9 @@ class RowCell:
 
     def _write(self, letter: bytes, content: bytes, expiry_ms: int) -> None:
         """Write the row of the key, and keep the number of keys and the index by expiry right."""
-        rows, key, digest = self._rows, self.key, self._digest
+        rows = self._rows
+        key = self.key
+        digest = self._digest
         if len(key) > KEY_BYTES_MAX:
             self._write_long_key(is_deleted=letter == _ABSENT)
             key = layout.stand_in(key)
@@ -331,7 +335,9 @@ class RowCell:
             rows.delete(EXPIRY + number_bytes(self.expiry_ms) + digest)
         if expiry_ms and self.expiry_ms != expiry_ms:
             rows.put(EXPIRY + number_bytes(expiry_ms) + digest, b"")
-        self._letter, self._content, self.expiry_ms = letter, content, expiry_ms
+        self._letter = letter
+        self._content = content
+        self.expiry_ms = expiry_ms
         self._keys.note_write(self)
         if 0 < expiry_ms <= self.wall_ms:
             self.end()
@@ -342,8 +348,8 @@ class RowCell:
             self._rows.delete(layout.LONG_KEY + self._digest)
         elif self.is_absent:
             if len(self.key) > layout.LONG_KEY_BYTES_MAX:
-                most = f"{layout.LONG_KEY_BYTES_MAX} bytes here, not {len(self.key)}"
-                raise CommandError(Problem(f"ERR a key has at most {most}", is_limit=True))
+                limit = f"{layout.LONG_KEY_BYTES_MAX} bytes here, not {len(self.key)}"
+                raise CommandError(Problem(f"ERR a key has at most {limit}", is_limit=True))
             check_upgraded(f"keys of more than {KEY_BYTES_MAX} bytes", self._keys.outdated)
             self._rows.put(layout.LONG_KEY + self._digest, self.key)
 

@@ -151,7 +151,8 @@ def page_of(rows: Rows, prefix: bytes, cursor: int, count: int) -> tuple[int, li
 
     Rows with the same cursor are in the same page, so a scan has each row once at most.
     """
-    values, last = list[bytes](), b""
+    values = list[bytes]()
+    last = b""
     if cursor < 1 << 8 * CURSOR_BYTES:
         for key, value in rows.scan(prefix + cursor.to_bytes(CURSOR_BYTES), after(prefix)):
             place = key[len(prefix) : len(prefix) + CURSOR_BYTES]

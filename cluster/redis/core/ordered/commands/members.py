@@ -158,14 +158,18 @@ class RowSortedSet(_RowNames[float]):
     letter = b"z"
     type_name = "zset"
 
-    def by_score(self, least: float, most: float, *, is_reversed: bool) -> Iterator[Ranked]:
+    def by_score(
+        self, min_score: float, max_score: float, *, is_reversed: bool
+    ) -> Iterator[Ranked]:
         """The members within a range of scores."""
-        start, last = BY_SCORE + layout.sortable(least), BY_SCORE + layout.sortable(most)
+        start, last = BY_SCORE + layout.sortable(min_score), BY_SCORE + layout.sortable(max_score)
         return self._ranked(start, after(last), is_reversed=is_reversed)
 
-    def count(self, least: float, most: float) -> int:
+    def count(self, min_score: float, max_score: float) -> int:
         """How many members are within a range of scores."""
-        start, last = (self._prefix + BY_SCORE + layout.sortable(each) for each in (least, most))
+        start, last = (
+            self._prefix + BY_SCORE + layout.sortable(each) for each in (min_score, max_score)
+        )
         return self._rows.count(start, after(last))
 
     def rank(self, name: bytes, score: float) -> int:
@@ -194,14 +198,19 @@ class RowSortedSet(_RowNames[float]):
         """The members within a range of names; all are read unless they have the same score."""
         ends = (self.by_score(-inf, inf, is_reversed=each) for each in (False, True))
         scores = {score for end in ends for score, _ in islice(end, 1)}
-        first, end = BY_SCORE, after(BY_SCORE)
+        first = BY_SCORE
+        end = after(BY_SCORE)
         if len(scores) == 1:
             score = BY_SCORE + layout.sortable(*scores)
             first = score + start[:SHORT_BYTES]
             if stop is not None:
                 end = score + stop if len(stop) < SHORT_BYTES else after(score + stop[:SHORT_BYTES])
         found = self._ranked(first, end, is_reversed=is_reversed)
-        return (row for row in found if start <= row[1] and (stop is None or row[1] < stop))
+        return (
+            (score, name)
+            for score, name in found
+            if start <= name and (stop is None or name < stop)
+        )
 
     def size_bytes(self, samples: int) -> int:
         """A member has two rows."""

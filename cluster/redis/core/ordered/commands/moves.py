@@ -22,6 +22,7 @@ def is_first_of(choices: tuple[bytes, bytes], word: bytes) -> bool:
 
 
 def _move_key(keys: KeyRows, arguments: Sequence[bytes], *, replaces: bool) -> Answer:
+    """RENAME source target, which `replaces` an existing target, or RENAMENX."""
     source = keys.cell(arguments[0])
     if source.is_absent:
         raise CommandError(NO_KEY)
@@ -78,15 +79,15 @@ def lmove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     """LMOVE source destination LEFT | RIGHT LEFT | RIGHT."""
     from_left, to_left = (is_first_of(SIDES, word) for word in arguments[2:])
     source = keys.cell(arguments[0])
-    giving = source.collection(RowList)
-    if not giving:
+    source_list = source.collection(RowList)
+    if not source_list:
         return None
     target = source if arguments[1] == source.key else keys.cell(arguments[1])
-    taking = target.collection(RowList)
-    moved = giving.take(1, is_left=from_left)
-    taking.push(moved, is_left=to_left)
-    target.keep(taking)
-    source.keep(giving)
+    target_list = target.collection(RowList)
+    moved = source_list.take(1, is_left=from_left)
+    target_list.push(moved, is_left=to_left)
+    target.keep(target_list)
+    source.keep(source_list)
     return moved[0]
 
 
@@ -98,7 +99,9 @@ def rpoplpush(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("smove")
 def _smove(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    source, member = keys.cell(arguments[0]), arguments[2:]
+    """SMOVE source destination member."""
+    source = keys.cell(arguments[0])
+    member = arguments[2:]
     if source.is_absent:
         return 0
     target = keys.cell(arguments[1])

@@ -28,11 +28,12 @@ UNKNOWN: Final = -1
 
 def id_in(text: bytes, sequence: int = 0) -> int:
     """Read an id; `sequence` stands in for a second part that is left out."""
-    found = ID.fullmatch(text)
-    ms, sequence = (int(found[1]), int(found[2] or sequence)) if found else (SEQUENCES, 0)
-    if max(ms, sequence) >= SEQUENCES:
-        raise CommandError("ERR Invalid stream ID specified as stream command argument")
-    return ms * SEQUENCES + sequence
+    if found := ID.fullmatch(text):
+        ms = int(found[1])
+        sequence = int(found[2] or sequence)
+        if max(ms, sequence) < SEQUENCES:
+            return ms * SEQUENCES + sequence
+    raise CommandError("ERR Invalid stream ID specified as stream command argument")
 
 
 def id_text(entry_id: int) -> bytes:
@@ -95,19 +96,28 @@ def note_in(words: Sequence[bytes]) -> Any:
     kind = KINDS.get(words[0])
     if kind is None or len(words) != 1 + len(attrs.fields(kind)):
         raise CommandError(SYNTAX)
-    values: list[Any] = [
-        word if field.type is bytes else (id_in if field.name.endswith("id") else integer)(word)
-        for field, word in zip(attrs.fields(kind), words[1:], strict=True)
-    ]
+    values = list[Any]()
+    for field, word in zip(attrs.fields(kind), words[1:], strict=True):
+        if field.type is bytes:
+            values.append(word)
+        elif field.name.endswith("id"):
+            values.append(id_in(word))
+        else:
+            values.append(integer(word))
     return kind(*values)
 
 
 def words_of(note: Note) -> list[bytes]:
-    """Write a note."""
-    return [_WORDS[type(note)]] + [
-        each if isinstance(each, bytes) else id_text(each) if name.endswith("id") else b"%d" % each
-        for name, each in attrs.asdict(note, recurse=False).items()
-    ]
+    """A note as words: its kind, then its fields. `note_in` reads them."""
+    words = [_WORDS[type(note)]]
+    for name, value in attrs.asdict(note, recurse=False).items():
+        if isinstance(value, bytes):
+            words.append(value)
+        elif name.endswith("id"):
+            words.append(id_text(value))
+        else:
+            words.append(b"%d" % value)
+    return words
 
 
 class StreamNotes:
@@ -196,10 +206,12 @@ class StreamNotes:
     ) -> Iterator[PendingEntry]:
         """The pending entries of a group, or of one of its consumers. Do not write meanwhile."""
         if first <= last:
-            letter, whole = _OWNED if owner[1:] else _PENDING, self._key(_PENDING, owner[0])
+            group, *consumer = owner
+            letter = _OWNED if consumer else _PENDING
+            group_prefix = self._key(_PENDING, group)
             start, end = (self._key(letter, *owner, entry_id=each) for each in (first, last))
             for key, row in self._rows.scan(start, end + b"\0", reverse=is_reversed):
-                yield note_in(unpacked(row)) if row else self._get(whole + key[-ID_BYTES:])
+                yield note_in(unpacked(row)) if row else self._get(group_prefix + key[-ID_BYTES:])
 
     def written(self, start: bytes) -> Iterator[tuple[bytes, list[bytes]]]:
         """The words of the notes on groups, from a place on, each after its place."""

@@ -12,31 +12,38 @@ from cluster.redis.core.ordered.commands.entries import RowStream
 from cluster.redis.core.ordered.commands.groups import NO_GROUP, group_at
 from cluster.redis.core.ordered.commands.keys import ON_ROWS, KeyRows
 from cluster.redis.core.ordered.commands.stream_notes import ID_MAX, UNKNOWN, StreamGroup, id_text
-from cluster.redis.core.ordered.commands.streams import bound_in, told
+from cluster.redis.core.ordered.commands.streams import bound_in, entries_answer
 
 LISTED: Final = 10
 """The default COUNT of XINFO STREAM FULL."""
+_RANGE_WORDS: Final = 3
+_PENDING_WORDS_MAX: Final = 6
+"""XPENDING has `start end count` after its group, and at most `IDLE ms` and a consumer besides."""
 
 
 @ON_ROWS.executes("xpending")
 def _xpending(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    (key, name, *rest), idle_ms = arguments, 0
+    """XPENDING key group [[IDLE min-idle-time] start end count [consumer]]."""
+    key, group, *rest = arguments
     if not rest:
-        return _summary(group_at(keys, key, name)[0], name)
-    if rest[2:] and not rest[6:] and rest[0].upper() == b"IDLE":
-        idle_ms, rest = integer(rest[1]), rest[2:]
-    if rest[6:] or not rest[2:]:
+        stream, _ = group_at(keys, key, group)
+        return _summary(stream, group)
+    idle_ms_min = 0
+    if _RANGE_WORDS <= len(rest) <= _PENDING_WORDS_MAX and rest[0].upper() == b"IDLE":
+        _, idle_text, *rest = rest
+        idle_ms_min = integer(idle_text)
+    if not _RANGE_WORDS <= len(rest) <= _PENDING_WORDS_MAX:
         raise CommandError(SYNTAX)
-    count = max(0, integer(rest[2]))
-    first, last = bound_in(rest[0], is_start=True), bound_in(rest[1], is_start=False)
+    start, end, count_text, *consumers = rest
+    count = max(0, integer(count_text))
+    first, last = bound_in(start, is_start=True), bound_in(end, is_start=False)
+    stream, _ = group_at(keys, key, group)
     found = (
-        (id_text(each.entry_id), each.consumer, since_ms, each.count)
-        for each in group_at(keys, key, name)[0].notes.pending(
-            name, *rest[3:4], first=first, last=last
-        )
-        if (since_ms := max(0, keys.wall_ms - each.at_ms)) >= idle_ms
+        (id_text(entry.entry_id), entry.consumer, idle_ms, entry.count)
+        for entry in stream.notes.pending(group, *consumers[:1], first=first, last=last)
+        if (idle_ms := max(0, keys.wall_ms - entry.at_ms)) >= idle_ms_min
     )
-    return [[*each] for each in islice(found, count)]
+    return [list(row) for row in islice(found, count)]
 
 
 def _summary(stream: RowStream, group: bytes) -> Answer:
@@ -49,6 +56,7 @@ def _summary(stream: RowStream, group: bytes) -> Answer:
 
 @ON_ROWS.executes("xinfo")
 def _xinfo(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    """XINFO STREAM key ... | GROUPS key | CONSUMERS key group."""
     if text := help_of("xinfo", arguments) or misuse_of("xinfo", arguments):
         return text
     subject = arguments[0].lower().decode()
@@ -82,8 +90,10 @@ def _xinfo(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 
 def _progress(stream: RowStream, group: StreamGroup) -> dict[bytes, Answer]:
+    """The fields of XINFO that say how far a group has read its stream."""
     past = stream.notes.past()
-    added, read = len(stream) + past.removed, group.read
+    added = len(stream) + past.removed
+    read = group.read
     if not stream or max(group.last_id, past.deleted_id) < stream.first_id():
         read = past.removed
     elif read == UNKNOWN or past.deleted_id >= max(1, group.last_id):
@@ -96,6 +106,7 @@ def _progress(stream: RowStream, group: StreamGroup) -> dict[bytes, Answer]:
 
 
 def _stream(stream: RowStream, arguments: Sequence[bytes]) -> Answer:
+    """XINFO STREAM key [FULL [COUNT count]]."""
     past, groups = stream.notes.past(), stream.notes.groups()
     found: dict[bytes, Answer] = {
         b"length": len(stream),
@@ -108,8 +119,10 @@ def _stream(stream: RowStream, arguments: Sequence[bytes]) -> Answer:
     }
     match [word.upper() for word in arguments[2:]]:
         case []:
-            ends = (told(stream.between(0, ID_MAX, is_reversed=x), 1) for x in (False, True))
-            first, last = (each[0] if each else None for each in ends)
+            oldest = entries_answer(stream.between(0, ID_MAX), count=1)
+            newest = entries_answer(stream.between(0, ID_MAX, is_reversed=True), count=1)
+            first = oldest[0] if oldest else None
+            last = newest[0] if newest else None
             return {**found, b"groups": len(groups), b"first-entry": first, b"last-entry": last}
         case [b"FULL"]:
             count: int | None = LISTED
@@ -117,7 +130,7 @@ def _stream(stream: RowStream, arguments: Sequence[bytes]) -> Answer:
             count = LISTED if integer(given) < 0 else integer(given) or None
         case _:
             raise wrong_options("xinfo", arguments[0])
-    found[b"entries"] = told(stream.between(0, ID_MAX), count)
+    found[b"entries"] = entries_answer(stream.between(0, ID_MAX), count)
     return {**found, b"groups": [_whole_group(stream, each, count) for each in groups]}
 
 

@@ -18,7 +18,9 @@ TRIMMED_MAX: Final = 10_000
 """Most entries that a command with `~` and without LIMIT removes, as in Redis."""
 
 
-def told(entries: Iterable[tuple[int, list[bytes]]], count: int | None = None) -> list[Answer]:
+def entries_answer(
+    entries: Iterable[tuple[int, list[bytes]]], count: int | None = None
+) -> list[Answer]:
     """The first entries, or all, as an answer has them."""
     return [[id_text(entry_id), words] for entry_id, words in islice(entries, count)]
 
@@ -62,13 +64,16 @@ class _Options:
         return words[at:]
 
     def _read_threshold(self, by: bytes, values: Sequence[bytes]) -> int:
+        """Read `[= | ~] threshold` after MAXLEN or MINID; returns how many words that took."""
         if self.by:
             text = "MAXLEN and MINID options at the same time are not compatible"
             raise CommandError(f"{SYNTAX}, {text}")
         has_sign = len(values) > 1 and values[0] in (b"~", b"=")
-        self.by, self.is_rough, value = by, has_sign and values[0] == b"~", values[has_sign]
+        value = values[1] if has_sign else values[0]
+        self.by = by
+        self.is_rough = has_sign and values[0] == b"~"
         self.threshold = id_in(value) if by == b"MINID" else _not_negative(value, "MAXLEN")
-        return 1 + has_sign
+        return 2 if has_sign else 1
 
     def check(self, *, is_add: bool) -> None:
         """Raise `CommandError` if the options do not fit together."""
@@ -84,10 +89,14 @@ class _Options:
 
     def trim(self, stream: RowStream) -> int:
         """Remove the oldest entries; returns how many."""
-        most = (TRIMMED_MAX if self.is_rough and self.limit is None else self.limit) or len(stream)
+        limit = TRIMMED_MAX if self.is_rough and self.limit is None else self.limit
+        removed_max = limit or len(stream)
         if self.by == b"MAXLEN":
-            return stream.remove(0, ID_MAX, min(most, max(0, len(stream) - self.threshold)))
-        return stream.remove(0, self.threshold - 1, most) if self.by else 0
+            excess = max(0, len(stream) - self.threshold)
+            return stream.remove(0, ID_MAX, min(removed_max, excess))
+        if self.by == b"MINID":
+            return stream.remove(0, self.threshold - 1, removed_max)
+        return 0
 
 
 def _not_negative(text: bytes, option: str) -> int:
@@ -99,15 +108,14 @@ def _not_negative(text: bytes, option: str) -> int:
 
 @ON_ROWS.executes("xadd")
 def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    """XADD key [option ...] id field value [field value ...]."""
     options = _Options()
     given, *words = options.read(arguments[1:], is_add=True) or [b"*"]
-    is_open = given.endswith(b"*")
-    """Whether the sequence is to be chosen."""
-    least = keys.wall_ms * SEQUENCES if given == b"*" else id_in(re.sub(rb"-\*\Z", b"-0", given))
+    lowest_id, highest_id = _allowed_ids(given, keys.wall_ms)
     options.check(is_add=True)
     if not words or len(words) % 2:
         raise CommandError("ERR wrong number of arguments for 'xadd' command")
-    if not (least or is_open):
+    if highest_id == 0:
         raise CommandError("ERR The ID specified in XADD must be greater than 0-0")
     cell = keys.cell(arguments[0])
     stream = cell.collection(RowStream)
@@ -116,9 +124,8 @@ def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if stream.last_id == ID_MAX:
         text = "The stream has exhausted the last possible ID, unable to add more items"
         raise CommandError(f"ERR {text}")
-    most = ID_MAX if given == b"*" else least + (SEQUENCES - 1) * is_open
-    entry_id = max(least, stream.last_id + 1)
-    if entry_id > most:
+    entry_id = max(lowest_id, stream.last_id + 1)
+    if entry_id > highest_id:
         text = "The ID specified in XADD is equal or smaller than the target stream top item"
         raise CommandError(f"ERR {text}")
     stream.append(entry_id, words)
@@ -126,6 +133,15 @@ def _xadd(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
         keys.note_event("xtrim", cell.key)
     cell.keep(stream)
     return id_text(entry_id)
+
+
+def _allowed_ids(given: bytes, wall_ms: int) -> tuple[int, int]:
+    """The lowest and highest id that XADD may choose for `*`, `ms-*` or an exact id."""
+    if given == b"*":
+        return wall_ms * SEQUENCES, ID_MAX
+    lowest = id_in(re.sub(rb"-\*\Z", b"-0", given))
+    highest = lowest + SEQUENCES - 1 if given.endswith(b"*") else lowest
+    return lowest, highest
 
 
 @ON_ROWS.executes("xtrim")
@@ -143,6 +159,7 @@ def _xtrim(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("xdel")
 def _xdel(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
+    """XDEL key id [id ...]."""
     cell = keys.cell(arguments[0])
     stream = cell.collection(RowStream)
     ids = [] if cell.is_absent else list(map(id_in, arguments[1:]))
@@ -182,16 +199,20 @@ def _xrevrange(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 
 def _entries_between(keys: KeyRows, arguments: Sequence[bytes], *, is_reversed: bool) -> Answer:
-    start, end = arguments[1:3][:: -1 if is_reversed else 1]
-    first, last, count = bound_in(start, is_start=True), bound_in(end, is_start=False), None
-    for at in range(3, len(arguments), 2):
-        if arguments[at].upper() != b"COUNT" or at + 1 == len(arguments):
+    """XRANGE key start end [COUNT count]; XREVRANGE has the end first."""
+    key, start, end, *options = arguments
+    if is_reversed:
+        start, end = end, start
+    first, last = bound_in(start, is_start=True), bound_in(end, is_start=False)
+    count = None
+    for at in range(0, len(options), 2):
+        if options[at].upper() != b"COUNT" or at + 1 == len(options):
             raise CommandError(SYNTAX)
-        count = max(0, integer(arguments[at + 1]))
-    stream = keys.cell(arguments[0]).collection(RowStream)
+        count = max(0, integer(options[at + 1]))
+    stream = keys.cell(key).collection(RowStream)
     if count == 0 and stream.exists:
         return NO_LIST
-    return told(stream.between(first, last, is_reversed=is_reversed), count)
+    return entries_answer(stream.between(first, last, is_reversed=is_reversed), count)
 
 
 @attrs.frozen
@@ -255,10 +276,12 @@ def _halves(words: Sequence[bytes], name: str) -> tuple[Sequence[bytes], Sequenc
 
 @ON_ROWS.executes("xread")
 def _xread(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
-    wanted, found = read_in(arguments), MapOfPairs()
+    """XREAD [COUNT count] [BLOCK ms] STREAMS key [key ...] id [id ...]."""
+    wanted = read_in(arguments)
+    found = MapOfPairs()
     for key, text in zip(wanted.keys, wanted.ids, strict=True):
         stream = keys.cell(key).collection(RowStream)
         seen = stream.last_id if text == b"$" else id_in(text)
-        if entries := told(stream.between(seen + 1, ID_MAX), wanted.count):
+        if entries := entries_answer(stream.between(seen + 1, ID_MAX), wanted.count):
             found.append([key, entries])
     return found or NO_LIST

@@ -36,7 +36,9 @@ class _NotingKeys(KeyRows):
     of_streams: list[tuple[str, bytes]] = attrs.Factory(list)
 
     def begin_command(self) -> None:
-        self.before, self.written, self.of_streams = {}, {}, []
+        self.before = {}
+        self.written = {}
+        self.of_streams = []
 
     def cell(self, key: bytes) -> RowCell:
         cell = super().cell(key)

@@ -36,7 +36,8 @@ def survey_events(scheduler: FlowScheduler, host: OrderedHost) -> Flow[EventSurv
     """Read the setting and all heads; raises `StoreFailedError`."""
     stored = yield from EventSettingStore(scheduler, host).read()
     are_wanted = is_on(host.event_setting if stored is None else stored)
-    marks, outdated = dict[int, int](), list[int]()
+    marks = dict[int, int]()
+    outdated = list[int]()
     for database, head in (yield from recent_heads(scheduler, host)).items():
         if head.events is not None:
             marks[database] = head.events.mark

@@ -23,8 +23,10 @@ def deliver_outcome(
     if outcome.ending is Ending.UNKNOWN and not transaction.may_write:
         outcome = TransactionOutcome(Ending.UNAVAILABLE, outcome.answers)  # a read has no effect
     counts.transactions += 1
-    counts.unknown += outcome.ending is Ending.UNKNOWN
-    counts.unavailable += outcome.ending is Ending.UNAVAILABLE
+    if outcome.ending is Ending.UNKNOWN:
+        counts.unknown += 1
+    elif outcome.ending is Ending.UNAVAILABLE:
+        counts.unavailable += 1
     if outcome.ending in _FAILED:
         confirmations.doubt_all()  # a worker that gets an error may drop the task that it holds
         if tag := tasks.recorded_by(transaction):
