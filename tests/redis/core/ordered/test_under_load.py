@@ -33,11 +33,11 @@ def at_once(world, commands, database=16):
 
 
 @pytest.mark.parametrize("databases", [[16], [16, 17, 18]])
-def test_each_database_makes_eight_commits_for_a_checkpoint(monkeypatch, databases):
+def test_each_database_makes_sixteen_commits_for_a_checkpoint(monkeypatch, databases):
     world = world_with(monkeypatch)
-    for database in databases * 12:
-        at_once(world, [PUSH] * CLIENTS, database)
-    assert 7 <= world.counts.commits / world.counts.checkpoints <= 10
+    for database in databases * 18:
+        at_once(world, [PUSH] * 4, database)
+    assert 15 <= world.counts.commits / world.counts.checkpoints <= 21
 
 
 @pytest.mark.parametrize("size_bytes", [1_000, 20_000])

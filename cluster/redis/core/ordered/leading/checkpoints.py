@@ -40,6 +40,8 @@ SHRINK_S: Final = 1.0
 """How often a cache is compared with the budget, which shrinks while its database is idle, too."""
 CHECKPOINT_STEPS: Final = 1_000
 """A longer tail takes several checkpoints, so that none holds up the node."""
+BUSY_TAILS: Final = 8
+"""Under load, the tail grows to at most so many times its usual size before a checkpoint."""
 MEMBER_PAGES: Final = 4
 """Pages of members are so many times as large as those of keys, which change one row at a time."""
 LOADED_KEYS: Final = 64
@@ -199,7 +201,7 @@ class Checkpoints(LoadedTree):
         limits = host.limits
         bytes_max = tail_bytes_max // 2  # commits go on during a checkpoint
         self._calm_bytes: Final = min(limits.checkpoint_bytes, bytes_max)
-        self._loaded_bytes: Final = min(limits.checkpoint_commits * self._calm_bytes, bytes_max)
+        self._busy_bytes: Final = min(BUSY_TAILS * self._calm_bytes, bytes_max)
         self._due_bytes = self._calm_bytes
         """One of these two: a longer tail is due for a checkpoint."""
         self._commits = 0
@@ -217,7 +219,7 @@ class Checkpoints(LoadedTree):
                 self._due_bytes = self._calm_bytes
                 self._scheduler.nudge()
         elif transactions > 1:
-            self._due_bytes = self._loaded_bytes
+            self._due_bytes = self._busy_bytes
 
     @property
     def keeps_up(self) -> bool:

@@ -12,8 +12,7 @@ class OrderedLimits:
         timeout_s: for each request to the store.
         page_bytes: about the most bytes of a page of keys.
         checkpoint_bytes: a tail of this size is written into pages, beside further commits.
-        checkpoint_commits: under load, a checkpoint also waits for so many commits since the last
-            one, unless the tail grows to so many times that size.
+        checkpoint_commits: under load, a checkpoint also waits for so many commits since the last.
         tail_bytes_max: a commit with a larger tail waits for that.
         stored_answer_bytes: a larger answer to a write goes ahead of its commit, and is not stored.
         cache_bytes: most memory for the pages that the leader of a database keeps loaded.
@@ -31,7 +30,7 @@ class OrderedLimits:
     timeout_s: float
     page_bytes: int = 2 * 1024
     checkpoint_bytes: int = 8 * 1024
-    checkpoint_commits: int = 8
+    checkpoint_commits: int = 16
     tail_bytes_max: int = 256 * 1024
     stored_answer_bytes: int = 4 * 1024
     cache_bytes: int = 32 << 20
