@@ -86,7 +86,7 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
             if keys:
                 flush.append(portion)
             if not moment.goes_on:
-                yield from _listed(str(moment.wall_ms), flush)
+                yield from _listed(str(max(moment.wall_ms, moment.began_ms)), flush)
                 flush = []
         frames += 1
     yield from _listed("not used", flush)

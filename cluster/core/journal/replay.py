@@ -73,6 +73,7 @@ class Moment:
 
     Attributes:
         wall_ms: wall clock when it was written, or that of an earlier frame if that was later.
+            It stands still in each boot until a replica is complete; see `known_boots`.
         clock: the highest clock reading that the node had issued or seen.
         ring: the ring that the node used, as `RingSpec.as_wire` gives it; empty: none, or the
             one of the frame before.

@@ -40,6 +40,10 @@ class SavedReplicas:
     epoch: int = 0
     unsynced: int = 0
 
+    def may_be_compared_in(self, boot: BootId) -> bool:
+        """Whether any replica may be complete in this boot, so that comparisons with it count."""
+        return bool(self.synced) or any(state.voted_in == boot for state, _ in self.states)
+
     def supersedes(self) -> dict[tuple[NodeId, BootId], int]:
         """Return the partitions whose replicas supersede a node, by node and fence."""
         found: dict[tuple[NodeId, BootId], int] = {}

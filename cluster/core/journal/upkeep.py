@@ -111,6 +111,7 @@ class Upkeep:
         again_in: the segment in which that began.
         is_incomplete: see `BeginTurn`.
         has_set_aside: see `BeginTurn`.
+        end_ms: the latest wall clock in a frame of this boot; 0 until a replica is complete.
         aside: segments that are renamed in place of being deleted, with their endings.
         set_aside_bytes: size of the files with records that were set aside.
         has_void_journal: whether the journal of void replicas is set aside.
@@ -124,6 +125,7 @@ class Upkeep:
     again_in: int = 0
     is_incomplete: bool = False
     has_set_aside: bool = False
+    end_ms: int = 0
     aside: dict[int, str] = attrs.field(factory=dict)
     set_aside_bytes: int = 0
     has_void_journal: bool = False

@@ -14,7 +14,9 @@ of the journal:
   at most 30 s behind (`ledger.BEHIND_S`). So a journal that ends more than `LAG_MS` before the last
   comparison is an old one, and every other journal has all that was purged. Both times are readings
   of that node's clock, so that a wrong clock of another node does no harm. Each boot has its own
-  end, since an old copy is written again as soon as a node starts with it.
+  end, since an old copy is written again as soon as a node starts with it. An end never goes back,
+  so it moves only once a replica is complete in that boot. Until then no comparison counts, and the
+  clock may be far ahead, which would make all later copies look current.
 """
 
 from collections.abc import Iterable, Mapping, Sequence

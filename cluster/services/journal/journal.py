@@ -123,8 +123,6 @@ class Journal(Behaviour[ToJournal]):
         self._due_at = 0.0
         """When the next flush is due, on the node's clock; 0: at once."""
         self._written_at = self._boots_saved_at = self._listed_at = -math.inf
-        self._end_ms = max(options.ends_ms, default=0)
-        """The wall clock of the last frame. It never goes back, see `known_boots`."""
         self._was_last = False
         """`Moment.is_last` as it was saved last."""
         self._number = 0
@@ -367,12 +365,13 @@ class Journal(Behaviour[ToJournal]):
         """Return the contents of the last frame of a flush; parts that are saved are left out."""
         upkeep, before = self._upkeep, self._in_segment if self._number else SavedState()
         now = self._node.environment.now()
-        self._end_ms = max(self._end_ms, self._node.environment.wall_ms())
+        if upkeep.end_ms or state.replicas.may_be_compared_in(self._node.boot):
+            upkeep.end_ms = max(upkeep.end_ms, self._node.environment.wall_ms())
         is_known = state.boots == before.boots and now < self._boots_saved_at + BOOTS_SAVED_S
         if not is_known:
             self._boots_saved_at = now
         return Moment(
-            wall_ms=self._end_ms,
+            wall_ms=max((upkeep.end_ms, *self._options.ends_ms)),
             clock=told.clock,
             ring=state.ring,
             is_last=is_last,

@@ -150,6 +150,31 @@ async def test_a_copy_of_a_disk_from_the_same_boot_is_not_used(holds, starts_alo
             assert await cache.get_many(KEYS, consistency=ALL) == ({} if holds else OLD)
 
 
+@pytest.mark.slow
+@pytest.mark.parametrize("is_old", [True, False], ids=["old copy", "current disk"])
+@virtual(horizon_s=1000)
+async def test_a_start_with_a_clock_that_is_ahead_hides_no_old_copy(is_old):
+    async with (
+        memory_cluster(3, data_dir="disk", boots_max=3) as cluster,
+        cluster.client("n2", "n3") as cache,
+    ):
+        await cache.set_many(OLD, consistency=ALL)
+        await trio.sleep(SAVED_S)
+        await restart(cluster, "n1", skew_ms=3_600_000)
+        await trio.sleep(5)
+        copy = cluster.disks["n1"].after_crash(random.Random(1))
+        await cache.set_many(NEW, ttl=1, consistency=ALL)
+        await trio.sleep(PURGED_S)
+        cluster.kill("n1")
+        if is_old:
+            cluster.disks["n1"] = copy
+        await cluster.start("n1", seeds=cluster.names, data_dir="disk")
+        await trio.sleep(3)
+        await cluster.serving("n1")
+        assert await cache.get_many(KEYS, consistency=ALL) == {}
+        assert bool(await cluster.disks["n1"].set_aside_bytes()) == is_old
+
+
 @pytest.mark.nightly
 @pytest.mark.swarm
 @WITH_THE_RULE
