@@ -49,7 +49,7 @@ from cluster.errors import ConfigError, WrongContext
 NODES_DEFAULT: Final = 5
 HORIZON_S: Final = 4 * 3600.0
 """Virtual seconds after which a run is ended as not live."""
-BOOTS_MAX: Final = 3
+BOOTS_MAX: Final = 4
 """Most boots of a node, as the process of a real one allows."""
 LOG_LINES_KEPT: Final = 20_000
 TRACEBACKS_MAX: Final = 5

@@ -53,7 +53,7 @@ from cluster.services.journal.loading import LoadedJournal, load_journal, set_jo
 from cluster.wire.formats import rows  # noqa: F401 - loaded now, so that no request has to wait for it
 from cluster.wire.formats.limits import offered
 
-BOOTS_MAX: Final = 3
+BOOTS_MAX: Final = 4
 """Boots that one process tries until no peer knows a later one."""
 
 Attend: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio.Nursery]]
