@@ -37,7 +37,7 @@ class KeeperDisk:
 
 
 @attrs.frozen
-class Flush:
+class DiskSaves:
     """A keeper sends this to itself, and saves its state when it arrives."""
 
 
@@ -127,7 +127,7 @@ class KeeperHost:
         sender, (message,) = frame.sender, frame.messages
         if not isinstance(sender, KeeperHost):
             return  # a node that is killed tells all hosts
-        if isinstance(message, Flush):
+        if isinstance(message, DiskSaves):
             self.disk = self._to_save
             self.core.agreement.on_saved(self.disk.vote, failure="")
         elif isinstance(message, RingNews):
@@ -158,7 +158,7 @@ class KeeperHost:
                 self._to_save = KeeperDisk(effect.view.spec, effect.founding, self._to_save.vote)
         is_flushing = (self.name, self.name) in self._network.queues
         if self.disk not in (None, self._to_save) and not is_flushing:
-            self._send(self, Flush())
+            self._send(self, DiskSaves())
         self.wake_at = min(self._wait_ends_at, self.core.agreement.wake_at or inf)
 
     def _send(self, receiver: "KeeperHost", message: object) -> None:

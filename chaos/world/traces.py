@@ -71,10 +71,10 @@ class RunTraces:
         for number, (client, call) in enumerate(calls, len(history.operations) + 1):
             yield _own_call(number, client, call, self.start_s)
 
-    def newest_keys(self, limit: int) -> list[str]:
+    def newest_keys(self, most: int) -> list[str]:
         """Return the keys of the newest calls; of a call with several, the first one."""
         keys = dict.fromkeys(call.key for _, call in reversed(self._calls) if call.key)
-        return [key.decode(errors="backslashreplace") for key in islice(keys, limit)]
+        return [key.decode(errors="backslashreplace") for key in islice(keys, most)]
 
     def last_failures(self) -> Iterator[FailedCall]:
         """Yield the last failed calls. Errors are preferred: the end of a run cancels calls."""

@@ -74,6 +74,11 @@ class AtRest:
     partitions: int
     dropped: Replicas
 
+    @property
+    def copies(self) -> Replicas:
+        """The released name of `replicas`."""
+        return self.replicas
+
 
 def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
     """Return violations for everything that differs from the plans.

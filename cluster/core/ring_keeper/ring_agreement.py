@@ -16,6 +16,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.backoff import RetryDelays
+from cluster.core.ring.change_request import ChangeRefusedError
 from cluster.core.ring.decisions import begin, cancel, reinstate
 from cluster.core.ring.messages import RingAccept, RingPrepare
 from cluster.core.ring.ring_spec import RingMember, RingSpec
@@ -39,7 +40,7 @@ from cluster.core.ring_keeper.ring_consensus import (
 )
 from cluster.core.ring_keeper.ring_propagation import RingPropagation
 from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
-from cluster.core.values import BootId, CoreError, NodeId
+from cluster.core.values import BootId, NodeId
 
 DECIDE_S: Final = 10.0
 """How long to try to get a decision."""
@@ -56,10 +57,6 @@ PREEMPTED_MAX_S: Final = 1.0
 
 ANY_EPOCH: Final = 0
 """A cancel with this epoch is for whichever change is under way."""
-
-
-class ChangeRefusedError(CoreError):
-    """This node cannot propose a requested ring now. The text says why."""
 
 
 @attrs.frozen(kw_only=True)
