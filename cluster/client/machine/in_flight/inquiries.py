@@ -143,15 +143,10 @@ class Inquiries:
     def _inquire(self, link: ClientLink, request_ids: list[int], now: float) -> None:
         """Make an inquiry the next frame to a node, if the budget allows it."""
         self.budget.successes = self._retry_budget.successes
-        if not link.to_inquire and not self._is_delay_likely(now) and self.budget.take(now):
+        are_nodes_busy = now < self._links.busy_until
+        if not link.to_inquire and not are_nodes_busy and self.budget.take(now):
             link.to_inquire = request_ids[:INQUIRY_IDS_MAX]
             self._requests.send_now(link)
-
-    def _is_delay_likely(self, now: float) -> bool:
-        """Whether nodes say that they are busy, or all are late and none has ever lost a frame."""
-        links = self._links.up.values()
-        are_all_late = len(links) > 1 and all(link.is_awaited for link in links)
-        return now < self._links.busy_until or (are_all_late and not self.lost)
 
 
 def _can_inquire(part: NodePart) -> bool:

@@ -103,12 +103,13 @@ def test_a_write_that_the_node_works_on_is_sent_once():
     assert [each.asked for each in node.inquiries] == [[1]] * 5, "the pauses double"
 
 
-def test_nodes_that_are_all_late_get_no_inquiry_before_any_loss():
+def test_a_new_client_inquires_although_all_nodes_seem_late():
+    """Their answers to its probes may be lost, too."""
     world, node, key = start(None, has_lost=True)
     world.hold_replies = set(world.nodes)
     world.set(key)
     world.advance(2.0)
-    assert node.inquiries == []
+    assert node.inquiries[0].asked == [1]
 
 
 def test_an_answer_that_crosses_the_inquiry_is_no_loss():
