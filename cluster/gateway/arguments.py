@@ -58,7 +58,7 @@ class Arguments:
     def text(self, name: str) -> str:
         """A text; empty if the argument is missing."""
         what = f"text of up to {ARGUMENT_CHARS_MAX} chars"
-        return self._taken(name, self.given.get(name, ""), str, what)
+        return self._converted(name, self.given.get(name, ""), str, what)
 
     def raw(self, name: str) -> bytes:
         """Bytes, given as text in `name` or in base64 in `<name>_b64`."""
@@ -98,14 +98,14 @@ class Arguments:
 
     def flag(self, name: str) -> bool:
         """A boolean; False if the argument is missing."""
-        return self._taken(name, self.given.get(name, False), bool, "true or false")
+        return self._converted(name, self.given.get(name, False), bool, "true or false")
 
     def names(self, name: str) -> list[str]:
         """A list of texts, given as a list or as one text with commas."""
         value = self.given.get(name, [])
         if isinstance(value, str):
             value = self.text(name).split(",")
-        return self._taken(name, value, list[Name], "a list of names, or text such as a,b")
+        return self._converted(name, value, list[Name], "a list of names, or text such as a,b")
 
     def pairs(self, name: str) -> dict[str, Any]:
         """Values by name, given as an object or as text such as `a=1,b=2`.
@@ -119,16 +119,16 @@ class Arguments:
             if len(value) < len(parts):
                 raise InvalidValue(f"{self.topic}: {name} says two things of one name")
         what = "an object by name, or text such as a=1,b=2"
-        return self._taken(name, value, dict[Name, Any], what)
+        return self._converted(name, value, dict[Name, Any], what)
 
     def _within(self, name: str, default: N, kind: type[N], bounds: tuple[N, N], what: str) -> N:
-        number = self._taken(name, self.given.get(name, default), kind, f"a number of {what}")
+        number = self._converted(name, self.given.get(name, default), kind, f"a number of {what}")
         lowest, highest = bounds
         if not lowest <= number <= highest:
             raise InvalidValue(f"{self.topic}: {name} is a number of {what}")
         return number
 
-    def _taken(self, name: str, value: Any, kind: type[T], what: str) -> T:
+    def _converted(self, name: str, value: Any, kind: type[T], what: str) -> T:
         """Convert a value to a type, or refuse it with a message that says what is expected."""
         try:
             return structure(_CONVERTER, value, kind)

@@ -124,7 +124,7 @@ def latency_body(registry: Registry) -> dict[str, Any]:
         into = merged.setdefault(op, Histogram(histogram.bounds))
         into.counts = [a + b for a, b in zip(into.counts, histogram.counts, strict=True)]
         into.sum += histogram.sum
-    return {op: _shown(merged[op]) for op in sorted(merged)}
+    return {op: _histogram_body(merged[op]) for op in sorted(merged)}
 
 
 def _by_op(family: Any) -> list[tuple[str, Histogram]]:
@@ -133,7 +133,7 @@ def _by_op(family: Any) -> list[tuple[str, Histogram]]:
     return [(values[position], series) for values, series in histograms.series.items()]
 
 
-def _shown(histogram: Histogram) -> dict[str, Any]:
+def _histogram_body(histogram: Histogram) -> dict[str, Any]:
     return {
         "bounds_s": list(histogram.bounds),
         "counts": list(histogram.counts),

@@ -57,7 +57,7 @@ class _Connected(Generic[C]):
         self._timeout_s = timeout_s
         self._nursery: trio.Nursery | None = None
         self._connected: C | None = None
-        self._turn = trio.Lock()
+        self._connect_lock = trio.Lock()
 
     async def run(self, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
         """Keep the connections open until cancelled."""
@@ -86,7 +86,7 @@ class _Connected(Generic[C]):
         if self._connected is not None:
             return self._connected
         with trio.move_on_after(self._timeout_s) as waiting:  # for the attempts of other callers
-            async with self._turn:
+            async with self._connect_lock:
                 waiting.deadline = inf
                 if self._nursery is None:
                     raise Unavailable("this node starts or stops; try again")
@@ -99,12 +99,13 @@ class _Connected(Generic[C]):
         raise Unavailable("this node does not accept its own client; try again")
 
     async def _connect(self, task_status: trio.TaskStatus[C]) -> None:
+        """Connect to this node, or else to the living members; stay connected until cancelled."""
         async with AsyncExitStack() as stack:
             try:
                 connected = await stack.enter_async_context(self._open([self._address()]))
             except Unavailable:
                 alive = [each.address for each in self._members if each.state == STATE_ALIVE]
-                if len(alive) <= 1:
+                if len(alive) <= 1:  # there is no peer to try
                     raise
                 connected = await stack.enter_async_context(self._open(alive))
             task_status.started(connected)
@@ -174,14 +175,16 @@ class ClientStore:
         self.timeout_s: Final = timeout_s
         self._members: Final = members
 
-    async def _by_client(self, make: Callable[[float], BatchOperation], keys: int) -> Sequence[Any]:
-        """Run the operation on so many keys that `make` returns for a deadline."""
+    async def _by_client(
+        self, make: Callable[[float], BatchOperation], key_count: int
+    ) -> Sequence[Any]:
+        """Run the operation that `make` returns for a deadline; returns the outcome of each key."""
         try:
             driver = await self._driver()
             operation = make(driver.deadline(self.timeout_s))
             await driver.run(operation)
         except ClusterError as error:  # this node does not take part now
-            return [error] * keys
+            return [error] * key_count
         return operation.outcomes
 
     async def read(self, keys: Sequence[bytes]) -> Sequence[Any]:
@@ -210,7 +213,7 @@ class ClientStore:
         timeout_s: float | None = None,
         **arguments: str | int,
     ) -> Any:
-        """Ask a node a control topic, or any node.
+        """Ask about a control topic: the node with this id, or any node if `node` is None.
 
         Raises:
             ClusterError: there is no answer.

@@ -105,7 +105,7 @@ class Arrivals:
 
     @property
     def has_room(self) -> bool:
-        """Whether the port may accept another connection. A full one does, to tell it so."""
+        """Whether the port may accept another connection. A full port accepts one, to refuse it."""
         return len(self._waiting) < max(1, self._free_places())
 
     async def wait_for_room(self) -> None:
@@ -144,36 +144,39 @@ class Arrivals:
         self._turns.use(self._place, OPENING_WORK)
         waiting = self._waiting
         for _ in range(DROPPED_AT_ONCE):
-            if not waiting or not self._has_left(waiting[0], now):
+            if not waiting or not self._dismiss_if_left(waiting[0], now):
                 break
             self._given_up.value += 1
             waiting.popleft().drop()
         if not waiting:
             return
         self._opened += 1
-        is_in_order = now - waiting[0].since <= IN_ORDER_S or not self._opened % OLDEST_EVERY
-        arrival = waiting.popleft() if is_in_order else waiting.pop()
-        if self._has_left(arrival, now):
+        takes_oldest = now - waiting[0].since <= IN_ORDER_S or self._opened % OLDEST_EVERY == 0
+        arrival = waiting.popleft() if takes_oldest else waiting.pop()
+        if self._dismiss_if_left(arrival, now):
             self._given_up.value += 1
             arrival.drop()
         else:
             arrival.serve()
 
-    def _has_left(self, arrival: _Arrival, now: float) -> bool:
-        """Whether the client has given up. If not, its bytes are left in the stream."""
+    def _dismiss_if_left(self, arrival: _Arrival, now: float) -> bool:
+        """Return whether to drop a connection because its client has given up.
+
+        Its commands are refused then. Otherwise the bytes that were read go back into the stream.
+        """
         waited_s = now - arrival.since
         if waited_s < LEFT_AFTER_S:
             return False
         try:
             received, is_closed = _first_bytes(arrival.stream)
-            if is_closed and self._dismiss(arrival, received, now):
+            if is_closed and self._refuse_if_due(arrival, received, now):
                 return True
         except (trio.BrokenResourceError, trio.ClosedResourceError):
             return True
         arrival.stream.put_back(received)
         return False
 
-    def _dismiss(self, arrival: _Arrival, received: bytes, now: float) -> bool:
+    def _refuse_if_due(self, arrival: _Arrival, received: bytes, now: float) -> bool:
         """Refuse the commands of a closed connection if that is due; returns whether to drop it."""
         sent = self._classify(received)
         if sent is FirstBytes.GREETING:
@@ -193,7 +196,7 @@ def _first_bytes(stream: NewStream) -> tuple[bytes, bool]:
     received = b""
     while len(received) < FIRST_BYTES:
         data = stream.receive_now(FIRST_BYTES)
-        if not data:
+        if not data:  # None: no more has arrived; empty: the stream is closed
             return received, data is not None
         received += data
     return received, False

@@ -135,7 +135,7 @@ class Reservation:
         self._own_bytes = 0
         self._shared: Final[dict[SharedBytes, None]] = {}
         self.began_at = 0.0
-        self._moved_at = 0.0
+        self._progressed_at = 0.0
 
     def grow(self, size_bytes: int) -> bool:
         """Hold more bytes, at the cost of others if need be. Returns False if there is no room."""
@@ -188,11 +188,11 @@ class Reservation:
 
     def note_progress(self) -> None:
         """Note that the client has not stalled."""
-        self._moved_at = trio.current_time()
+        self._progressed_at = trio.current_time()
 
     def has_stalled(self, now: float) -> bool:
         """Whether the client has made no progress for `USUAL_S`. Subscriptions need none."""
-        return self.kind is not Held.SUBSCRIPTIONS and now >= self._moved_at + USUAL_S
+        return self.kind is not Held.SUBSCRIPTIONS and now >= self._progressed_at + USUAL_S
 
     @staticmethod
     def bytes_of(some: Collection["Reservation"]) -> int:
@@ -214,11 +214,12 @@ class Reservation:
             self.is_pinned = False
             self.note_progress()
 
-    def _count(self, more_bytes: int, more_in_all: int) -> None:
+    def _count(self, more_bytes: int, more_in_budget: int) -> None:
+        """Change its size, and the use of the budget, in which shared bytes count only once."""
         if not self.size_bytes:
-            self.began_at = self._moved_at = trio.current_time()
+            self.began_at = self._progressed_at = trio.current_time()
         self.size_bytes += more_bytes
-        self._kept.count(self, more_in_all)
+        self._kept.count(self, more_in_budget)
 
 
 class KeptBytes:
@@ -299,7 +300,10 @@ class KeptBytes:
         return has_turn and fits and size_bytes <= self.free_bytes
 
     def enter(self, tenant: str, size_bytes: int, end: Callable[[], None]) -> Kept | None:
-        """Keep something from now on; returns None if there is no room."""
+        """Keep bytes from now on, at the cost of others if need be; None if there is no room.
+
+        `end` is called if others get their room later.
+        """
         now = trio.current_time()
         kept = Kept(now + USUAL_S + size_bytes / USUAL_BYTES_PER_S, end)
         self._capacity.size = self._capacity_bytes()
@@ -365,9 +369,9 @@ class KeptBytes:
 
     def _has_turn(self, tenant: str, own: _Waiting | None = None) -> bool:
         """Whether a newcomer, or one that waits, need not let others go first; see `TURN_S`."""
-        until = trio.current_time() - TURN_S
+        overdue_if_since = trio.current_time() - TURN_S
         for other in islice(self._waiting, WOKEN):
-            if other is own or other.since > until:
+            if other is own or other.since > overdue_if_since:
                 return True
             if other.tenant == tenant or not self._capacity.has(other.tenant):
                 return False
@@ -397,10 +401,10 @@ class KeptBytes:
 
     def make_room(self, grown: Reservation) -> bool:
         """End other reservations until the budget is kept; False if the grown one is next."""
-        is_short = self._buggify("clients_run_out_of_memory", BUGGIFIED_RATE)
-        if not is_short and self.free_bytes >= 0:
+        feigns_shortage = self._buggify("clients_run_out_of_memory", BUGGIFIED_RATE)
+        if not feigns_shortage and self.free_bytes >= 0:
             return True
-        for loser in self._losers(grown.tenant(), grown, spares=not is_short):
+        for loser in self._losers(grown.tenant(), grown, spares=not feigns_shortage):
             if loser is grown:
                 self.losses[grown.kind] += 1
                 return False
@@ -432,7 +436,8 @@ class KeptBytes:
         """Yield the reservations that make room for a tenant, while reservations cause the excess.
 
         The caller drops each one before it takes the next. Answers that are being read stay for
-        their own tenant, which would only repeat the work.
+        their own tenant, which would only repeat the work. `grown` is the reservation that needs
+        the room. With `spares`, reservations keep their least share of the budget.
         """
         now = trio.current_time()
         pinned = {each for each in self._reservations if each.is_pinned and each is not grown}
@@ -458,18 +463,20 @@ class KeptBytes:
             return each.size_bytes * factor(each)
 
         weights = {name: _weight_of(some, now) for name, some in by_tenant.items()}
-        queues = {
+        lightest_first = {
             name: sorted(filter(may_lose, reversed(some)), key=weight)
             for name, some in by_tenant.items()
         }
-        while self._held_bytes > spared_bytes and any(queues.values()):
-            heaviest = max(filter(queues.__getitem__, queues), key=weights.__getitem__)
-            loser = queues[heaviest].pop()
+        while self._held_bytes > spared_bytes and any(lightest_first.values()):
+            heaviest = max(
+                filter(lightest_first.__getitem__, lightest_first), key=weights.__getitem__
+            )
+            loser = lightest_first[heaviest].pop()
             if loser.size_bytes:  # else it has ended with another reservation of its client
-                times = factor(loser)
+                loser_factor = factor(loser)
                 before_bytes = self._held_bytes
                 yield loser
-                weights[heaviest] -= (before_bytes - self._held_bytes) * times
+                weights[heaviest] -= (before_bytes - self._held_bytes) * loser_factor
 
     def _least_for_reservations(self) -> int:
         budget = self.budget()

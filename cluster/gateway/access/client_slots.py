@@ -24,7 +24,8 @@ class ClientSlots:
         self._places: Final = places
         self._usages: Final = usages
         self._taken: Final[dict[int, tuple[str, InFlight]]] = {}
-        self._strangers: Final = FairAccount()
+        """By connection number: the name that its usage counts for, and its requests."""
+        self._account_without_place: Final = FairAccount()
 
     def __len__(self) -> int:
         return len(self._taken)
@@ -36,7 +37,7 @@ class ClientSlots:
     def account_of(self, number: int) -> FairAccount:
         """The account on which a connection takes its turns; those without a place share one."""
         taken = self._taken.get(number)
-        return self._strangers if taken is None else taken[1].usage.account
+        return self._account_without_place if taken is None else taken[1].usage.account
 
     def take(self, number: int, principal: Principal) -> str | None:
         """Give a connection a place; returns None, or the reason for a refusal."""

@@ -21,6 +21,7 @@ def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
         return ""
     try:
         mode, folder = Path(path).stat().st_mode, Path(path).resolve().parent
+        # Every user may write to the folder, and no sticky bit protects its files.
         is_replaceable = folder.stat().st_mode & (stat.S_IWOTH | stat.S_ISVTX) == stat.S_IWOTH
     except OSError:
         return ""  # the file was removed a moment ago

@@ -63,7 +63,7 @@ class WebNames:
         if scheme != "http" or not _is_from_browser(headers):
             return ""
         name = _host_name(headers)
-        return "" if self._is_near(name) else name[:HOST_CHARS_MAX]
+        return "" if self._is_safe_name(name) else name[:HOST_CHARS_MAX]
 
     def is_own_page(self, scheme: str, headers: Headers) -> bool:
         """Whether a request comes from a page that the browser has loaded from this node.
@@ -79,11 +79,13 @@ class WebNames:
             return False
         if scheme == "https" and not origin.startswith("https:"):
             return False
-        return scheme == "https" or self._is_near(_host_name(headers))
+        return scheme == "https" or self._is_safe_name(_host_name(headers))
 
-    def _is_near(self, name: str) -> bool:
+    def _is_safe_name(self, name: str) -> bool:
         """Whether no web page can have this name, or it is one of this node."""
-        return "." not in name or name.endswith(PRIVATE) or name in self._own or _is_number(name)
+        return (
+            "." not in name or name.endswith(PRIVATE) or name in self._own or _is_ip_address(name)
+        )
 
 
 def is_embedded(headers: Headers) -> bool:
@@ -125,7 +127,7 @@ def _is_from_browser(headers: Headers) -> bool:
     )
 
 
-def _is_number(name: str) -> bool:
+def _is_ip_address(name: str) -> bool:
     """Whether a name is an IP address, which cannot point to another machine."""
     try:
         ipaddress.ip_address(name.removeprefix("[").removesuffix("]"))

@@ -54,7 +54,8 @@ class IdentityFile(Identities):
 
     def reload(self) -> None:
         """Read the files again and apply them; raises as `read`."""
-        self.read()()
+        put_in_force = self.read()
+        put_in_force()
 
     def read(self) -> Callable[[], None]:
         """Read the files again, without applying them yet.
@@ -89,6 +90,7 @@ class IdentityFile(Identities):
         return put_in_force
 
     def _beside(self, name: str) -> str:
+        """Resolve a file name relative to the folder of the file of identities."""
         return str(Path(self._path).parent / with_home(name))
 
 

@@ -47,7 +47,7 @@ def _text(pattern: str, meaning: str, **more: Any) -> Any:
     return attrs.field(validator=check, **more)
 
 
-def _count() -> Any:
+def _optional_limit() -> Any:
     return attrs.field(default=None, validator=optional(ge(1)))
 
 
@@ -59,9 +59,9 @@ class _Grant:
     key_prefixes: list[Prefix] | None = attrs.field(
         default=None, validator=optional(and_(min_len(1), max_len(PREFIXES_MAX)))
     )
-    connections_max: int | None = _count()
-    requests_max: int | None = _count()
-    request_bytes_max: int | None = _count()
+    connections_max: int | None = _optional_limit()
+    requests_max: int | None = _optional_limit()
+    request_bytes_max: int | None = _optional_limit()
 
     def of(self, name: str) -> Identity:
         """The identity with this name, these permissions and these limits."""
@@ -76,7 +76,7 @@ class _Named(_Grant):
 
 
 @attrs.frozen(kw_only=True)
-class _Vouched(_Named):
+class _VerifierAnswer(_Named):
     expires: Seconds | None = None
 
 
@@ -148,15 +148,17 @@ def parse_rules(text: str, read_secrets: Callable[[str], str]) -> Rules:
     tokens = [
         TokenRule(bytes.fromhex(each.sha256), each.of(each.id), each.expires) for each in file.token
     ]
-    strangers, verifier = file.anonymous, file.verifier
+    anonymous, verifier = file.anonymous, file.verifier
     return Rules(
-        tokens=_by("[[token]]: the same sha256", [(hint_of(each.digest), each) for each in tokens]),
-        certificates=_by(
+        tokens=_without_duplicates(
+            "[[token]]: the same sha256", [(hint_of(each.digest), each) for each in tokens]
+        ),
+        certificates=_without_duplicates(
             "[[identity]]: the same certificate_name",
             [(each.certificate_name, each.of(each.certificate_name)) for each in file.identity],
         ),
         keys=tuple(map(key_of, parse_secrets(read_secrets(file.peer.secret_file)))),
-        anonymous=None if strangers is None else strangers.of("anonymous"),
+        anonymous=None if anonymous is None else anonymous.of("anonymous"),
         admits_old_peers=not file.peer.required,
         verifier=None if verifier is None else VerifierRule(verifier.class_, verifier.options),
         secret_file=file.peer.secret_file,
@@ -173,7 +175,7 @@ def parse_verified(row: Mapping[str, Any]) -> tuple[Identity, int]:
         RulesError: the answer is invalid.
     """
     try:
-        found = structure(_CONVERTER, _with_plain_texts(row), _Vouched)
+        found = structure(_CONVERTER, _with_plain_texts(row), _VerifierAnswer)
     except FieldError as error:
         raise RulesError(str(error)) from None
     for name, value in row.items():
@@ -200,7 +202,7 @@ def _place(entry: re.Match[str]) -> str:
     return f"[[{table}]] {int(index) + 1}: "
 
 
-def _by(what: str, pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:
+def _without_duplicates(what: str, pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
         raise RulesError(f"{what} is there twice; remove one")

@@ -42,13 +42,13 @@ class PermissiveMode:
         ).labels().follow(lambda: len(self.texts()))
 
     def texts(self) -> Sequence[str]:
-        """Old ways in that are still open, each with how to close it; empty if there are none."""
+        """Describe each kind of unprotected access that is still allowed, and how to end it."""
         found = [*self._authority.leniency()]
         if self._plainness:
-            found.insert(0, f"{self._plainness} ({self._hosts()})")
+            found.insert(0, f"{self._plainness} ({self._plain_hosts_text()})")
         return found
 
-    def _hosts(self) -> str:
+    def _plain_hosts_text(self) -> str:
         hosts = () if self._plain is None else self._plain.hosts()
         if not hosts:
             return "no host connected without TLS in the last minutes"

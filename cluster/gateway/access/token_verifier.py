@@ -58,7 +58,7 @@ class Questions:
 
     @contextmanager
     def asking(self, place: str) -> Iterator[None]:
-        """Count one more token while the verifier checks it.
+        """Count one more token from the address `place` while the verifier checks it.
 
         Raises:
             Unavailable: too many tokens are waiting.
@@ -122,7 +122,7 @@ def _ask(verifier: TokenVerifier, token: str) -> tuple[Identity, int] | None:
         except RulesError as error:
             failure = VerifierFailed(f"gave an invalid answer: {str(error).replace(token, MASK)}")
     except BaseException as error:  # noqa: BLE001 - the code of others; its text may hold the token
-        places = places_of(error)[1:]
+        places = places_of(error)[1:]  # without this function
         ends = dict.fromkeys(places[-1:] + places[:1])  # the innermost is often in a library
         failure = VerifierFailed(f"raised {kind_of(error)}", ", called from ".join(ends))
     raise failure

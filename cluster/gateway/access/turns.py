@@ -34,8 +34,8 @@ PORTS: Final = ("websocket", "redis", "http")
 
 BUSY_WAIT_S: Final = 0.05
 BUSY_S: Final = 1.0
-"""Clients take a node for late after the first of these times. If one has waited that long for its
-first turn, the node tells all that it is busy, for the second."""
+"""Clients take a node for late after `BUSY_WAIT_S`. If one has waited that long for its first turn,
+the node tells all clients for `BUSY_S` that it is busy."""
 
 SAMPLED_EVERY: Final = 17
 """Requests for each sample of waiting time and client. A prime keeps step with no usual load."""
@@ -122,7 +122,10 @@ class ClientTurns:
         ).labels()
 
     async def wait(self, account: FairAccount, place: LinePlace, *, is_again: bool = False) -> None:
-        """Wait in the line for a turn; see `FairLine.enter`. This is always a checkpoint."""
+        """Wait in the line for a turn; see `FairLine.enter`. This is always a checkpoint.
+
+        One waiting task is the timekeeper: it begins each cycle, until its own turn has come.
+        """
         began = self._environment.now()
         waiter = _Waiter()
         next_start = place.next_start
@@ -154,14 +157,15 @@ class ClientTurns:
                 return
 
     def _begin_cycle(self, finished_in_s: float) -> None:
+        """Wake the next cycle's waiters. The last cycle's work took `finished_in_s` to finish."""
         now = self._environment.now()
         if self.line.longest_first_wait_s(now) > BUSY_WAIT_S:
             self._busy_until = now + BUSY_S
         called = self.line.next_cycle(finished_in_s, now)
-        has_timekeeper = all(each.state is not _State.KEEPING_TIME for each in called)
+        timekeeper_still_waits = all(each.state is not _State.KEEPING_TIME for each in called)
         for each in called:
             each.wake(_State.CALLED)
-        if not has_timekeeper:
+        if not timekeeper_still_waits:
             self._appoint_timekeeper()
 
     def _appoint_timekeeper(self) -> None:

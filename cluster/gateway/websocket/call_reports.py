@@ -31,7 +31,8 @@ class CallReports:
     def __init__(self, node: NodeContext, sums: DecisionSums) -> None:
         self._node: Final = node
         self._sums: Final = sums
-        self._left, self._until = 0, -inf
+        self._reports_left = 0
+        self._second_ends_at = -inf
         self._dropped: Final = node.registry.counter(
             "hypercache_dist_call_reports_dropped_total",
             f"Calls that clients have reported beyond {PER_SECOND_MAX} a second; traces lack them.",
@@ -46,13 +47,14 @@ class CallReports:
         """
         now = self._node.environment.now()
         self._sums.add(ctx, LEAVES_OUT, "", min(report.left_out, LEFT_OUT_MAX))
-        if now >= self._until:
-            self._left, self._until = PER_SECOND_MAX, now + 1.0
-        if not self._left:
+        if now >= self._second_ends_at:
+            self._reports_left = PER_SECOND_MAX
+            self._second_ends_at = now + 1.0
+        if not self._reports_left:
             self._dropped.value += 1
             self._sums.add(ctx, LEAVES_OUT, "", int(report.outcome != OK))
             return
-        self._left -= 1
+        self._reports_left -= 1
         sent = min(now, arrived_at)
         steps = [
             (sent - _seconds(ago_s), kind, name[:TEXT_MAX], node[:TEXT_MAX], link, _seconds(took_s))

@@ -125,7 +125,7 @@ _WITHOUT_FAILURES: Final = (ReplicaReadReply, ReplicaWriteReply, InquiryReply, R
 def weigh(message: object) -> int:
     """Estimate the bytes that a waiting message holds; small messages count as 0.
 
-    Replies note it, so that the session need not find it out again.
+    For `Replies`, this also sets `size_bytes`, so that the session need not count again.
     """
     if not isinstance(message, Replies):
         return len(message.message.changes) if isinstance(message, SendInvalidations) else 0
@@ -159,7 +159,7 @@ class UnreadReplies:
         self.is_closed = False
 
     def weigh(self, message: object) -> int:
-        """Weigh a message for the mailbox; large replies count here instead.
+        """Return a message's weight in the mailbox: 0 if it is added to `reservation` instead.
 
         Without room, refusals take the place of their large values, and the client asks for these
         again. Replies that it cannot ask for again are taken, or it is cut off if too many wait.
@@ -283,7 +283,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
                 else:
                     self._outbox.put(message.header, message.replies, ctx.now())
             case ControlRequest():
-                self._ask(ctx, message)
+                self._begin_control(ctx, message)
             case SendInvalidations():
                 notice = message if self._may_follow() else OVER
                 if self._large:  # it must not overtake a reply with an older value
@@ -298,7 +298,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             case CloseSlowClient():
                 return None if self._is_cut_off else self._cut_off(ctx)
             case WriteAndClose():
-                return self._part(ctx, message)
+                return self._write_and_close(ctx, message)
             case HangUp():
                 ctx.stop()
             case _:
@@ -334,9 +334,9 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
             self._encoded_bytes = size_bytes
             self._outbox.put(message.header, message.replies, now)
         else:
-            self._wait(message)
+            self._queue_replies(message)
 
-    def _wait(self, message: Replies) -> None:
+    def _queue_replies(self, message: Replies) -> None:
         """Queue replies until the client has taken those before them."""
         if self._flight is not None:
             self._flight.is_behind = True
@@ -398,7 +398,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
     @asynccontextmanager
     async def _room(self, size_bytes: int) -> AsyncIterator[trio.CancelScope]:
-        """Keep a reply during the block; see `net.interface.Keep`."""
+        """Wait for room for a large reply, and hold it; the scope is cancelled if others get it."""
         if self._keep is None or size_bytes <= LARGE_BYTES:
             yield trio.CancelScope()
             return
@@ -416,7 +416,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         ctx.stop()
         await self._connection.aclose(CUT_OFF, CLOSE_REFUSED)
 
-    async def _part(self, ctx: _Context, message: WriteAndClose) -> None:
+    async def _write_and_close(self, ctx: _Context, message: WriteAndClose) -> None:
         """Write every answer and then, as the very last message, that no other answers follow."""
         if self._large or self._encoded_bytes:
             await self._write_large(ctx)
@@ -434,16 +434,16 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
 
     # ------------------------------------------------------------------ control
 
-    def _ask(self, ctx: _Context, request: ControlRequest) -> None:
+    def _begin_control(self, ctx: _Context, request: ControlRequest) -> None:
         if len(self._asked) >= CONTROL_MAX:
             text = f"{CONTROL_MAX} control requests are in progress: wait for their answers"
-            refused = Refused(request.request_id, FailureCode.OVERLOADED, text, 100)
+            refused = Refused(request.request_id, FailureCode.OVERLOADED, text, retry_after_ms=100)
             self._outbox.put(_NO_HEADER, [refused], ctx.now())
             return
         self._asked[request.request_id] = None
-        ctx.start_task(self._work, ctx, request, name=f"control-{request.request_id}")
+        ctx.start_task(self._answer_control, ctx, request, name=f"control-{request.request_id}")
 
-    async def _work(self, ctx: _Context, request: ControlRequest) -> None:
+    async def _answer_control(self, ctx: _Context, request: ControlRequest) -> None:
         timeout_s = max(0.0, request.deadline - self._environment.now())
         message: ControlReply | Refused
         try:

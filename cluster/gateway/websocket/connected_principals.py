@@ -49,7 +49,7 @@ class ConnectedPrincipals:
     ) -> None:
         self._access_control: Final = access_control
         self._on_refused: Final = on_refused
-        self._part: Final = part
+        self._disconnect_client: Final = part
         self._known: Final[dict[int, tuple[Principal, Connection]]] = {}
         self._owners: Final = SessionOwners()
         self._sessions: Final[dict[int, int]] = {}
@@ -68,7 +68,7 @@ class ConnectedPrincipals:
                 self._on_refused(hello)
                 return found
             principal, seal = found
-            if hello.role == ROLE_CLIENT and not self._may_resume(principal, hello.boot, number):
+            if hello.role == ROLE_CLIENT and not self._enter_session(principal, hello.boot, number):
                 self._on_refused(hello)
                 return Reject(SESSION_TAKEN)
             self._known[number] = principal, connection
@@ -76,8 +76,8 @@ class ConnectedPrincipals:
 
         return admit
 
-    def _may_resume(self, principal: Principal, session_id: int, number: int) -> bool:
-        """Whether the principal may use this session."""
+    def _enter_session(self, principal: Principal, session_id: int, number: int) -> bool:
+        """Begin or resume a session on this connection; returns False if it is another client's."""
         if self._access_control.authority.is_open:
             return True
         who = None if principal.claim.kind is Shown.NOTHING else principal
@@ -125,10 +125,11 @@ class ConnectedPrincipals:
                     if (principal.claim.kind in _NODES) is not is_node:
                         continue
                     try:
+                        # Reading `identity` raises if the new rules no longer accept it.
                         quota = principal.identity.quota
                         self._access_control.usages.renew(principal.counts_as, quota)
                     except Unauthorized as error:
-                        if not self._part(number, str(error)):
+                        if not self._disconnect_client(number, str(error)):
                             nursery.start_soon(connection.aclose, str(error), CLOSE_REFUSED)
                         if is_node:
                             await trio.sleep(PEER_DISCONNECT_PAUSE_S)

@@ -44,9 +44,9 @@ class CutOffClients:
             ("node",),
         )
         for (peer,) in self._hosts.series:  # those of the actor's last start
-            self._show(peer)
-        self._left = 0
-        self._until = -inf
+            self._publish_gauge(peer)
+        self._records_left = 0
+        self._second_ends_at = -inf
 
     def heard(
         self,
@@ -64,7 +64,7 @@ class CutOffClients:
         for peer in sorted(peers - before):
             self._counts[host, peer] += 1
             if self._counts[host, peer] == 1:
-                self._show(peer)
+                self._publish_gauge(peer)
                 self._record(ctx, f"hears that clients cannot reach {peer} from", host, peer)
         for peer in sorted(before - peers):
             self._count_down(host, peer)
@@ -77,7 +77,7 @@ class CutOffClients:
             for peer in client.peers:
                 self._count_down(client.host, peer)
 
-    def _show(self, peer: str) -> None:
+    def _publish_gauge(self, peer: str) -> None:
         self._hosts.follow(partial(self._count_hosts, peer), peer)
 
     def _count_hosts(self, peer: str) -> int:
@@ -90,11 +90,11 @@ class CutOffClients:
             del self._counts[host, peer]
 
     def _record(self, ctx: Context[SumsDue], what: str, host: str, peer: str) -> None:
-        if ctx.now() >= self._until:
-            self._left = PER_SECOND_MAX
-            self._until = ctx.now() + 1.0
-        if self._left:
-            self._left -= 1
+        if ctx.now() >= self._second_ends_at:
+            self._records_left = PER_SECOND_MAX
+            self._second_ends_at = ctx.now() + 1.0
+        if self._records_left:
+            self._records_left -= 1
             record_decision(self._node.trace, ctx, what, [host])
         else:
             self._sums.add(ctx, FURTHER, peer, 1)

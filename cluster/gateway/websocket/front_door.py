@@ -377,13 +377,14 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
     async def _shake_hands(
         self, connection: AcceptedConnection, number: int
     ) -> tuple[Hello, Welcome, Codec]:
-        greeting = self._pending_handshakes.enter(connection.remote)
+        """Authenticate a connection and answer its `Hello`, unless newer ones need its place."""
+        pending = self._pending_handshakes.enter(connection.remote)
         admit = self._principals.admitting(connection, number)
 
         async def admitted(hello: Hello, ask: Ask) -> Seal | Reject:
             seal = await admit(hello, ask)
             if not isinstance(seal, Reject):
-                self._pending_handshakes.leave(greeting)
+                self._pending_handshakes.leave(pending)
             return seal
 
         def judged(hello: Hello) -> Welcome | Reject:
@@ -393,7 +394,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             return answer
 
         try:
-            with greeting.scope:
+            with pending.scope:
                 return await accept_handshake(
                     connection, judged, self._options.limits, admit=admitted, doubt=self._check
                 )
@@ -401,26 +402,27 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             self._metrics.silent.value += 1
             raise
         finally:
-            self._pending_handshakes.leave(greeting)
+            self._pending_handshakes.leave(pending)
         self._metrics.silent.value += 1
         raise ConnectionLost(
             f"closed {connection.remote} during the handshake: others needed its place"
         )
 
     def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
+        """Welcome or reject a client or peer. A client that is welcomed takes a place."""
         if self._local is None:
             return Reject("the node is starting: try again")
         if hello.role == ROLE_CLIENT and self._clients.is_closed:
             return Reject("the node stops: ask another one")
         reader_context = self._reader_context
         view = self._ring.view
-        wire = None if view is None else list(view.as_wire())
+        ring_on_wire = None if view is None else list(view.as_wire())
         is_alone = view is None or [each.id for each in view.everyone()] == [self._node.node_id]
         known_boot = self._boots.get(hello.id, 0)
         answer = judge(
             hello,
             self._local,
-            wire,
+            ring_on_wire,
             known_boot,
             self._options.known_boots.without_journal(
                 hello.id, hello.boot, hello.journal_end_by_boot()
@@ -430,8 +432,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             is_new=is_alone and not self._options.has_saved_ring,
         )
         if isinstance(answer, Reject):
-            later = self._other_boot(hello) if answer.known_boot else None
-            return answer if later is None else attrs.evolve(answer, namesake=later.address)
+            namesake = self._other_boot(hello) if answer.known_boot else None
+            return answer if namesake is None else attrs.evolve(answer, namesake=namesake.address)
         if hello.role == ROLE_CLIENT:
             refusal = self._client_slots.take(number, self._principals[number])
             welcome = attrs.evolve(
@@ -520,14 +522,15 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         reader_context = self._reader_context
         self._connected[number] = principal, flight, ctx.now()
         self._addresses.connected(number, hello.boot, principal.remote)
-        grown = (ctx.incarnation << CONNECTION_BITS) + number
+        # Unlike `number`, this keeps growing when the front door is restarted.
+        unique_number = (ctx.incarnation << CONNECTION_BITS) + number
         reader = ClientReader(
             ctx,
             reader_context,
             connection,
             codec,
             hello.boot,
-            grown,
+            unique_number,
             session,
             self._metrics.clients,
             principal,
@@ -539,14 +542,15 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             yield session, reader
         finally:
             del self._connected[number]
-            self._addresses.left(number, has_asked=reader.heard_at > -math.inf)
-            reader_context.cut_off.left(grown)
+            has_asked = reader.heard_at > -math.inf
+            self._addresses.left(number, has_asked=has_asked)
+            reader_context.cut_off.left(unique_number)
             unread.close()
             self._clients.connection_ended(number)
             session.tell_control(HangUp())
             # A client that finds its session in use leaves at once. That must not end the session.
-            if reader.heard_at > -math.inf:
-                tell_gone(self._node.refs.replicator, hello.boot, grown)
+            if has_asked:
+                tell_gone(self._node.refs.replicator, hello.boot, unique_number)
 
     def _connected_clients(self, now: float) -> list[ConnectedClient]:
         return [
@@ -555,7 +559,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         ]
 
     def _keep(self, number: int) -> Keep:
-        """Limits what the node keeps for a client and for others together."""
+        """Return the function by which this client waits for room in the budget for clients."""
         return partial(self._options.access_control.kept.keeping, self._principals[number].tenant)
 
     async def _disconnect_clients(self, reply: Reply[None], idle: bool) -> None:
@@ -566,7 +570,11 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
     def _peer(
         self, connection: Connection, codec: Codec, hello: Hello, number: int
     ) -> Iterator[PeerReader]:
-        """Provide the reader of a peer while its connection is served."""
+        """Provide the reader of a peer while its connection is served.
+
+        First tell the other actors of the peer's boot, cluster ids and connection, and end the
+        connections of its older boots. At the end, report it down unless it is still connected.
+        """
         reader_context = self._reader_context
         self._note_boot(hello.id, hello.boot)
         cluster_ids = merged(reader_context.cluster_ids, (*hello.roots, hello.boot))

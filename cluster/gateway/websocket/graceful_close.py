@@ -104,7 +104,7 @@ class GracefulClose:
         """
         reason = last_words = reader.invalid_reason or self._reason or ""
         if reader.invalid_reason and not (await reader.wait_answered(ANSWERED_MAX_S) and is_exact):
-            last_words = ""
+            last_words = ""  # they would claim that all unanswered requests were never read
         async with move_on_after_running(CLOSE_MAX_S):
             with suppress(AskError):  # it was cut off already
                 await session.ask(WriteAndClose(last_words), timeout_s=math.inf)

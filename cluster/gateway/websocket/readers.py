@@ -118,7 +118,7 @@ BUGGIFY_REFUSE_RATE: Final = 0.03
 _REQUESTS: Final = frozenset(
     (*get_args(ClientRequest), *get_args(AboutRequests), *get_args(DirectRequest))
 )
-_REPLICA: Final = frozenset(get_args(PeerMessage))
+_FOR_REPLICATOR: Final = frozenset(get_args(PeerMessage))
 
 
 @attrs.define
@@ -245,7 +245,7 @@ class ClientReader:
         self._ctx: Final = ctx
         self._number: Final = number
         self._session: Final = session
-        self._ring_told = 0
+        self._sent_ring_digest = 0
         self._queued_work = 0
         """The work of its batches that wait for the replicator."""
         self.refused_at = -math.inf
@@ -311,6 +311,7 @@ class ClientReader:
                 self._shed(turn.overdue, turn.arrived_at)
 
     def _shed(self, overdue: list[Any], arrived_at: float) -> None:
+        """Refuse requests that have waited too long, and tell the client when to retry."""
         self._turns.note_refused(PORT, self._principal, len(overdue), arrived_at)
         # A retry after a shorter pause would meet the same line, with less time left.
         waited_ms = round(1000 * (self._context.node.environment.now() - arrived_at))
@@ -318,7 +319,7 @@ class ClientReader:
         self._refuse(overdue, FailureCode.OVERLOADED, str(self._turns.refusal()), pause_ms)
 
     def _open_frame(self, turn: _Turn) -> None:
-        """Decode the oldest frame, and dispatch its messages that are no requests."""
+        """Decode the oldest frame. Its requests join the batch, or wait in `_open` for a turn."""
         arrived_at, data = self._arrived.take()
         self._traffic.frames_in.value += 1
         self._traffic.bytes_in.value += len(data)
@@ -400,7 +401,10 @@ class ClientReader:
         self._ticket = ticket
 
     def _sort(self, frame: Frame, arrived_at: float) -> list[Any]:
-        """Dispatch messages for other actors; returns those for the replicator."""
+        """Dispatch messages for other actors; returns the permitted requests for the replicator.
+
+        This also refuses the forbidden ones, and sends the ring to a client that has another.
+        """
         requests = frame.messages
         if not _REQUESTS.issuperset(map(type, requests)):
             for message in requests:
@@ -408,9 +412,9 @@ class ClientReader:
                     self._dispatch(message, arrived_at)
             requests = [each for each in requests if type(each) in _REQUESTS]
         view, digest = self._context.ring.view, frame.header.digest
-        if view is not None and view.digest not in (digest, self._ring_told):
+        if view is not None and view.digest not in (digest, self._sent_ring_digest):
             # The client has another ring or none: send it each ring of this node once.
-            self._ring_told = view.digest
+            self._sent_ring_digest = view.digest
             state = RingState(list(view.as_wire()), roots=self._context.cluster_ids_told)
             self._tell_session(SendRing(self._context.ring.header, state))
         return requests if self._principal.identity.is_free else self._permitted(requests)
@@ -420,7 +424,7 @@ class ClientReader:
         if isinstance(message, ControlRequest):
             self._tell_session(message)
         elif isinstance(message, RingRequest):
-            self._ring_told = 0
+            self._sent_ring_digest = 0  # so that `_sort` may send the same ring again
             self._context.cut_off.heard(
                 self._ctx, self._number, self._principal.remote, message.unreached,
                 self._context.peers.up,
@@ -462,7 +466,11 @@ class ClientReader:
         return permitted
 
     def _submit(self, turn: _Turn) -> None:
-        """Send the batch of a turn, if any, to the replicator; refuse it if that is full."""
+        """Send the batch of a turn, if any, to the replicator.
+
+        It is refused if the node drains or the replicator is full. Reading then pauses while too
+        much of this client is pending.
+        """
         arrived = turn.batch
         if arrived is None:
             return
@@ -476,14 +484,14 @@ class ClientReader:
             text = f"{context.node.node_id} is about to stop: ask another node"
             self._refuse(messages, FailureCode.DRAINING, text, 0)
             return
-        answered = len(messages)
+        replies_due = len(messages)
         for each in messages:
             if isinstance(each, UNANSWERED):
-                answered -= 1
+                replies_due -= 1
         flight = self._flight
         samples = context.samples
         environment = context.node.environment
-        flight.begin(answered, arrived.size_bytes)
+        flight.begin(replies_due, arrived.size_bytes)
         batch = ClientBatch(
             self._session_id,
             self._session,
@@ -495,15 +503,15 @@ class ClientReader:
             partial(self._on_taken, turn.work),
         )
         samples.wait -= 1
-        refuses = environment.is_buggified and environment.buggify(
+        feigns_overload = environment.is_buggified and environment.buggify(
             "door_refuses_clients", BUGGIFY_REFUSE_RATE
         )
-        if (hops := context.node.trace.hops) and not refuses:
+        if (hops := context.node.trace.hops) and not feigns_overload:
             began_at = turn.waited_until or turn.arrived_at
             waited_s = began_at - turn.arrived_at
             read_from_client(hops, self._session_id, messages, waited_s, now - began_at)
-        if refuses or not context.replicator.tell(batch):
-            flight.answered(answered)
+        if feigns_overload or not context.replicator.tell(batch):
+            flight.answered(replies_due)
             text = f"{context.node.node_id} is overloaded: try again later"
             self._refuse(messages, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         else:
@@ -630,7 +638,7 @@ class PeerReader:
     async def _gather(self, frame: Frame, size_bytes: int) -> None:
         """Add a frame to the batch. Its messages for other actors leave after earlier frames."""
         header = frame.header
-        is_mixed = not _REPLICA.issuperset(map(type, frame.messages))
+        is_mixed = not _FOR_REPLICATOR.issuperset(map(type, frame.messages))
         if self._batch is not None and (is_mixed or not self._batch.accepts(header)):
             await self._submit_batch()
         if header.clock:
@@ -675,12 +683,12 @@ class PeerReader:
         """Send messages to the replicator, or refuse them if it is full."""
         batch = PeerBatch(self._sender, self._boot, header, messages, size_bytes)
         environment = self._context.node.environment
-        refuses = environment.is_buggified and environment.buggify(
+        feigns_overload = environment.is_buggified and environment.buggify(
             "door_refuses_peers", BUGGIFY_REFUSE_RATE
         )
-        if self._trace.hops and not refuses:
+        if self._trace.hops and not feigns_overload:
             self._trace_reading(messages)
-        if refuses or not self._context.replicator.tell(batch):
+        if feigns_overload or not self._context.replicator.tell(batch):
             self._refuse(messages)
 
     def _trace_reading(self, messages: Sequence[ToPeer]) -> None:

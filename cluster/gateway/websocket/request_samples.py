@@ -52,19 +52,19 @@ class RequestSamples:
             if isinstance(request, (*UNANSWERED, Inquiry)):
                 continue
             kind = type(request)
-            owners = 1
+            owners_asked = 1
             if kind in _DIRECT:
                 is_direct = True
-                owners = replicas
+                owners_asked = replicas
             if isinstance(request, DirectRead):
-                owners = 1 if request.is_at_one else quorum(replicas)
-            self.keys.note(request.keys, now, owners, is_write=kind not in _READS)
+                owners_asked = 1 if request.is_at_one else quorum(replicas)
+            self.keys.note(request.keys, now, owners_asked, is_write=kind not in _READS)
         if not is_direct:
             return
-        then = batch.on_taken
+        earlier_callback = batch.on_taken
 
         def on_taken() -> None:
-            then()
+            earlier_callback()
             self._seconds.observe(self._now() - began)
 
         batch.on_taken = on_taken

@@ -94,13 +94,14 @@ class SessionOwners:
 
 
 def _has_secret(owner: Principal | None, who: Principal | None) -> bool:
-    """Whether it is the same client, by its secret. Other clients have to match the owner."""
+    """Whether `who` has the owner's session secret, and so is the same client."""
     if owner is None or who is None or not owner.session_secret:
         return False
     return is_same(owner.session_secret, who.session_secret)
 
 
 def _may_resume(owner: Principal | None, who: Principal | None) -> bool:
+    """Whether `who` may take over the session of `owner` without its secret; see the module."""
     if owner is None or owner is who:
         return True
     try:
