@@ -61,16 +61,16 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
         keys: whether to list the keys.
 
     Raises:
-        CoreError: it is none, or of a later format.
+        CoreError: the file is no segment, or of a later format.
     """
     frames = 0
     states = 0
     end = 0
-    flush = list[Portion]()
+    flush_portions = list[Portion]()
     for found in frames_in(segment):
         if isinstance(found, Damage):
-            yield from _listed("not used", flush)
-            flush = []
+            yield from _listed("not used", flush_portions)
+            flush_portions = []
             yield f"damaged from byte {found.at} on"
             continue
         end = found.end
@@ -84,12 +84,12 @@ def described(segment: Stored, *, keys: bool) -> Iterator[str]:
             moment, portion = _states(found.content, found.end)
             states += len(portion.keys)
             if keys:
-                flush.append(portion)
+                flush_portions.append(portion)
             if not moment.goes_on:
-                yield from _listed(str(max(moment.wall_ms, moment.began_ms)), flush)
-                flush = []
+                yield from _listed(str(max(moment.wall_ms, moment.began_ms)), flush_portions)
+                flush_portions = []
         frames += 1
-    yield from _listed("not used", flush)
+    yield from _listed("not used", flush_portions)
     rest = len(segment) - end
     yield f"{frames} frames, {states} states of keys, {rest} unreadable bytes at the end"
 
@@ -128,7 +128,7 @@ def _states(content: bytes, end: int) -> tuple[Moment, Portion]:
 
 
 def _listed(when: str, flush: Iterable[Portion]) -> Iterator[str]:
-    """Yield the states of a flush, with the time at its end; a flush without an end is not used."""
+    """Yield a line for each state in a flush. `when` begins it: a time, or "not used"."""
     for portion in flush:
         for partition in portion.dropped:
             yield f"{when} partition {partition} begins anew"
@@ -137,7 +137,7 @@ def _listed(when: str, flush: Iterable[Portion]) -> Iterator[str]:
 
 
 def _name(key: bytes) -> str:
-    """Return a key in quotes: as text if it is any."""
+    """Return a key in quotes: as text if it is UTF-8, else as bytes."""
     try:
         return repr(key.decode())
     except UnicodeDecodeError:

@@ -21,7 +21,7 @@ def messages_in(frame: bytes) -> list[Any]:
     """Decode a frame for an observer; empty if it is damaged, or of another protocol."""
     try:
         frame = decompressed(frame)
-        return _CODECS[codec_of(frame)].decode(frame, 0.0).messages
+        return _CODECS[codec_of(frame)].decode(frame, 0.0).messages  # any time will do
     except ProtocolError:
         return []
 
@@ -29,7 +29,7 @@ def messages_in(frame: bytes) -> list[Any]:
 def mark(trace: TraceLog, hit: FrameHit) -> None:
     """Add a record for each message of the frame, caused by its round or request."""
     hello = next(iter(messages_in(hit.greeting)), None)
-    for message in messages_in(hit.frame) or [hit.frame]:
+    for message in messages_in(hit.frame) or [hit.frame]:  # an unreadable frame gets one record
         cause = getattr(message, "request_id", getattr(message, "round_id", None))
         if cause is not None and isinstance(hello, Hello) and hello.role == ROLE_CLIENT:
             cause = chain_of(hello.boot, cause)

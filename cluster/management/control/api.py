@@ -92,7 +92,7 @@ LATE_S: Final = 1.0
 """How long after its timeout `control` may report why a topic has failed."""
 
 
-def _trouble(disk: Mapping[str, Any], interval_s: float) -> str:
+def _disk_trouble(disk: Mapping[str, Any], interval_s: float) -> str:
     """Why a disk lacks changes that it should have by now; empty if it keeps up."""
     is_slow = disk["behind_s"] > interval_s + BEHIND_S
     return str(disk["failure"] or ("its disk is too slow" if is_slow else ""))
@@ -201,27 +201,32 @@ class ControlAccess:
     async def readiness(self, timeout_s: float, *, needs_quorum: bool = False) -> str:
         """Why this node cannot serve requests; empty if it can. See also `is_cut_off`."""
         ring = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
-        voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
-        silent = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
-        reason = self._reason(ring, voting, silent)
+        recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
+        unreachable = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
+        reason = self._why_not_ready(ring, recovery, unreachable)
         if reason or not needs_quorum:
             return reason
         assert ring.view is not None, "a node without a ring has a reason"
         total = ring.view.virtual_nodes
-        if is_cut_off(voting.without_quorum, total):
-            return f"this node reaches no quorum for {voting.without_quorum} of {total} partitions"
+        if is_cut_off(recovery.without_quorum, total):
+            return (
+                f"this node reaches no quorum for {recovery.without_quorum} of {total} partitions"
+            )
         return ""
 
     async def learn(self, timeout_s: float) -> bool:
-        """Update the known ids by address for faults; returns whether this node has a ring."""
+        """Refresh the node ids that fault rules use; returns whether this node has a ring."""
         members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
         if self._faults is not None:
             self._faults.names.clear()
             self._faults.names.update({each.address: each.id for each in members})
         return (await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)).view is not None
 
-    def _reason(
-        self, ring: RingStatus, voting: RecoveryStatus, silent: tuple[UnreachableAddress, ...]
+    def _why_not_ready(
+        self,
+        ring: RingStatus,
+        recovery: RecoveryStatus,
+        unreachable: tuple[UnreachableAddress, ...],
     ) -> str:
         if self.events.over:
             return "this node is stopping and takes no new requests"
@@ -231,17 +236,17 @@ class ControlAccess:
             )
             found = [f"no ring yet: {ring.known} members known, {wants}"]
             found += [ring.conflict, ring.obstacle]
-            found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+            found += [f"no connection to {each.address}: {each.reason}" for each in unreachable]
             return "; ".join(filter(None, found))
         if ring.conflict and ring.yields:
             advice = "start this node again with --seed of the other one"
             return f"the ring is in conflict: {ring.conflict}; {advice}"
         if self._node.node_id in ring.view.void:
             return "its replicas are void after a long absence: it pulls them again from the others"
-        if voting.recovering:
-            found = [f"recovering {voting.recovering} of {voting.owned} partitions"]
+        if recovery.recovering:
+            found = [f"recovering {recovery.recovering} of {recovery.owned} partitions"]
             if not ring.confirmed:  # most members have restarted, so that each of them is needed
-                found += [f"no connection to {each.address}: {each.reason}" for each in silent]
+                found += [f"no connection to {each.address}: {each.reason}" for each in unreachable]
             return "; ".join(found)
         return ""
 
@@ -391,7 +396,7 @@ class ControlApi(ControlAccess):
         recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
         silent = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
         own = next((each for each in members if each.id == self._node.node_id), None)
-        reason = self._reason(ring, recovery, silent)
+        reason = self._why_not_ready(ring, recovery, silent)
         unsafe_reasons = await self._unsafe_reason(ring, members, recovery, timeout_s)
         markers = statistics["records_tombstones"] + statistics["records_gone"]
         return {
@@ -443,8 +448,8 @@ class ControlApi(ControlAccess):
     async def _members(self, _: Arguments, timeout_s: float) -> Any:
         """All members that this node knows, as it sees them."""
         members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
-        voting = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
-        recovering = voting.peers | {self._node.node_id: voting.recovering}
+        recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
+        recovering = recovery.peers | {self._node.node_id: recovery.recovering}
         return members_body(
             tuple(attrs.evolve(each, recovering=recovering.get(each.id, 0)) for each in members)
         )
@@ -461,7 +466,7 @@ class ControlApi(ControlAccess):
     async def _configuration(self, given: Arguments, _timeout_s: float) -> Any:
         """Every option of this node, with the unit in its name; `described`: as rows for people."""
         values = self._config.as_json()
-        if not given.whole("described", 0, 0, 1):
+        if not given.whole("described", default=0, low=0, high=1):
             return values
         rows = [
             {
@@ -520,7 +525,7 @@ class ControlApi(ControlAccess):
 
     async def _events(self, given: Arguments, _timeout_s: float) -> Any:
         """The remembered events with a number above `after`, and the last number."""
-        after = given.whole("after", 0, 0, EVENT_NUMBER_MAX)
+        after = given.whole("after", default=0, low=0, high=EVENT_NUMBER_MAX)
         return {
             "events": [event_body(each) for each in self.events.after(after)],
             "last": self.events.last,
@@ -537,11 +542,11 @@ class ControlApi(ControlAccess):
         return await ask(self._node.refs.hint_queue, GetHints(), timeout_s)
 
     async def _unsafe_reason(
-        self, ring: RingStatus, members: Members, voting: RecoveryStatus, timeout_s: float
+        self, ring: RingStatus, members: Members, recovery: RecoveryStatus, timeout_s: float
     ) -> list[str]:
         """Why stopping this node now would make data unavailable or lose it; empty if it would not.
 
-        `voting` has to be newer than `members`. Otherwise a peer that has just restarted would look
+        `recovery` has to be newer than `members`. Else a peer that has just restarted would look
         as if it had complete replicas.
         """
         hints = await self._held_hints(timeout_s)
@@ -550,11 +555,11 @@ class ControlApi(ControlAccess):
             self._node.node_id,
             ring.view,
             {each.id for each in members if each.state == STATE_ALIVE},
-            {peer for peer, partitions in voting.peers.items() if partitions},
+            {peer for peer, partitions in recovery.peers.items() if partitions},
             hints.targets,
-            without_room=voting.without_room,
+            without_room=recovery.without_room,
             has_disk=disk is not None,
-            disk_failure="" if disk is None else _trouble(disk, self._config.fsync_interval_s),
+            disk_failure="" if disk is None else _disk_trouble(disk, self._config.fsync_interval_s),
         )
 
     def _role(self, ring: RingStatus) -> str:

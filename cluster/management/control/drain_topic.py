@@ -60,14 +60,14 @@ class DrainTopic:
         is_forced = given.flag("force")
         async with self._turn:
             if not self.ending:
-                is_done = False
+                may_end = False
                 self.ending = True
                 try:
                     if not is_forced:
                         await self._refuse_if_missed(timeout_s)
-                    is_done = True
+                    may_end = True
                 finally:  # the request may have been cancelled
-                    self.ending = is_done
+                    self.ending = may_end
                 self._end()
         return {"node": self._node.node_id, "ending": True}
 

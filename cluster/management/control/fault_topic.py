@@ -142,19 +142,19 @@ class FaultsTopic:
         needed = ("id", "kind", "sources", "targets", *fields)
         given.allow("action", *needed, "text")
         given.need(*(each for each in needed if each not in OPTIONAL))
-        self._new_id(given)
+        self._check_new_id(given)
         sources = await self._hosts(given, "sources", timeout_s)
         rule = self._rule(given, sources, await self._hosts(given, "targets", timeout_s))
-        number = self._new_id(given)  # another request may have taken it meanwhile
-        rule.tally.text = (given.text("text") or f"{kind} ({number})")[:TEXT_CHARS_MAX]
+        fault_id = self._check_new_id(given)  # another request may have taken it meanwhile
+        rule.tally.text = (given.text("text") or f"{kind} ({fault_id})")[:TEXT_CHARS_MAX]
         try:
-            self._by_id[number] = self._faults.table.add(rule)
+            self._by_id[fault_id] = self._faults.table.add(rule)
         except ValueError as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
-        self._tallies[number] = rule.tally
-        if len(self._tallies) > RULES_MAX:
+        self._tallies[fault_id] = rule.tally
+        if len(self._tallies) > RULES_MAX:  # forget the oldest fault that has ended
             del self._tallies[next(each for each in self._tallies if each not in self._by_id)]
-        return {"id": number}
+        return {"id": fault_id}
 
     def _rule(
         self, given: Arguments, sources: frozenset[str], targets: frozenset[str]
@@ -164,12 +164,14 @@ class FaultsTopic:
                 kind=given.text("kind"),  # type: ignore[arg-type]  # checked by the caller
                 sources=sources,
                 targets=targets,
-                rate=given.number("rate", 1.0, 0.0, 1.0),
-                low_s=given.number("low_ms", 0.0, 0.0, DELAY_MS_MAX) / 1000,
-                high_s=given.number("high_ms", 0.0, 0.0, DELAY_MS_MAX) / 1000,
+                rate=given.number("rate", default=1.0, low=0.0, high=1.0),
+                low_s=given.number("low_ms", default=0.0, low=0.0, high=DELAY_MS_MAX) / 1000,
+                high_s=given.number("high_ms", default=0.0, low=0.0, high=DELAY_MS_MAX) / 1000,
                 distribution=given.text("distribution") or "uniform",  # type: ignore[arg-type]  # checked by the rule
-                window_s=given.number("window_ms", 0.0, 0.0, DELAY_MS_MAX) / 1000,
-                bytes_per_second=given.whole("bytes_per_second", 0, 1, BYTES_PER_SECOND_MAX)
+                window_s=given.number("window_ms", default=0.0, low=0.0, high=DELAY_MS_MAX) / 1000,
+                bytes_per_second=given.whole(
+                    "bytes_per_second", default=0, low=1, high=BYTES_PER_SECOND_MAX
+                )
                 if given.has("bytes_per_second")
                 else 0,
                 message=given.text("message") or None,
@@ -177,13 +179,13 @@ class FaultsTopic:
         except ValueError as error:
             raise InvalidValue(f"{given.topic}: {error}") from None
 
-    def _new_id(self, given: Arguments) -> str:
-        number = given.text("id")
-        if not 1 <= len(number) <= ID_CHARS_MAX:
+    def _check_new_id(self, given: Arguments) -> str:
+        fault_id = given.text("id")
+        if not 1 <= len(fault_id) <= ID_CHARS_MAX:
             raise InvalidValue(f"{given.topic}: id is text of 1 to {ID_CHARS_MAX} chars")
-        if number in self._by_id:
-            raise InvalidValue(f"{given.topic}: the id {number!r} is that of a fault in force")
-        return number
+        if fault_id in self._by_id:
+            raise InvalidValue(f"{given.topic}: the id {fault_id!r} is that of a fault in force")
+        return fault_id
 
     async def _hosts(self, given: Arguments, name: str, timeout_s: float) -> frozenset[str]:
         hosts = [each.strip() for each in given.text(name).split(",")]
@@ -221,9 +223,9 @@ class FaultsTopic:
     async def _list(self, _given: Arguments, _: float) -> Any:
         """All active faults, and how many frames they have affected since the start."""
         return {
-            "faults": [fields_of(number, each.rule) for number, each in self._by_id.items()],
+            "faults": [fields_of(fault_id, each.rule) for fault_id, each in self._by_id.items()],
             "counters": dict(self._faults.table.counters),
-            "frames": {number: each.frames for number, each in self._tallies.items()},
+            "frames": {fault_id: each.frames for fault_id, each in self._tallies.items()},
             "skew_ms": self._faults.clock.skew_ms,
             "lag_ms": self._lag_ms,
             "frozen": list(self._frozen),
@@ -234,12 +236,14 @@ class FaultsTopic:
 
     async def _skew(self, given: Arguments, _: float) -> Any:
         """Set the wall clock `ms` ahead; negative values set it behind, 0 sets it right again."""
-        self._faults.clock.skew_ms = given.whole("ms", 0, -SKEW_MS_MAX, SKEW_MS_MAX)
+        self._faults.clock.skew_ms = given.whole(
+            "ms", default=0, low=-SKEW_MS_MAX, high=SKEW_MS_MAX
+        )
         return {"skew_ms": self._faults.clock.skew_ms}
 
     async def _lag(self, given: Arguments, _: float) -> Any:
         """Block the event loop for `ms` at a time, again and again; 0 ends that."""
-        self._lag_ms = given.whole("ms", 0, 0, LAG_MS_MAX)
+        self._lag_ms = given.whole("ms", default=0, low=0, high=LAG_MS_MAX)
         self._system.ref(LAG_INJECTOR).tell_control(Lag(self._lag_ms / 1000))
         return {"lag_ms": self._lag_ms}
 
@@ -268,6 +272,7 @@ class FaultsTopic:
         return {"released": path}
 
     def _on_actor(self, given: Arguments, fault: Callable[[str], None]) -> str:
+        """Apply a fault to the actor that the request names; returns its path."""
         try:
             path = self._system.ref(given.text("actor")).path
             if path == f"/{self._me}/control":

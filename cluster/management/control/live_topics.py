@@ -79,7 +79,7 @@ class LiveTopics:
         only the metrics that `cluster.management.diagnosis` needs. `history` has the samples after
         `after`.
         """
-        after = given.whole("after", 0, 0, NUMBER_MAX)
+        after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
         body = {
             topic: await self._answer(topic, {}, timeout_s)
             for topic in REPORTED
@@ -200,7 +200,7 @@ class LargestKeys:
         ordered: reads the ordered databases, which are searched last.
 
     Attributes:
-        gaps: why keys of these may be missing.
+        gaps: the errors for which keys of ordered databases may be missing.
     """
 
     def __init__(self, node: NodeContext, partitions: int, ordered: OrderedTopics) -> None:
@@ -211,8 +211,9 @@ class LargestKeys:
         self._began = -math.inf
         self._found: list[tuple[int, bytes]] = []
         self._partition: int | None = 0
+        """The next partition to search; None after the last."""
         self._cursors: dict[int, bytes] | None = None
-        """Where the search continues that has found these."""
+        """Where the search continues in each unfinished ordered database; None before it begins."""
         self._searching: Final = trio.Lock()
 
     async def find(self, timeout_s: float) -> list[tuple[int, bytes]]:
@@ -256,6 +257,7 @@ class LargestKeys:
             return self._found
 
     async def _search_ordered(self, timeout_s: float) -> None:
+        """Take one step: list the databases at first, later search a page of the next one."""
         if self._cursors is None:
             reported = await reported_by(self._node, timeout_s)
             self._cursors = {each.database: b"" for each in reported}
@@ -276,6 +278,6 @@ def _limit(given: Arguments) -> int:
 
 
 def _sees(given: Arguments) -> Callable[[bytes], bool]:
-    """Whether the identity that asks may see a key, and it is a key of clients."""
+    """Return a test of whether a key belongs to clients, and the asker may see it."""
     prefixes = given.asker.key_prefixes or b""
     return lambda key: key.startswith(prefixes) and not key.startswith(INNER_PREFIXES)

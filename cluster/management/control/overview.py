@@ -132,7 +132,7 @@ class Overview:
             if each.body is not None and each.body.get("history") is not None:
                 changed |= self._watched[each.member.id].learn(each.body["history"])
         ring = await self._answer("ring", {}, timeout_s)
-        ordered = await self._ordered(_part(reports, "status"))
+        ordered = await self._ordered(_answers_to(reports, "status"))
         partitions = None
         if ring["digest"] and may_share_hosts(reports):
             partitions = await self._answer("partitions", {}, timeout_s)
@@ -188,7 +188,7 @@ class Overview:
     async def _ask(
         self, row: Mapping[str, Any], answers: dict[str, Answer], timeout_s: float
     ) -> None:
-        """Ask a member for its report."""
+        """Ask a member for its report, and put that or the reason for its lack into `answers`."""
         node_id = row["id"]
         environment = self._node.environment
         member = SurveyedMember(node_id, row["address"], row["role"] == "owner", row["state"])
@@ -277,7 +277,8 @@ def _load_fields(samples: Sequence[Sample]) -> dict[str, float | None]:
     }
 
 
-def _part(reports: Sequence[Answer], topic: str) -> list[Answer]:
+def _answers_to(reports: Sequence[Answer], topic: str) -> list[Answer]:
+    """Take the answer to one topic out of each report; silent members are left out."""
     return [attrs.evolve(each, body=each.body[topic]) for each in reports if each.body is not None]
 
 
@@ -292,7 +293,7 @@ def findings_of(
         each if each.body is None else attrs.evolve(each, body=each.body["status"])
         for each in reports
     ]
-    members, rings, stats = (_part(reports, topic) for topic in ("members", "ring", "stats"))
+    members, rings, stats = (_answers_to(reports, topic) for topic in ("members", "ring", "stats"))
     found = diagnose(Survey((), statuses, members, rings, stats, ordered, samples, partitions))
     return [
         {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}

@@ -112,13 +112,13 @@ class RecordTopics:
 
     async def _evictions(self, given: Arguments, timeout_s: float) -> Any:
         """Recent evictions at this node, with numbers above `after`."""
-        after = given.whole("after", 0, 0, NUMBER_MAX)
+        after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
         page = await self._ask(GetEvictions(after), timeout_s)
-        seen = given.asker.key_prefixes
+        permitted_prefixes = given.asker.key_prefixes
         rows = [
             {"key": text_or_b64(each.key), "stamp": stamp_text(each.stamp), "age_s": each.age_s}
             for each in page.evictions
-            if not seen or each.key.startswith(seen)
+            if not permitted_prefixes or each.key.startswith(permitted_prefixes)
         ]
         return {"evictions": rows, "last": page.last}
 
@@ -135,7 +135,8 @@ class RecordTopics:
         keys = list[bytes]()
         pages = list[RecordPage]()
         deadline = trio.current_time() + SEARCH_SHARE * timeout_s
-        for _ in range(KEYS_ASKS_MAX if prefixes else 0):
+        asks_max = KEYS_ASKS_MAX if prefixes else 0  # without a prefix, the asker may see no key
+        for _ in range(asks_max):
             room = limit - len(keys)
             # Few keys may match a glob, so its slices are as large as possible.
             size = SLICE_KEYS if match else room
@@ -160,7 +161,7 @@ class RecordTopics:
 
     async def _key_counts(self, given: Arguments, timeout_s: float) -> Any:
         """Number and digest of this node's own keys in each of some partitions."""
-        partition = given.whole("partition", 0, 0, self._partitions - 1)
+        partition = given.whole("partition", default=0, low=0, high=self._partitions - 1)
         selection = KeySelection(given.raw("prefix"), given.flag("first_database"))
         pages = list[CountedKeys]()
         while partition < self._partitions and len(pages) < COUNT_ASKS_MAX:
@@ -192,7 +193,7 @@ class RecordTopics:
             roots = await self._ask(GetDigests(), timeout_s)
             return {"roots": [digest_text(each) for each in roots]}
         last = self._partitions - 1
-        partition = given.whole("partition", 0, 0, last)
+        partition = given.whole("partition", default=0, low=0, high=last)
         leaves = await self._ask(GetDigests(partition), timeout_s)
         return {"partition": partition, "leaves": [digest_text(each) for each in leaves]}
 

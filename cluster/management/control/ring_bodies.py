@@ -11,7 +11,7 @@ from cluster.core.ring.plan import NodeLoad, RingPlan, change_text
 from cluster.core.ring.ring import RingView
 from cluster.services.messages.ring_keeper import RingStatus
 
-_load: Final = make_dict_unstructure_fn(
+_load_body: Final = make_dict_unstructure_fn(
     NodeLoad,
     Converter(),
     node=override(rename="id"),
@@ -58,11 +58,11 @@ def partitions_body(status: RingStatus) -> dict[str, Any]:
     if view is None:
         return {**body, "members": [], "owners": [], "target": None}
     zones = {each.id: each.zone for each in (*view.members, *view.target)}
-    positions = {name: at for at, name in enumerate(zones)}
-    places = {owner: positions[name] for owner, name in _names(view).items()}
+    position_by_id = {name: at for at, name in enumerate(zones)}
+    position_by_owner = {owner: position_by_id[name] for owner, name in _names(view).items()}
 
     def numbered(table: Table) -> list[list[int]]:
-        rows = {row: [places[name] for name in row] for row in dict.fromkeys(table.rows)}
+        rows = {row: [position_by_owner[name] for name in row] for row in dict.fromkeys(table.rows)}
         return [rows[row] for row in table.rows]
 
     return {
@@ -123,7 +123,7 @@ def plan_body(plan: RingPlan, *, committed: bool) -> dict[str, Any]:
         "bytes": plan.moved_bytes,
         "lost_partitions": plan.lost_partitions,
         "costs": list(plan.costs),
-        "nodes": list(map(_load, plan.loads)),
+        "nodes": list(map(_load_body, plan.loads)),
         "committed": committed,
     }
 

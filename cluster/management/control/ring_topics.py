@@ -59,7 +59,7 @@ class RingTopics:
 
     async def _plan(self, given: Arguments, timeout_s: float) -> Any:
         """The effects of a change: replicas that move, and the load of each node."""
-        view, waits_for = await self._known(timeout_s)
+        view, waits_for = await self._current_ring(timeout_s)
         made = await self._planned(view, waits_for, given, timeout_s)
         return plan_body(made, committed=False)
 
@@ -70,7 +70,7 @@ class RingTopics:
             Unavailable: it cannot begin now; the message says what to wait for, or to do.
             InvalidValue: the change itself is refused.
         """
-        view, waits_for = await self._known(timeout_s)
+        view, waits_for = await self._current_ring(timeout_s)
         if view.member(self._node.node_id) is None:
             return await self._forward(view, given, timeout_s)
         made = await self._planned(view, waits_for, given, timeout_s)
@@ -85,7 +85,7 @@ class RingTopics:
 
     async def _cancel(self, given: Arguments, timeout_s: float) -> Any:
         """Cancel the ring change under way: all owners stay as they were."""
-        view, _ = await self._known(timeout_s)
+        view, _ = await self._current_ring(timeout_s)
         if not view.is_changing:
             raise InvalidValue("cancel: there is no ring change")
         if view.member(self._node.node_id) is None:
@@ -93,7 +93,7 @@ class RingTopics:
         answer = await ask(self._node.refs.ring_keeper, CancelChange(), timeout_s)
         return {"epoch": _check(answer).epoch, "cancelled": True}
 
-    async def _known(self, timeout_s: float) -> tuple[RingView, Sequence[str]]:
+    async def _current_ring(self, timeout_s: float) -> tuple[RingView, Sequence[str]]:
         """The current ring, and the nodes that its change waits for, if there is one."""
         status = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
         if status.view is None:
@@ -110,7 +110,9 @@ class RingTopics:
             InvalidValue: it is invalid, or has costs that the request did not accept.
         """
         try:
-            check_ready(view, given.whole("epoch", 0, 0, EPOCH_MAX) or None, waits_for)
+            check_ready(
+                view, given.whole("epoch", default=0, low=0, high=EPOCH_MAX) or None, waits_for
+            )
             wish = ChangeRequest(
                 join=given.names("join"),
                 leave=given.names("leave"),

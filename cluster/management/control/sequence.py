@@ -48,14 +48,18 @@ TRACE_RECORDS_MAX: Final = 2000
 
 
 def trace_body(trace: TraceLog, given: Arguments) -> dict[str, Any]:
-    """Return the answer to the topic `trace`."""
+    """Return the answer to the topic `trace`: the records of one request, without its keys.
+
+    `holds` are the times in which this node did no work. `answers` are the arrivals of the answers
+    to its rounds, which belong to no chain.
+    """
     ids = given.ids("chain")
     source = memory_as_source(trace, ids)
     calls = records_of(source, ids)
     chain = next((each for each in ids if calls[each].entries), ids[0])
     holds = calls[chain].holds
     if given.has("since_ms", "until_ms"):
-        since_ms = given.whole("since_ms", 0, 0, NUMBER_MAX)
+        since_ms = given.whole("since_ms", default=0, low=0, high=NUMBER_MAX)
         until_ms = given.whole("until_ms", NUMBER_MAX, 0, NUMBER_MAX)
         holds = sorted({*holds, *holds_between(source, since_ms / 1000, until_ms / 1000)})
     parts: dict[str, list[TraceRecord]] = {"records": [], "answers": [], "related": []}
@@ -150,7 +154,7 @@ class _TraceSearch:
         self.silent: Final = {each["id"] for each in members if each["state"] != ALIVE}
 
     async def find_any(self, ids: Sequence[int]) -> CallStructure:
-        """Return the call by the first meaning of its id that a member knows."""
+        """Return the call of the first of these ids that a member knows; else an empty call."""
         for each in ids:
             self._traces.clear()
             call = await self._find(f"{each:x}")
@@ -179,10 +183,10 @@ class _TraceSearch:
             "since_ms": int(call.end.begin_s * 1000),
             "until_ms": int(call.end.end_s * 1000),
         }
-        one_each = {each.peer: each for each in call.exchanges}.values()
+        one_per_peer = {each.peer: each for each in call.exchanges}.values()
         unrecorded = [each for each in call.exchanges if each.work is None][:ROUNDS_MAX]
         async with trio.open_nursery() as nursery:
-            for each in dict.fromkeys([*one_each, *unrecorded]):
+            for each in dict.fromkeys([*one_per_peer, *unrecorded]):
                 nursery.start_soon(self._ask, each.peer, {"chain": f"{each.id:#x}", **span})
 
     async def _ask(self, member: str, arguments: Mapping[str, str | int]) -> None:
@@ -196,7 +200,7 @@ class _TraceSearch:
                 address = self._addresses[member]
                 body = await ask_member(self._node, member, address, "trace", arguments, limit_s)
         except InvalidValue:
-            return  # nodes up to release 0.3.0 take no time; they have sent all that they have
+            return  # nodes up to release 0.3.0 refuse `since_ms`; they have sent all before
         except ClusterError:
             self.silent.add(member)
         else:
@@ -223,7 +227,8 @@ def call_of(chain: int, traces: Sequence[_Row]) -> CallStructure:
 
 
 def _length_of(hold: tuple[float, str, Record]) -> float:
-    record = TraceRecord(*hold[2])
+    _, _, fields = hold
+    record = TraceRecord(*fields)
     return record.took or record.waited
 
 

@@ -216,7 +216,10 @@ def _mending(cuts: Sequence[Cut]) -> str:
 
 
 def sides_of(cuts: Sequence[Cut]) -> dict[str, list[str]]:
-    """Group cuts by their nodes, whatever their direction; the node with most of them is first."""
+    """Return for some nodes the peers that they are cut from, the node with most cuts first.
+
+    Each cut appears once, whatever its direction.
+    """
     pairs = {frozenset((each.source, each.target)) for each in cuts}
     sides = {}
     while pairs:
@@ -251,7 +254,7 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
 
 
 def for_replacing(situation: Situation) -> str:
-    """Name the other way if an idle node can take the place of a missed one; else empty.
+    """Advise to replace an absent owner by a node without keys; empty if that is not possible.
 
     Only the operator knows whether the missed node will return.
     """

@@ -128,6 +128,7 @@ def _who_is_off(offsets: Mapping[str, float], limit_ms: float) -> str:
 
 
 def _offset_ms(answer: Answer) -> float:
+    """How far a node's clock is ahead of this machine's, at the middle of the round trip."""
     return float(answer.body["wall_ms"]) - (answer.sent_s + answer.took_s / 2) * 1000
 
 

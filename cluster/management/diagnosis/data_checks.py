@@ -112,7 +112,7 @@ def _losses(situation: Situation) -> Finding:
     ]
     lost = [*((each, loss["partitions"]) for each, loss in losses), *legacy_counts]
     if not lost:
-        return judged(check, "", "", "as far as the nodes know", headline="")
+        return judged(check, wrong="", advice="", well="as far as the nodes know", headline="")
     lost_share = max(count / max(count, each.partitions) for each, count in lost)
     ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in losses]
     ages_s += [each.uptime_s for each, _ in legacy_counts]
@@ -124,9 +124,10 @@ def _losses(situation: Situation) -> Finding:
             "owners had restarted at once, according to "
             f"{named((each.id for each, _ in losses), ', ')}"
         )
+        have_known_starts = not legacy_counts and all(loss["from_ms"] for _, loss in losses)
         advice += (
             "the disks have all earlier writes, so import no backup"
-            if not legacy_counts and all(loss["from_ms"] for _, loss in losses)
+            if have_known_starts
             else "import --skip-existing adds the missing keys of a backup, and deleted ones too"
         )
         advice += " (docs/alerts/HyperCacheDataLoss.md); then run hypercache acknowledge-loss"
@@ -149,27 +150,28 @@ def _losses(situation: Situation) -> Finding:
 def _memory(situation: Situation) -> Finding:
     """Check whether nodes evict values or refuse writes because memory is full, or soon will."""
     nodes = situation.nodes
+    # Where several problems apply, a later headline replaces an earlier one.
     evicted = sum(each.metric("evicted_total") for each in nodes)
     evicted_share = _evicted_share(nodes)
     too_small = situation.too_small
     full = [each for each in nodes if _is_nearly_full(each) or each.id in too_small]
-    refused = sum(each.in_an_hour("full_refusals_total") for each in full)
+    refused_per_hour = sum(each.in_an_hour("full_refusals_total") for each in full)
     seen = [_memory_use_text(each) for each in full]
     headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
     if evicted:
         headline = "Keys were evicted for lack of memory"
-    if refused >= 1:
+    if refused_per_hour >= 1:
         headline = "Writes are refused for lack of memory"
-        seen.insert(0, f"nodes refuse writes, {refused:.0f} in an hour")
+        seen.insert(0, f"nodes refuse writes, {refused_per_hour:.0f} in an hour")
     if evicted:
         seen.insert(
             0, f"{evicted:.0f} values were evicted so far, {share_text(evicted_share)} in an hour"
         )
     more_memory = "add nodes (hypercache plan join), or raise --memory-max on all nodes"
-    if any(map(_gone, full)):
+    if any(map(_marker_bytes, full)):
         more_memory += ", or --tombstone-bytes-max"
     advice = f"let values live shorter (--ttl); {with_restarts(situation, more_memory)}"
-    if any(map(_gone, full)):
+    if any(map(_marker_bytes, full)):
         advice = f"keys that are gone are purged within minutes while all owners run; else {advice}"
     if full and {each.id for each in full} <= set(situation.low_limits):
         small = [each.id for each in full]
@@ -181,14 +183,14 @@ def _memory(situation: Situation) -> Finding:
         advice,
         "as far as --memory-max goes",
         headline=headline,
-        is_warning=refused < 1 and evicted_share < EVICTED_SHARE_MAX,
+        is_warning=refused_per_hour < 1 and evicted_share < EVICTED_SHARE_MAX,
     )
 
 
 def _memory_use_text(node: NodeAnswers) -> str:
     used = size_text(memory_of(node.status))
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
-    if gone_bytes := _gone(node):
+    if gone_bytes := _marker_bytes(node):
         text += f", {size_text(gone_bytes)} of it for keys that are gone"
     return text
 
@@ -205,7 +207,7 @@ def _for_low_limits(situation: Situation, small: Sequence[str]) -> str:
     return f"{advice}; if the lower limit is intended, run this instead: {command}"
 
 
-def _gone(node: NodeAnswers) -> int:
+def _marker_bytes(node: NodeAnswers) -> int:
     """Return the bytes of `--memory-max` that tombstones and markers take; 0 if they are few."""
     status = node.status
     counted = int(status.get("tombstone_bytes", 0) - status.get("tombstone_bytes_max", 0))
@@ -213,7 +215,7 @@ def _gone(node: NodeAnswers) -> int:
 
 
 def _void(situation: Situation) -> Iterator[Finding]:
-    """Say what it costs that members are void."""
+    """Warn of void members: those whose replicas no longer count after a long absence."""
     void = situation.void
     if not void:
         return
@@ -344,7 +346,7 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
 
 
 def check_ownership(situation: Situation) -> Finding:
-    """Check for nodes that own no keys. That is wrong while keys lack replicas for it."""
+    """Warn of nodes that own no keys. It is an error if keys have too few replicas meanwhile."""
     idle = situation.idle
     wanted = max(each.status.get("replication_factor", 0) for each in situation.nodes)
     lacks_replicas = 0 < situation.replicas < wanted

@@ -33,13 +33,13 @@ def check_hosts(situation: Situation) -> Iterator[Finding]:
     ids = [each["id"] for each in survey.partitions["members"]]
     hosts = [host_by_node.get(node_id, node_id) for node_id in ids]
     owner_sets = Counter(map(frozenset, survey.partitions["owners"]))
-    available = len({hosts[at] for owner_set in owner_sets for at in owner_set})
+    host_count = len({hosts[at] for owner_set in owner_sets for at in owner_set})
     crowded = set[str]()
-    partitions = 0
+    crowded_partitions = 0
     for owner_set, count in owner_sets.items():
         owners_by_host = Counter(hosts[at] for at in owner_set)
-        if len(owners_by_host) < min(len(owner_set), available):
-            partitions += count
+        if len(owners_by_host) < min(len(owner_set), host_count):
+            crowded_partitions += count
             crowded.update(host for host, owners in owners_by_host.items() if owners > 1)
     places = []
     for host in sorted(crowded):
@@ -48,7 +48,9 @@ def check_hosts(situation: Situation) -> Iterator[Finding]:
     wrong = ""
     if places:
         total = owner_sets.total()
-        wrong = f"{partitions} of {total} partitions have owners on one host: {named(places)}"
+        wrong = (
+            f"{crowded_partitions} of {total} partitions have owners on one host: {named(places)}"
+        )
     yield judged(
         "owners are on different hosts",
         wrong,
@@ -57,7 +59,7 @@ def check_hosts(situation: Situation) -> Iterator[Finding]:
             "give each node the name of its host as --zone, and then apply that by hypercache "
             "plan weight NODE... --commit (docs/operating/scaling.md)",
         ),
-        f"as far as {available} hosts allow",
+        f"as far as {host_count} hosts allow",
         headline="Owners of a key share a host, and fail together",
         is_warning=True,
     )

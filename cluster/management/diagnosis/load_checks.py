@@ -33,10 +33,10 @@ def check_load(situation: Situation) -> Iterator[Finding]:
 
 def _refusals(situation: Situation) -> Finding:
     """Check whether nodes refuse requests that have waited too long, or have lately done so."""
-    now = _shed_by_node(situation.nodes, RECENT)
-    shed = now or _shed_by_node(situation.nodes, SAMPLES_MAX)
-    when = "the last minute" if now else "the last ten minutes"
-    if now:
+    shed_lately = _shed_by_node(situation.nodes, RECENT)
+    shed = shed_lately or _shed_by_node(situation.nodes, SAMPLES_MAX)
+    when = "the last minute" if shed_lately else "the last ten minutes"
+    if shed_lately:
         headline = "Requests are refused for overload"
     else:
         headline = "Requests were refused for overload some minutes ago"
@@ -46,7 +46,7 @@ def _refusals(situation: Situation) -> Finding:
         for_load(situation, shed),
         "in the last ten minutes, by the nodes that count them",
         headline=headline,
-        is_warning=not now,
+        is_warning=not shed_lately,
     )
 
 
@@ -72,12 +72,19 @@ def _headroom(situation: Situation) -> Finding:
     owners = sum(each.is_owner for each in nodes)
     if not busy:
         seen = "no node has measured its load for 30 s"
-        return judged(check, "", "", seen, headline=headline, passed="The load is not known")
+        return judged(
+            check, wrong="", advice="", well=seen, headline=headline, passed="The load is not known"
+        )
     busiest = max(busy, key=busy.__getitem__)
     seen = f"{busiest} was {_percent(busy[busiest])} busy in the last minute"
     if owners <= 1:
         return judged(
-            check, "", "", seen, headline=headline, passed="No other node shares the load"
+            check,
+            wrong="",
+            advice="",
+            well=seen,
+            headline=headline,
+            passed="No other node shares the load",
         )
     after = busy_after_loss(busy.values(), owners)
     seen += f"; after the loss of a node, one may be {_percent(min(1.0, after))} busy"

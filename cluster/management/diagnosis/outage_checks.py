@@ -141,7 +141,7 @@ def _members(situation: Situation) -> Finding:
 def _absence(situation: Situation, silent: Answer) -> str:
     """Describe a member that has not answered, with what other nodes know of it."""
     member = silent.member
-    text = f"{member.id} at {member.address}: {_after(member.address, silent.error)}"
+    text = f"{member.id} at {member.address}: {_without_address(member.address, silent.error)}"
     if situation.absent[member.id] is Presence.HIDDEN:
         return f"{text}, but other nodes reach it"
     if silent.cause is DialCause.NOT_LISTENING:
@@ -175,7 +175,7 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     )
 
 
-def _after(address: str, reason: str) -> str:
+def _without_address(address: str, reason: str) -> str:
     """Return a reason without the address at its start, which stands before it already."""
     return reason.removeprefix(f"{address} ").removeprefix(f"cannot connect to {address}: ")
 
@@ -191,7 +191,10 @@ def _targets(situation: Situation) -> Finding:
         remedy = f"check --target, and name all nodes with it; if none answers, {starting}"
     return judged(
         "targets answer",
-        named(f"{target}: {_after(target, each.error)}" for target, each in unreachable.items()),
+        named(
+            f"{target}: {_without_address(target, each.error)}"
+            for target, each in unreachable.items()
+        ),
         remedy,
         headline="A target does not answer" if len(unreachable) == 1 else "Targets do not answer",
     )
@@ -293,5 +296,5 @@ def _part_without_quorum(node: NodeAnswers) -> float:
     replicas = replicas_per_key(node.ring) if node.ring else 0
     if not replicas or replicas - len(node.away) >= quorum(replicas):
         return 0.0
-    there = sum(each["copies"] > 0 for each in node.ring["nodes"]) - len(node.away)
-    return 1.0 if there < quorum(replicas) else UNKNOWN_PART
+    reachable_owners = sum(each["copies"] > 0 for each in node.ring["nodes"]) - len(node.away)
+    return 1.0 if reachable_owners < quorum(replicas) else UNKNOWN_PART

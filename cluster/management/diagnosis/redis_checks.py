@@ -75,6 +75,7 @@ def _check_event_options(situation: Situation) -> Iterator[Finding]:
 
 
 def _refused(nodes: Sequence[NodeAnswers], reason: RefusalReason) -> str:
+    """Describe the commands that were lately refused for this reason; empty if none were."""
     told_s = DROP_TOLD_S if reason is RefusalReason.CLIENT_LEFT else REFUSAL_TOLD_S
     counts = Counter[str]()
     ages_s: dict[str, float] = {}

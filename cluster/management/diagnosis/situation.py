@@ -88,12 +88,12 @@ class Situation:
         """Put the answers of all nodes together."""
         nodes = [NodeAnswers.of(survey, each) for each in survey.statuses if each.body is not None]
         strays = _strays(nodes)
-        home = [each for each in nodes if each not in strays]
-        rings = [each.ring for each in home if each.ring.get("digest")]
+        main_cluster = [each for each in nodes if each not in strays]
+        rings = [each.ring for each in main_cluster if each.ring.get("digest")]
         ring = max(rings, key=lambda each: each["epoch"], default={})
         silent = [each for each in survey.statuses if each.body is None]
         absent = {each.member.id: _presence(each, nodes, ring) for each in silent}
-        return cls(survey, nodes, ring, strays, absent, list(_cuts(home, absent)))
+        return cls(survey, nodes, ring, strays, absent, list(_cuts(main_cluster, absent)))
 
     def that_are(self, presence: Presence) -> list[str]:
         """Return the ids of the absent members of one kind."""
@@ -185,7 +185,7 @@ class Situation:
 
     @property
     def is_late_everywhere(self) -> bool:
-        """Whether there are several such places, and they take in half of all members or more."""
+        """Whether there are several `late_places`, which involve at least half of all members."""
         places = self.late_places
         involved = {node_id for each in places for node_id in each.nodes}
         return len(places) > 1 and 2 * len(involved) >= len(self.survey.statuses)

@@ -139,16 +139,16 @@ def parts_of(data: Stored, begin: int = len(START)) -> Iterator[ExportPart | Dam
         if isinstance(found, Damage):
             yield found
             continue
-        at = begin
+        previous_end = begin
         begin = found.end
         try:
             part = _part_of(found)
         except InvalidEntryError:
-            yield Damage(at)
+            yield Damage(previous_end)
             continue
         valid = [pair for pair in zip(part.keys, part.records, strict=True) if _is_valid(*pair)]
         if len(valid) < len(part.keys):
-            yield Damage(at)
+            yield Damage(previous_end)
             keys, records = [key for key, _ in valid], [record for _, record in valid]
             part = attrs.evolve(part, keys=keys, records=records)
         yield part

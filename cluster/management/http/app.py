@@ -200,7 +200,9 @@ def make_app(
     for endpoint in ENDPOINTS:
         timeout_s = time_limit(endpoint.topic, control.timeout_s)
         if endpoint.is_data:
-            data_page = _shown(by_path.get(endpoint.path) or by_method[endpoint.method])
+            data_page = _with_response_headers(
+                by_path.get(endpoint.path) or by_method[endpoint.method]
+            )
             page = in_flight.guard(data_gate.guard(data_page))
             if node is not None:
                 page = _as_call(page, f"{endpoint.method} {endpoint.path}", node)
@@ -209,7 +211,9 @@ def make_app(
             page = probe_gate.guard(special_pages[endpoint.path])
         else:
             page = gate.guard(
-                _shown(special_pages.get(endpoint.path) or pages.topic(endpoint, timeout_s))
+                _with_response_headers(
+                    special_pages.get(endpoint.path) or pages.topic(endpoint, timeout_s)
+                )
             )
         page = _answered(pages.guarded(endpoint, page), timeout_s, log)
         if endpoint.path == "/healthz":  # does no work; a node that fails it is killed
@@ -293,7 +297,9 @@ class _ControlEndpoints:
 
     async def readyz(self, request: Request) -> Response:
         """Answer whether this node serves requests. Only authenticated clients get the reason."""
-        needs_quorum = Arguments("readyz", query_of(request)).whole("quorum", 0, 0, 1) == 1
+        needs_quorum = (
+            Arguments("readyz", query_of(request)).whole("quorum", default=0, low=0, high=1) == 1
+        )
         reason = await self._control.readiness(self._timeout_s, needs_quorum=needs_quorum)
         if reason:
             if not await is_known(request, self._control.access_control):
@@ -326,7 +332,7 @@ class _ControlEndpoints:
         """Stream events as they happen. An open stream does not take up a place for requests."""
         given = Arguments("events", query_of(request))
         given.allow("after")
-        after = given.whole("after", 0, 0, EVENT_NUMBER_MAX)
+        after = given.whole("after", default=0, low=0, high=EVENT_NUMBER_MAX)
         # A browser that reconnects sends this header, along with its first query.
         last = request.headers.get("last-event-id", "")
         if re.fullmatch(r"[0-9]{1,18}", last):
@@ -368,16 +374,16 @@ class _Gate:
 
         async def guarded(request: Request) -> ASGIApp:
             tenant = _tenant_of(request)
-            own = self._shares.setdefault(tenant, trio.Semaphore(self._share))
+            tenant_places = self._shares.setdefault(tenant, trio.Semaphore(self._share))
             try:
-                await self._enter(request, own)
+                await self._enter(request, tenant_places)
                 try:
                     response = await page(request)
                 finally:
                     self._places.release()
-                    own.release()
+                    tenant_places.release()
             finally:
-                if own.value == self._share:
+                if tenant_places.value == self._share:  # the tenant has no request here
                     self._shares.pop(tenant, None)
             if isinstance(response, Response) and len(response.body) > LARGE_BYTES:
                 return self._kept_until_taken(response, tenant)
@@ -385,18 +391,18 @@ class _Gate:
 
         return guarded
 
-    async def _enter(self, request: Request, own: trio.Semaphore) -> None:
-        """Take a place, or wait for one for a limited time.
+    async def _enter(self, request: Request, tenant_places: trio.Semaphore) -> None:
+        """Take one of the tenant's places and one of the gate's; wait a limited time for them.
 
         Raises:
             Overloaded: no place was free in time.
         """
         with suppress(trio.WouldBlock):
-            own.acquire_nowait()
+            tenant_places.acquire_nowait()
             try:
                 self._places.acquire_nowait()
             except trio.WouldBlock:
-                own.release()
+                tenant_places.release()
                 raise
             return
         arrived_at = trio.current_time()
@@ -404,11 +410,11 @@ class _Gate:
             self._waiting += 1
             try:
                 with standing_clock(request), trio.move_on_after(WAIT_S):
-                    await own.acquire()
+                    await tenant_places.acquire()
                     try:
                         await self._places.acquire()
                     except BaseException:
-                        own.release()
+                        tenant_places.release()
                         raise
                     return
             finally:
@@ -435,8 +441,8 @@ class _Gate:
         return send_it
 
 
-def _shown(page: Page) -> Page:
-    """The page with its chain, and a content type that browsers can show; see `host_check`."""
+def _with_response_headers(page: Page) -> Page:
+    """Add the trace id to responses. What a browser opens becomes text; see `host_check`."""
 
     async def shown(request: Request) -> ASGIApp:
         response = await page(request)

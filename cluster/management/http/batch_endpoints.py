@@ -119,7 +119,7 @@ class BatchEndpoints:
         prefixes = given.asker.within(prefix)
         prefix_index, cursor = parse_cursor(given, len(prefixes))
         if not prefixes:
-            return ClusterKeys([], None, {}, 1.0)
+            return ClusterKeys(keys=[], cursor=None, silent={}, done=1.0)
         page = await KeyListing(self._ask, self._poll, prefixes[prefix_index], match).page(
             cursor, limit
         )
@@ -131,6 +131,7 @@ class BatchEndpoints:
             del keys[keys_max:]
             _, partition, _ = page.place(keys[-1])
             after = f"{partition:x}.{keys[-1].hex()}"
+        # A key that too few owners have listed may be deleted, so it is read.
         gone = await self._absent([key for key in keys if counts[key] < page.witnesses])
         progress = (prefix_index + partition / page.partitions) / len(prefixes)
         if not after and prefix_index + 1 < len(prefixes):
@@ -168,7 +169,7 @@ class BatchEndpoints:
         given.allow("keys", "consistency")
         level = level_of(given) or self._data.read_level
         keys = _keys(given)
-        results, unread = _refused(request, Scope.READ, keys)
+        results, unread = _split_by_permission(request, Scope.READ, keys)
         cache = await self._data.cache()
         room_bytes = ANSWER_BYTES_MAX
         batch_size = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
@@ -204,13 +205,13 @@ class BatchEndpoints:
         values: dict[bytes, bytes | str] = {}
         for place, item in enumerate(items):
             if not isinstance(item, dict) or "key" not in item or len(item) != 2:  # noqa: PLR2004 - the key and one more
-                raise _no_item(place)
+                raise _invalid_item(place)
             [name] = item.keys() - {"key"}
             key = _key(f"set_many: items[{place}]", item["key"])
             if key in values:
                 raise InvalidValue(f"set_many: items[{place}] has the key of an earlier one")
             values[key] = await _value(place, name, item[name])
-        results, allowed = _refused(request, Scope.WRITE, list(values))
+        results, allowed = _split_by_permission(request, Scope.WRITE, list(values))
         if allowed:
             writes = {key: values[key] for key in allowed}
             stamps, errors = await _outcome(
@@ -225,7 +226,7 @@ class BatchEndpoints:
         given.allow("keys", "consistency")
         level = level_of(given) or self._data.write_level
         keys = _keys(given)
-        results, allowed = _refused(request, Scope.WRITE, keys)
+        results, allowed = _split_by_permission(request, Scope.WRITE, keys)
         if allowed:
             stamps, errors = await _outcome(
                 (await self._data.cache()).delete_many(allowed, consistency=level)
@@ -268,10 +269,10 @@ async def _value(place: int, name: str, shown: Any) -> bytes | str:
             return data if name == "b64" else await checked(data)
     except (ValueError, OverflowError, msgpack.UnpackException) as error:
         raise InvalidValue(f"set_many: items[{place}]: the value is no {name}: {error}") from None
-    raise _no_item(place)
+    raise _invalid_item(place)
 
 
-def _no_item(place: int) -> InvalidValue:
+def _invalid_item(place: int) -> InvalidValue:
     fields = ", ".join(VALUES)
     text = f"an item has a key and a value, which is in one of: {fields}"
     return InvalidValue(f"set_many: items[{place}]: {text}")
@@ -289,7 +290,7 @@ def _shown(value: bytes | str) -> dict[str, Any]:
     return {"b64": b64encode(value).decode()}
 
 
-def _refused(
+def _split_by_permission(
     request: Request, scope: Scope, keys: Sequence[bytes]
 ) -> tuple[dict[bytes, dict[str, Any]], list[bytes]]:
     """The results of keys that the identity may not use, and the other keys, each once."""

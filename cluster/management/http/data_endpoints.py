@@ -100,8 +100,8 @@ class DataEndpoints:
             new = await cache.set(key, value, ttl, consistency=level or self.write_level)
             return _written(new, has_tag=is_as_sent)
         stamp: Stamp | None = None
-        while stamp is None:
-            held = await _held(cache, key, conditions)
+        while stamp is None:  # again if the key has changed since it was read
+            held = await _stamp_if_met(cache, key, conditions)
             if held is None:
                 stamp = await cache.add(key, value, ttl)
             else:
@@ -118,8 +118,8 @@ class DataEndpoints:
         if not conditions:
             return _written(await cache.delete(key, consistency=level or self.write_level))
         stamp: Stamp | None = None
-        while stamp is None:
-            held = await _held(cache, key, conditions)
+        while stamp is None:  # again if the key has changed since it was read
+            held = await _stamp_if_met(cache, key, conditions)
             if held is None:
                 stamp = await cache.delete(key, consistency=Consistency.LINEARIZABLE)
             else:
@@ -142,7 +142,7 @@ class DataEndpoints:
         given.need("ttl")
         key = key_of(request, TOUCH_PATH)
         level = level_of(given) or self.write_level
-        ttl = given.number("ttl", 0.0, TTL_S_MIN, TTL_S_MAX)
+        ttl = given.number("ttl", default=0.0, low=TTL_S_MIN, high=TTL_S_MAX)
         cache = await self.cache()
         return _changed(await cache.touch(key, ttl, consistency=level))
 
@@ -174,7 +174,7 @@ def ttl_of(given: Arguments) -> float | None:
     """The lifetime in seconds; None for ever."""
     if given.given.get("ttl") is None:
         return None
-    return given.number("ttl", 0.0, TTL_S_MIN, TTL_S_MAX)
+    return given.number("ttl", default=0.0, low=TTL_S_MIN, high=TTL_S_MAX)
 
 
 def level_of(given: Arguments) -> Consistency | None:
@@ -196,8 +196,8 @@ def _conditions(request: Request, given: Arguments) -> tuple[Conditions, Consist
     return conditions, level
 
 
-async def _held(cache: Cache, key: bytes, conditions: Conditions) -> Stamp | None:
-    """The stamp of a key that meets the conditions; None if it may be absent and is."""
+async def _stamp_if_met(cache: Cache, key: bytes, conditions: Conditions) -> Stamp | None:
+    """Read the stamp of a key, None if it is absent; raises 412 unless the conditions hold."""
     entry = await cache.get_entry(key, consistency=Consistency.LINEARIZABLE)
     tags = () if entry is None else tags_of(entry.stamp)
     if not conditions.matches(*tags) or not conditions.is_new(*tags):

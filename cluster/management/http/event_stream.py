@@ -82,16 +82,16 @@ class _Stream(Response):
         if not capacity.enter(self._tenant, self, trio.current_time()):
             await self._full(scope, receive, send)
             return
-        forget = self._streams.events.listen(self._wake)
+        stop_listening = self._streams.events.listen(self._wake)
         try:
             with self._scope:
                 async with trio.open_nursery() as nursery:
                     nursery.start_soon(self._wait_for_end, receive, nursery.cancel_scope)
-                    await self._tell(send)
+                    await self._send_events(send)
                     nursery.cancel_scope.cancel("everything was told")
         finally:
             capacity.leave(self)
-            forget()
+            stop_listening()
 
     def _wake(self) -> None:
         self._changed.set()
@@ -101,24 +101,24 @@ class _Stream(Response):
             pass
         scope.cancel("the client is gone")
 
-    async def _tell(self, send: Send) -> None:
+    async def _send_events(self, send: Send) -> None:
         start = {"type": "http.response.start", "status": 200, "headers": self.raw_headers}
         await send(start)
-        await _piece(send, b": events of this node\n\n")
+        await _send_piece(send, b": events of this node\n\n")
         events = self._streams.events
         while not events.over and self._may_go_on():
             self._changed = trio.Event()
             for event in events.after(self._after):
                 self._after = event.number
-                await _piece(send, _encoded(event))
+                await _send_piece(send, _encoded(event))
             with trio.move_on_after(KEEP_ALIVE_S) as waiting:
                 await self._changed.wait()
             if waiting.cancelled_caught:
-                await _piece(send, b": still here\n\n")
-        await _piece(send, b"", last=True)
+                await _send_piece(send, b": still here\n\n")
+        await _send_piece(send, b"", last=True)
 
 
-async def _piece(send: Send, body: bytes, *, last: bool = False) -> None:
+async def _send_piece(send: Send, body: bytes, *, last: bool = False) -> None:
     await send({"type": "http.response.body", "body": body, "more_body": not last})
 
 

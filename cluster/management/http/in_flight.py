@@ -80,6 +80,7 @@ class HttpInFlight:
 
     @asynccontextmanager
     async def _flight(self, request: Request) -> AsyncIterator[None]:
+        """Wait for room and for a turn, and count the request as in flight during the block."""
         principal: Principal = request.state.principal
         name = principal.counts_as
         usage = self._usages.begin_http(name, principal.identity.quota)
@@ -93,7 +94,7 @@ class HttpInFlight:
             own.flight.begin(1, size_bytes)
             try:
                 if not own.flight.is_full:
-                    own.waiting.unpark()
+                    own.waiting.unpark()  # there is room for the next one, too
                 await self._take_turn(request, own, HTTP_WORK + size_bytes // BYTES_PER_WORK)
                 yield
             finally:

@@ -178,11 +178,11 @@ async def checked(body: bytes) -> Packed:
         kind = body[reader.tell()]
         if kind not in _LISTS and kind not in _MAPS:
             reader.unpack()
-        elif body.startswith(HEADS, reader.tell()):
+        elif body.startswith(HEADS, reader.tell()):  # a map that marks the type of one item
             reader.read_map_header()
             reader.skip()
             stack.append(_OpenContainer(items_left=1))
-        elif container.is_map and container.items_left % 2 == 1:
+        elif container.is_map and container.items_left % 2 == 1:  # this item is a key
             raise ValueError("a key of a map is a list or a map")
         elif kind in _LISTS:
             stack.append(_OpenContainer(reader.read_array_header()))

@@ -97,20 +97,21 @@ class BrowsedDatabases:
         return {"keys": found, "cursor": cursor, "done": page.done, "databases": self.count}
 
     async def _ordered_page(
-        self, number: int, start: str, glob: bytes, given: Arguments, database: int | None
+        self, number: int, start: str, glob: bytes, given: Arguments, asked_database: int | None
     ) -> dict[str, Any]:
-        """A page of an ordered database. In a list of all, these follow the other keys."""
+        """A page of the ordered database `number`. If `asked_database` is None, others follow."""
         keys, after = await self._ordered.page(number, glob, start, given.asker)
         cursor = after and f"ordered-{number}-{after.hex()}"
         done = 1.0
-        if after is None and database is None:
+        if after is None and asked_database is None:
             cursor = await self._ordered_after(number)
-        elif after is not None and database is not None:
+        elif after is not None and asked_database is not None:
             done = int.from_bytes(after) / (1 << 8 * len(after))  # it is the digest of a key
         found = {str(number): keys} if keys else {}
         return {"keys": found, "cursor": cursor, "done": done, "databases": self.count}
 
     async def _ordered_after(self, number: int) -> str | None:
+        """The cursor at the start of the next used ordered database; None if there is none."""
         following = await self._ordered.next_used(number)
         return None if following is None else f"ordered-{following}-"
 

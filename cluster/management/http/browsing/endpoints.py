@@ -88,16 +88,16 @@ class BrowsingEndpoints:
         keys = [self._key(request, given, name) for name in _names(given)]
         if (database := self._database(given)) in ORDERED:
             pieces = await self._ordered.samples(database, _names(given), DESCRIBED_BYTES_MAX)
-            summaries = [self._summary_of(piece) if piece else None for piece in pieces]
+            summaries = [self._piece_summary(piece) if piece else None for piece in pieces]
             return JSONResponse({"results": summaries})
-        count = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
+        keys_per_read = max(1, READ_BYTES_MAX // self._data.value_bytes_max)
         results = list[Any]()
-        room = DESCRIBED_BYTES_MAX
-        while len(results) < len(keys) and room > 0:
+        room_bytes = DESCRIBED_BYTES_MAX
+        while len(results) < len(keys) and room_bytes > 0:
             unread = keys[len(results) :]
-            for record in await self._databases.records(unread[:count]):
+            for record in await self._databases.records(unread[:keys_per_read]):
                 if isinstance(record, bytes):
-                    room -= len(record)
+                    room_bytes -= len(record)
                     results.append(self._summary(record))
                     await trio.lowlevel.checkpoint()  # reading a collection takes milliseconds
                 else:
@@ -114,7 +114,7 @@ class BrowsingEndpoints:
             if piece is None:
                 raise _absent()
             fixed = {"is_ordered": True, "may_change": False}
-            return JSONResponse(self._summary_of(piece) | content_of_piece(piece) | fixed)
+            return JSONResponse(self._piece_summary(piece) | content_of_piece(piece) | fixed)
         record = await self._record(key)
         return JSONResponse(
             {
@@ -166,12 +166,12 @@ class BrowsingEndpoints:
             raise _changed()
 
     def _database(self, given: Arguments) -> int:
-        return given.whole("database", 0, 0, self._databases.count - 1)
+        return given.whole("database", default=0, low=0, high=self._databases.count - 1)
 
     def _key(
         self, request: Request, given: Arguments, name: bytes, scope: Scope = Scope.READ
     ) -> bytes:
-        """The stored key for a name, or that for rules of identities, if the asker may use it."""
+        """Return the key with the prefix of its database; raises if the asker lacks `scope`."""
         database = self._database(given)
         key = (name_of if database in ORDERED else self._databases.stored_key)(database, name)
         principal: Principal = request.state.principal
@@ -189,7 +189,7 @@ class BrowsingEndpoints:
     def _summary(self, record: bytes) -> dict[str, Any]:
         return {**summary_of(record), "ttl": self._left_s(rec.expiry_of(record))}
 
-    def _summary_of(self, piece: KeyPiece) -> dict[str, Any]:
+    def _piece_summary(self, piece: KeyPiece) -> dict[str, Any]:
         return {**summary_of_piece(piece), "ttl": self._left_s(piece.expiry_ms)}
 
     def _left_s(self, expiry_ms: int) -> float | None:

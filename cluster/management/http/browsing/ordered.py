@@ -57,7 +57,7 @@ class BrowsedOrdered:
     async def samples(
         self, database: int, keys: Sequence[bytes], bytes_max: int
     ) -> list[KeyPiece | None]:
-        """A few members of the first keys, until these have so many bytes; None: it is absent."""
+        """Read the start of each key, until `bytes_max` is reached; None for an absent key."""
 
         def read(snapshot: Snapshot) -> Loading[list[KeyPiece | None]]:
             pieces = list[KeyPiece | None]()
@@ -93,7 +93,7 @@ def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
         entries = [b" ".join(words) for _, *words in piece.members]
         content = _content_of(body_of_collection(entries)) if entries else {"rows": []}
         for row, (entry_id, *_) in zip(content["rows"], piece.members, strict=False):
-            row[0] = entry_id.decode()
+            row[0] = entry_id.decode()  # in place of its index in the list
     elif piece.type_name == STRING:
         content = _content_of(bytes((rec.BYTES,)) + piece.members[0][0])
     else:
@@ -102,6 +102,7 @@ def content_of_piece(piece: KeyPiece) -> dict[str, Any]:
 
 
 def _content_of(body: bytes) -> dict[str, Any]:
+    """Show the body of a record, for which it needs a stamp: one of zeros."""
     return content_of(bytes(STAMP_BYTES) + body)
 
 

@@ -92,7 +92,7 @@ def edited(record: bytes, text: str) -> bytes | str:
     members = _collection(record)
     if len(rec.value_of(record)) > SHOWN_BYTES_MAX or _source(record, members) is None:
         raise InvalidValue("this value cannot be edited as text")
-    return _value(record, members, text)
+    return _parse_source(record, members, text)
 
 
 def _encoding(record: bytes) -> int:
@@ -175,7 +175,7 @@ def _source(record: bytes, members: Collection | None) -> str | None:
     with suppress(InvalidValue, TypeError, ValueError, RecursionError):
         plain = _CODEC.decode(record) if members is None else _plain(members)
         text = json.dumps(plain, ensure_ascii=False)
-        if _value(record, members, text) == value:
+        if _parse_source(record, members, text) == value:
             return text
     return None
 
@@ -188,13 +188,14 @@ def _plain(members: Collection) -> Any:
     return [each.decode() for each in members]
 
 
-def _value(record: bytes, members: Collection | None, text: str) -> bytes | str:
+def _parse_source(record: bytes, members: Collection | None, text: str) -> bytes | str:
+    """Turn a text into a value of the record's type; `members` is its collection, if any."""
     if _encoding(record) != rec.MSGPACK:
         return text if _encoding(record) == rec.STR else text.encode()
     try:
         plain = json.loads(text)
         if members is not None:
-            return Packed(body_of_collection(_like(members, plain))[1:])
+            return Packed(body_of_collection(_like(members, plain))[1:])  # without the flags
         kind = type(_CODEC.decode(record))
         if type(plain) is kind:
             return Packed(msgpack.packb(plain))

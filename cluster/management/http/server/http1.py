@@ -56,9 +56,9 @@ async def serve_http1(http_connection: HttpConnection, app: ASGIApp, received: b
         if request is None:
             return
         http_connection.work()
-        whole = await _answer(http_connection, connection, app, request)
+        is_answer_whole = await _answer(http_connection, connection, app, request)
         http_connection.rest()
-        if not whole or connection.states != _BOTH_DONE:
+        if not is_answer_whole or connection.states != _BOTH_DONE:
             break  # client or server has announced that this was the last request
         received, _ = connection.trailing_data
     await http_connection.linger()
@@ -150,13 +150,13 @@ class _Http1Exchange:
     def __init__(self, http_connection: HttpConnection, connection: h11.Connection) -> None:
         self._http_connection: Final = http_connection
         self._connection: Final = connection
-        self._held = b""
+        self._unsent_head = b""
 
     @property
     def unread(self) -> bool:
         connection = self._connection
-        asked = not connection.they_are_waiting_for_100_continue
-        return connection.their_state is h11.SEND_BODY and asked
+        is_sending = not connection.they_are_waiting_for_100_continue
+        return connection.their_state is h11.SEND_BODY and is_sending
 
     async def receive(self) -> bytes | None:
         connection = self._connection
@@ -171,6 +171,7 @@ class _Http1Exchange:
         return bytes(event.data) if isinstance(event, h11.Data) else None
 
     async def wait_gone(self) -> None:
+        """Return when the client has left. After too many pipelined bytes, stop looking."""
         read = 0
         while read < PIPELINED_BYTES_MAX:
             try:
@@ -189,11 +190,11 @@ class _Http1Exchange:
             headers.append((b"connection", b"close"))
         phrase = HTTPStatus(status).phrase.encode()
         head = h11.Response(status_code=status, headers=headers, reason=phrase)
-        self._held = self._connection.send(head)
+        self._unsent_head = self._connection.send(head)
 
     async def send(self, data: bytes, *, last: bool) -> None:
-        pieces = [self._held]
-        self._held = b""
+        pieces = [self._unsent_head]
+        self._unsent_head = b""
         if data:
             pieces.append(self._connection.send(h11.Data(data=data)))
         if last:

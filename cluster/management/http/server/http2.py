@@ -85,6 +85,7 @@ class _Connection:
         self._lost: Disconnected | None = None
 
     async def serve(self, received: bytes) -> None:
+        """Announce the limits, then read and write until the connection ends."""
         self.h2.initiate_connection()
         self.h2.update_settings({SettingCodes.MAX_HEADER_LIST_SIZE: HEAD_BYTES_MAX})
         self.h2.decoder.max_header_list_size = HEAD_BYTES_MAX  # before the client confirms it, too
@@ -119,6 +120,7 @@ class _Connection:
     # ------------------------------------------------------------------ tasks
 
     async def _write(self, all_tasks: trio.CancelScope) -> None:
+        """Send what h2 has ready, until the connection is over and nothing is left."""
         while True:
             self._unsent = trio.Event()
             data = self.h2.data_to_send()
@@ -207,7 +209,7 @@ class _Connection:
         expects_continue = any(
             name == b"expect" and value.lower() == b"100-continue" for name, value in headers
         )
-        exchange = _Http2Exchange(self, event.stream_id, waits=expects_continue)
+        exchange = _Http2Exchange(self, event.stream_id, awaits_continue=expects_continue)
         self._exchanges[event.stream_id] = exchange
         self._http_connection.work()
         scope = {**scope_of("2", method, path, headers), **self._http_connection.scope}
@@ -244,48 +246,49 @@ class _Connection:
 class _Http2Exchange:
     """An `HttpExchange` on a stream. Flow control limits the bytes waiting for the application."""
 
-    def __init__(self, connection: _Connection, stream_id: int, *, waits: bool) -> None:
+    def __init__(self, connection: _Connection, stream_id: int, *, awaits_continue: bool) -> None:
         self._connection: Final = connection
         self.stream_id: Final = stream_id
         self.scope: Final = trio.CancelScope()
         self._body = bytearray()
         self._unacknowledged_bytes = 0
         """Received bytes that the application has not read yet, as flow control counts them."""
-        self._news: Final = trio.lowlevel.ParkingLot()
-        self._waits = waits
+        self._body_waiters: Final = trio.lowlevel.ParkingLot()
+        self._awaits_continue = awaits_continue
         self._ended = False
-        self._is_read = False
+        self._is_window_widened = False
 
     # ------------------------------------------------------------------ from the client
 
     def take(self, data: bytes, size: int) -> None:
         """Add a piece of the body; `size` is what it counts for flow control."""
-        self._waits = False
+        self._awaits_continue = False
         self._body += data
         self._unacknowledged_bytes += size
-        self._news.unpark_all()
+        self._body_waiters.unpark_all()
 
     def end(self) -> None:
         """Note that the body is complete."""
-        self._waits = False
+        self._awaits_continue = False
         self._ended = True
-        self._news.unpark_all()
+        self._body_waiters.unpark_all()
 
     # ------------------------------------------------------------------ for the application
 
     @property
     def unread(self) -> bool:
-        return not self._waits and (not self._ended or self._unacknowledged_bytes > 0)
+        return not self._awaits_continue and (not self._ended or self._unacknowledged_bytes > 0)
 
     async def receive(self) -> bytes | None:
+        """The next piece of the body; None at its end. The first call lets the client send more."""
         connection = self._connection
-        if self._waits:
-            self._waits = False
+        if self._awaits_continue:
+            self._awaits_continue = False
             with _gone_if_closed():
                 connection.h2.send_headers(self.stream_id, [(b":status", b"100")])
             connection.flush()
-        if not (self._is_read or self._ended):
-            self._is_read = True
+        if not (self._is_window_widened or self._ended):
+            self._is_window_widened = True
             more_bytes = WINDOW_BYTES - FIRST_WINDOW_BYTES
             with suppress(ProtocolError, KeyError):  # the stream was reset a moment ago
                 connection.h2.increment_flow_control_window(more_bytes, self.stream_id)
@@ -293,7 +296,7 @@ class _Http2Exchange:
         while not self._unacknowledged_bytes:
             if self._ended:
                 return None
-            await self._news.park()
+            await self._body_waiters.park()
         data = bytes(self._body)
         self._body = bytearray()
         self._acknowledge()

@@ -180,7 +180,7 @@ class HttpConnection:
         """End the connection, even if a request is on its way: its place is needed."""
         if self.busy:
             self.drop()
-        self.idle_since = -math.inf
+        self.idle_since = -math.inf  # so that `stop` waits for no further request
         self.stop()
 
     def drop(self) -> None:

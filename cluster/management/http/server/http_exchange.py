@@ -85,8 +85,8 @@ async def answer(
     try:
         with http_connection.working() as working:
             on_start = partial(http_connection.let_answer, working)
-            talk = _AsgiCalls(scope["method"], exchange, on_start)
-            await app(scope, talk.receive, talk.send)
+            calls = _AsgiCalls(scope["method"], exchange, on_start)
+            await app(scope, calls.receive, calls.send)
         given_up = working.cancelled_caught
     except* Disconnected:
         gone = True
@@ -94,17 +94,17 @@ async def answer(
         logger.exception("the HTTP application failed")
     if gone:
         raise Disconnected("left before the answer was complete")
-    if given_up and not talk.started:
-        talk.discard_s = 0.0
-        await JSONResponse(_GIVEN_UP, TIMED_OUT)(scope, talk.receive, talk.send)
-    elif not talk.started:
-        await talk.send({"type": "http.response.start", "status": FAILED})
-        await talk.send({"type": "http.response.body"})
-    return talk.complete
+    if given_up and not calls.started:
+        calls.discard_s = 0.0
+        await JSONResponse(_GIVEN_UP, TIMED_OUT)(scope, calls.receive, calls.send)
+    elif not calls.started:
+        await calls.send({"type": "http.response.start", "status": FAILED})
+        await calls.send({"type": "http.response.body"})
+    return calls.complete
 
 
 def scope_of(version: str, method: bytes, target: bytes, headers: Headers) -> Scope:
-    """The ASGI scope of a request; `Line.scope` has the fields of its connection."""
+    """The ASGI scope of a request; `HttpConnection.scope` has the fields of its connection."""
     path, _, query = percent_encoded(target).partition(b"?")
     return {
         "type": "http",
@@ -132,7 +132,7 @@ class _AsgiCalls:
     def __init__(self, method: str, exchange: HttpExchange, on_start: Callable[[], None]) -> None:
         self._exchange: Final = exchange
         self._head_only = method == "HEAD"
-        self._read = False
+        self._is_body_over = False
         self._on_start: Final = on_start
         self.discard_s = DISCARD_S
         """How long an answer waits for the rest of the body."""
@@ -141,15 +141,15 @@ class _AsgiCalls:
 
     async def receive(self) -> Message:
         """The next piece of the body; after its end, wait for the client to disconnect."""
-        if self._read:
+        if self._is_body_over:
             await self._exchange.wait_gone()
             return {"type": "http.disconnect"}
         try:
             piece = await self._exchange.receive()
         except (BodyBroken, Disconnected):
-            self._read = True
+            self._is_body_over = True
             return {"type": "http.disconnect"}
-        self._read = piece is None
+        self._is_body_over = piece is None
         return {"type": "http.request", "body": piece or b"", "more_body": piece is not None}
 
     async def send(self, message: Message) -> None:
@@ -170,6 +170,7 @@ class _AsgiCalls:
         self.complete = last
 
     async def _discard(self) -> None:
+        """Read and drop the rest of the request's body, within limits of size and time."""
         taken = 0
         with trio.move_on_after(self.discard_s):
             while taken < DISCARD_BYTES_MAX:
