@@ -62,5 +62,5 @@ def compressed(connection: Connection, compression: str, frame_bytes_max: int) -
 
 @lru_cache
 def _packer(frame_bytes_max: int, _thread: int) -> FrameCompressor:
-    """One packer for all connections of a thread, as each takes a megabyte."""
+    """One compressor for all connections of a thread, as each takes a megabyte."""
     return FrameCompressor(frame_bytes_max)

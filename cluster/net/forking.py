@@ -79,20 +79,21 @@ def _notify_inherited() -> None:
 
 
 def _notify(runs: dict[Inherited, trio.lowlevel.TrioToken], *, in_trio: bool) -> None:
+    """Detach the inherited runs of trio from the parent, then call `forked` of each object."""
     if not runs:
         return
-    left = set(runs.values())
+    runs_without_thread = set(runs.values())
     if in_trio:
-        left.discard(trio.lowlevel.current_trio_token())
-        in_trio = _wait_for_nothing()
-    for token in left:
-        _take_nothing_more(token)
+        runs_without_thread.discard(trio.lowlevel.current_trio_token())
+        in_trio = _replace_trio_descriptors()
+    for token in runs_without_thread:
+        _refuse_calls_into(token)
     for inherited in runs:
         del _watched[inherited]
         inherited.forked(in_trio)
 
 
-def _wait_for_nothing() -> bool:
+def _replace_trio_descriptors() -> bool:
     """Replace the descriptors that trio shares with the parent by new ones.
 
     Returns:
@@ -105,7 +106,7 @@ def _wait_for_nothing() -> bool:
         old_woken, old_waking = wakeup.wakeup_sock, wakeup.write_sock
         epoll = runner.io_manager._epoll if hasattr(select, "epoll") else None  # noqa: SLF001
     except (ImportError, AttributeError):
-        trio.lowlevel.add_instrument(_NoFurther())
+        trio.lowlevel.add_instrument(_ExitAfterStep())
         return False
     woken, waking = socket.socketpair()
     with woken, waking:
@@ -119,7 +120,7 @@ def _wait_for_nothing() -> bool:
     return True
 
 
-class _NoFurther(trio.abc.Instrument):
+class _ExitAfterStep(trio.abc.Instrument):
     """Ends the process before trio waits for anything."""
 
     def after_task_step(self, task: trio.lowlevel.Task) -> NoReturn:  # noqa: ARG002  # trio's signature
@@ -138,7 +139,7 @@ def _replace(old: _Descriptor, new: _Descriptor) -> None:
     os.dup2(new.fileno(), old.fileno(), inheritable=False)
 
 
-def _take_nothing_more(token: trio.lowlevel.TrioToken) -> None:
+def _refuse_calls_into(token: trio.lowlevel.TrioToken) -> None:
     """Refuse calls from other threads into a run whose thread exists in the parent only."""
     with contextlib.suppress(AttributeError):  # moved: they wait, as trio lets them
         queue: Any = token._reentry_queue  # noqa: SLF001

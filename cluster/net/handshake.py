@@ -119,7 +119,7 @@ async def accept_handshake(
         seal = None if admit is None else await admit(hello, ask)
         answer = seal if isinstance(seal, Reject) else judge(hello)
         if doubt is not None and isinstance(answer, Welcome):
-            answer = await doubt(hello) or judge(hello)
+            answer = await doubt(hello) or judge(hello)  # again, since time has passed
         if isinstance(answer, Welcome) and callable(seal):
             answer = seal(answer)
         await connection.send(codec.encode(_NO_HEADER, [answer], trio.current_time()))

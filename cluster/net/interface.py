@@ -95,8 +95,7 @@ class Connection(Protocol):
 
 Keep: TypeAlias = Callable[[int], AbstractAsyncContextManager[trio.CancelScope]]
 """Waits until this many bytes of memory are available, and reserves them during the block. The
-block
-is cancelled if the memory goes to others."""
+block is cancelled if the memory goes to others."""
 
 
 class AcceptedConnection(Connection, Protocol):

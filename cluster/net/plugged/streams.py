@@ -62,6 +62,7 @@ class PluggedStreams:
                 await close(listener, self._log_failure)
 
     async def _listen(self, address: str) -> tuple[trio.abc.Listener[Any], str]:
+        """Return a listener and its address. For port 0, try random ports until one is free."""
         host, port = parse_address(address)
         ports = [port] if port else _CHANCE.sample(FREE_PORTS, PORTS_TRIED_MAX)
         kinds = (trio.abc.Listener,)
@@ -100,6 +101,7 @@ class PluggedStreams:
                 nursery.start_soon(self._serve_one, stream, handle, failures)
 
     async def _serve_one(self, stream: trio.abc.Stream, handle: _Handle, failures: Counter) -> None:
+        # A stream need not have an address, so it gets a made-up one.
         remote = format_address("transport", next(self._accepted) % PORT_MAX)
         async with plain_nursery() as nursery:
             try:

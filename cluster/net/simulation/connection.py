@@ -91,7 +91,7 @@ class MemoryConnection:
         self._room: trio.Event | None = None
         self._unreceived_bytes = 0
         self._ended: str | None = None
-        self._deaf = False
+        self._ignores_inbox = False
 
     # ----------------------------------------------------------------------- for its user
 
@@ -167,7 +167,7 @@ class MemoryConnection:
             if (frame := self.receive_now()) is not None:
                 return frame
             self._reader = trio.lowlevel.current_task()
-            await trio.lowlevel.wait_task_rescheduled(self._leave)
+            await trio.lowlevel.wait_task_rescheduled(self._abort_wait)
 
     @property
     def is_readable(self) -> bool:
@@ -185,7 +185,7 @@ class MemoryConnection:
 
     def take_arrived(self) -> bytes | None:
         """Returns the next frame if it has come; see `Connection.take_arrived`."""
-        if self._deaf or not self._inbox:
+        if self._ignores_inbox or not self._inbox:
             return None
         if processor := self.limited_processor:
             if not self._read_frames:
@@ -199,7 +199,7 @@ class MemoryConnection:
     def read_ahead(self) -> bool:
         """Reads the frames that have come; only a limited processor leaves any unread."""
         processor = self.limited_processor
-        if processor is None or self._deaf or self._read_frames == len(self._inbox):
+        if processor is None or self._ignores_inbox or self._read_frames == len(self._inbox):
             return False
         processor.charge(READ_S)
         read_bytes = 0
@@ -208,7 +208,7 @@ class MemoryConnection:
             self._read_frames += 1
         return True
 
-    def _leave(self, _: object) -> trio.lowlevel.Abort:
+    def _abort_wait(self, _: object) -> trio.lowlevel.Abort:
         """Forget the waiting reader, which is cancelled."""
         self._reader = None
         return trio.lowlevel.Abort.SUCCEEDED
@@ -219,7 +219,7 @@ class MemoryConnection:
 
     def shut(self, reason: str, code: int) -> None:
         """Ends the connection by a plain call, as there is nothing to wait for."""
-        self._deaf = True
+        self._ignores_inbox = True
         if self._ended is None:
             text = f"closed by the other side ({code})" + (f": {reason}" if reason else "")
             self._end(f"closed here: {reason}", text)
@@ -258,7 +258,7 @@ class MemoryConnection:
     def fence(self) -> None:
         """Ends without sending anything or waking any task, as the host was killed."""
         self._ended = "the host was killed"
-        self._deaf = True
+        self._ignores_inbox = True
         self._reader = self._room = self.on_readable = None
 
     def _end(self, reason: str, reason_there: str = "dropped by the other side") -> None:

@@ -344,15 +344,16 @@ class FaultTable:
         rules = [rule for rule in self.rules() if rule.concerns(source, target)]
         if not rules:
             return CLEAR
-        by_name = ("cut", "clog", "slow_link")
+        barrier_kinds = ("cut", "clog", "slow_link")
         rates = [rule.bytes_per_second for rule in rules if rule.kind == "slow_link"]
         cuts = [rule for rule in rules if rule.kind == "cut"]
+        barrier_by_fault = {r.tally: r for r in cuts or rules if r.kind in barrier_kinds}
         return Path(
             is_cut=bool(cuts),
-            barriers=tuple({r.tally: r for r in cuts or rules if r.kind in by_name}.values()),
+            barriers=tuple(barrier_by_fault.values()),
             is_clogged=any(rule.kind == "clog" for rule in rules),
             bytes_per_second=min(rates, default=math.inf),
-            rules=tuple(r for r in rules if r.message is None and r.kind not in by_name),
+            rules=tuple(r for r in rules if r.message is None and r.kind not in barrier_kinds),
             by_message=tuple(rule for rule in rules if rule.message is not None),
         )
 

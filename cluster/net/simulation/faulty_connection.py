@@ -37,8 +37,12 @@ class FaultyConnection(MemoryConnection):
     """
 
     def __init__(self, lines: "FaultyLines", inner: Connection, frame_bytes_max: int) -> None:
-        super().__init__(lines, 0, "", inner.remote, frame_bytes_max)
-        self.peer = MemoryConnection(lines, 1, "", inner.remote, frame_bytes_max)
+        super().__init__(
+            lines, number=0, host="", remote=inner.remote, frame_bytes_max=frame_bytes_max
+        )
+        self.peer = MemoryConnection(
+            lines, number=1, host="", remote=inner.remote, frame_bytes_max=frame_bytes_max
+        )
         self.peer.peer = self
         self.certificate_names = inner.certificate_names
         self._inner: Final = inner

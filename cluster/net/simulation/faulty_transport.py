@@ -84,7 +84,7 @@ class FaultyTransport:
         def other() -> Host:
             # The role in the greeting would not do: nodes dial as clients, too.
             is_node = any(each.greeting == connection.greeting for each in self._dialled.copy())
-            return "" if is_node else CLIENTS
+            return "" if is_node else CLIENTS  # no rule names "": the dialling node applies them
 
         lines = FaultyLines(self._me, other, self._table, self._rng)
         connection = FaultyConnection(lines, inner, self._limits.frame_bytes_max)

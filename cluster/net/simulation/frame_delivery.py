@@ -71,6 +71,7 @@ class _HeldFrames:
     source: Host
     target: Host
     items: deque[tuple[int, Callable[[], None], Callable[[], None]]] = attrs.field(factory=deque)
+    """Of each: its bytes, the function that delivers it, and the one that loses it."""
     bytes_per_second: float = 0.0
     """Speed of the current transmission; 0 if there is none."""
     turn: int = 0
@@ -149,12 +150,14 @@ class FrameDelivery:
         def lose() -> None:
             self._scheduler.call_at(self._scheduler.current_time() + UNREACHABLE_AFTER_S, event)
 
-        self._scheduler.call_at(arrival, partial(self._happen, source, target, event, lose))
+        self._scheduler.call_at(arrival, partial(self._event_arrives, source, target, event, lose))
 
     def run_after_latency(self, source: Host, target: Host, event: Callable[[], None]) -> None:
         """Runs `event` after the latency and delay of one frame; a cut loses it."""
         arrival = self._scheduler.current_time() + self._travel_s(source, target)
-        self._scheduler.call_at(arrival, partial(self._happen, source, target, event, _nothing))
+        self._scheduler.call_at(
+            arrival, partial(self._event_arrives, source, target, event, _nothing)
+        )
 
     # ----------------------------------------------------------------------- on the way
 
@@ -179,6 +182,7 @@ class FrameDelivery:
     def _schedule(
         self, source: Host, target: Host, order: Direction, frame: bytes, delay_s: float
     ) -> None:
+        """Book a frame's arrival behind earlier ones. A busy host takes frames at intervals."""
         arrival = self._scheduler.current_time() + delay_s
         if busy_s := self.busy_s.get(target):
             arrival = math.ceil(arrival / busy_s) * busy_s
@@ -211,7 +215,7 @@ class FrameDelivery:
         def deliver() -> None:
             if path.barriers:
                 held_s = self._scheduler.current_time() - since
-                mark("delayed", path.barriers[0], held_s, held_s)
+                mark("delayed", path.barriers[0], delay_s=held_s, ago_s=held_s)
             self._owner.deliver(order, frame)
 
         def lose() -> None:
@@ -223,7 +227,7 @@ class FrameDelivery:
             mark("held", path.barriers[0])  # perhaps for ever
         self._deliver_or_hold(path, source, target, len(frame), deliver, lose)
 
-    def _happen(
+    def _event_arrives(
         self, source: Host, target: Host, event: Callable[[], None], lose: Callable[[], None]
     ) -> None:
         self._deliver_or_hold(self._faults.path(source, target), source, target, 0, event, lose)
@@ -254,7 +258,7 @@ class FrameDelivery:
             waiting = self._waiting[line] = _HeldFrames(source, target)
         waiting.source, waiting.target = source, target  # more names may be known by now
         waiting.items.append((size_bytes, pass_on, lose))
-        self._faults.counters["held"] += bool(size_bytes)
+        self._faults.counters["held"] += bool(size_bytes)  # events have no size, and do not count
         if not waiting.bytes_per_second:
             self._resume(line)
 
@@ -273,7 +277,8 @@ class FrameDelivery:
         elif not path.is_clogged:
             waiting.bytes_per_second = path.bytes_per_second
             self._turn = waiting.turn = self._turn + 1
-            done_at = self._scheduler.current_time() + waiting.items[0][0] / path.bytes_per_second
+            size_bytes, _, _ = waiting.items[0]
+            done_at = self._scheduler.current_time() + size_bytes / path.bytes_per_second
             self._scheduler.call_at(done_at, partial(self._transmitted, line, waiting.turn))
 
     def _transmitted(self, line: tuple[str, str], turn: int) -> None:

@@ -94,12 +94,12 @@ def delay_of(rule: FaultRule, rng: random.Random) -> float:
     low_s, span_s = rule.low_s, rule.high_s - rule.low_s
     if rule.distribution == "uniform":
         return rng.uniform(low_s, rule.high_s)
-    left = 1.0 - rng.random()  # above 0
+    share_longer = 1.0 - rng.random()  # above 0
     if rule.distribution == "exponential":
-        late = -math.log(left) / _EXPONENTIAL_HIGH
+        spans = -math.log(share_longer) / _EXPONENTIAL_HIGH
     else:
-        late = (left ** (-1 / _PARETO_SHAPE) - 1) / _PARETO_HIGH
-    return low_s + span_s * min(late, _TAIL_LENGTH)
+        spans = (share_longer ** (-1 / _PARETO_SHAPE) - 1) / _PARETO_HIGH
+    return low_s + span_s * min(spans, _TAIL_LENGTH)
 
 
 def _applies(rule: FaultRule, rng: random.Random) -> bool:

@@ -146,6 +146,7 @@ class MemoryNetwork:
         )
 
     def _arrive(self, dialler: "MemoryTransport", host: str, port: int, dial: "_Dial") -> None:
+        """Refuse a dial that has reached its host, or create both ends of its connection."""
         source = dialler.host
         target = self._hosts[host]
         refusal = target.refusal(port)
@@ -154,8 +155,8 @@ class MemoryNetwork:
             return
         if dial.decided.is_set() or not dialler.alive:
             return
-        here = self._end(dialler, format_address(host, port))
-        there = self._end(target, format_address(source, _EPHEMERAL_PORT_MIN + here.number))
+        here = self._new_end(dialler, format_address(host, port))
+        there = self._new_end(target, format_address(source, _EPHEMERAL_PORT_MIN + here.number))
         here.peer, there.peer = there, here
         dialler.adopt(here)
         target.adopt(there)
@@ -163,7 +164,7 @@ class MemoryNetwork:
         target.accept(port, there)
         self.delivery.run_after_latency(host, source, dial.succeed)
 
-    def _end(self, transport: "MemoryTransport", remote: str) -> MemoryConnection:
+    def _new_end(self, transport: "MemoryTransport", remote: str) -> MemoryConnection:
         self._numbers += 1
         limit = transport.limits.frame_bytes_max
         processor = transport.processor

@@ -91,7 +91,7 @@ def contents_of(frame: bytes) -> Contents:
     match fields:
         case [_, _, _, _, list(messages), *_]:
             return _count(messages, len(frame))
-    return Contents(1, 0, len(frame))
+    return Contents(messages=1, keys=0, size_bytes=len(frame))
 
 
 def _count(messages: list[Any], size_bytes: int) -> Contents:
@@ -186,7 +186,7 @@ class Processor:
         self.charge(TURN_S)
 
     async def wait_until_idle(self) -> None:
-        """Wait for a pass in which no other task wants a turn; without a limit, for nothing."""
+        """Wait for a pass in which no other task wants a turn; without a limit, only yield."""
         if self.share is None:
             await trio.lowlevel.checkpoint()
             return
@@ -201,7 +201,7 @@ class Processor:
             self._scheduler.call_at(self.current_time(), self._finish_work)
 
     def _finish_work(self) -> None:
-        """Wait for the work that was charged after the booking. Timers cannot delay a pass more."""
+        """Put off the pass, only once, until the work that was charged since its booking ends."""
         self._scheduler.call_at(self.current_time(), self._begin_pass)
 
     def _begin_pass(self) -> None:

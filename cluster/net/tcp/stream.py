@@ -51,6 +51,7 @@ class TcpStream:
         self._socket: Final = sock
         self._untaken_s: Final = untaken_s
         self._drained = True
+        """Whether the last read has emptied the kernel's buffer, so that the next waits first."""
         self._put_back = b""
         self._sending = False
         self._rest: memoryview | None = None
@@ -83,7 +84,7 @@ class TcpStream:
         return self._closed
 
     def take(self, data: bytes) -> None:
-        """Accepts all data, if `is_free`. The kernel may accept some of it later (`has_unsent`)."""
+        """Sends data without waiting; call it only if `is_free`. Some may stay (`has_unsent`)."""
         sent = self._send(data)
         if sent < len(data):
             self._rest = memoryview(data)[sent:]

@@ -88,7 +88,8 @@ class Certificates:
 
     def reload(self) -> None:
         """Read the files again and apply them; raises as `read`."""
-        self.read()()
+        put_in_force = self.read()
+        put_in_force()
 
     def read(self) -> Callable[[], None]:
         """Read the files again, without applying them yet.
@@ -118,7 +119,7 @@ class Certificates:
         why_rejected = ""
         certificate = dict[str, Any]()
         try:
-            certificate = _shown(websocket, trial_context)
+            certificate = _certificate_as_seen(websocket, trial_context)
         except TlsFailed as error:
             why_rejected = f"--tls-cert: other nodes would reject {files.cert}: {error}"
         return CurrentFiles(
@@ -158,7 +159,7 @@ def _itself(files: TlsFiles) -> ssl.SSLContext:
     return context
 
 
-def _shown(accepting: ssl.SSLContext, dialling: ssl.SSLContext) -> dict[str, Any]:
+def _certificate_as_seen(accepting: ssl.SSLContext, dialling: ssl.SSLContext) -> dict[str, Any]:
     """The certificate of this node as another node with the same files sees it.
 
     Raises:

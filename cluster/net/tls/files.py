@@ -52,9 +52,9 @@ def dialling_context(files: TlsFiles, option: str = "--tls-ca") -> ssl.SSLContex
         ConfigError: a file cannot be used; one line that says which and why.
     """
     context = ssl.SSLContext(ssl.PROTOCOL_TLS_CLIENT)
-    _trust(context, files.ca, option)
+    _load_authorities(context, files.ca, option)
     if files.cert:
-        _show(context, files)
+        _load_own_certificate(context, files)
     return context
 
 
@@ -77,14 +77,14 @@ def accepting_context(
     context.options |= ssl.OP_NO_RENEGOTIATION | ssl.OP_NO_TICKET
     context.num_tickets = 0
     context.set_alpn_protocols(list(protocols))
-    _show(context, files)
+    _load_own_certificate(context, files)
     if verify is not ssl.CERT_NONE:
         context.verify_mode = verify
-        _trust(context, files.ca, "--tls-ca")
+        _load_authorities(context, files.ca, "--tls-ca")
     return context
 
 
-def _trust(context: ssl.SSLContext, path: str, option: str) -> None:
+def _load_authorities(context: ssl.SSLContext, path: str, option: str) -> None:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     if not path:
         context.load_default_certs()
@@ -96,7 +96,7 @@ def _trust(context: ssl.SSLContext, path: str, option: str) -> None:
         raise ConfigError(f"{option}: {path} holds no certificates in PEM form") from None
 
 
-def _show(context: ssl.SSLContext, files: TlsFiles) -> None:
+def _load_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
     context.minimum_version = ssl.TLSVersion.TLSv1_2
     key = files.key or files.cert
     option = "--tls-key" if files.key else "--tls-cert"
@@ -106,14 +106,14 @@ def _show(context: ssl.SSLContext, files: TlsFiles) -> None:
         hint = "" if files.key else "; name the file that does with --tls-key"
         raise ConfigError(f"{option}: {key} holds no private key in PEM form{hint}")
 
-    def ask() -> NoReturn:
+    def refuse_passphrase() -> NoReturn:
         raise ConfigError(
             f"{option}: the key in {key} needs a passphrase, which a node cannot enter: store the "
             "key without one, readable for this user only"
         )
 
     try:
-        context.load_cert_chain(files.cert, key, password=ask)
+        context.load_cert_chain(files.cert, key, password=refuse_passphrase)
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
             raise ConfigError(

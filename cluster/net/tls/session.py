@@ -43,7 +43,7 @@ class TlsSession:
         )
         self.is_open = self.has_ended = False
         if host is not None:
-            self._agree()
+            self._continue_handshake()
 
     @property
     def certificate(self) -> dict[str, Any]:
@@ -76,11 +76,11 @@ class TlsSession:
             self._incoming.write(data)
         else:
             self._incoming.write_eof()
-        if not self.is_open and not self._agree():
+        if not self.is_open and not self._continue_handshake():
             return b""
         pieces = []
         try:
-            while self._incoming.pending or not data:
+            while self._incoming.pending or not data:  # without data: until TLS reports the end
                 piece = self._tls.read(_READ_BYTES)
                 if not piece:
                     self.has_ended = True
@@ -113,7 +113,8 @@ class TlsSession:
             self._tls.unwrap()
         return self._outgoing.read()
 
-    def _agree(self) -> bool:
+    def _continue_handshake(self) -> bool:
+        """Take the handshake as far as the received bytes allow; returns whether it is complete."""
         try:
             self._tls.do_handshake()
         except ssl.SSLWantReadError:

@@ -42,20 +42,20 @@ class TlsStream:
         """Accepts all data unless earlier data is behind; see `TcpStream.send_now`."""
         if not self._tcp.is_free:
             return False
-        self._tcp.take(self._seal(data))
+        self._tcp.take(self._encrypt(data))
         return True
 
     async def send_all(self, data: bytes | bytearray | memoryview) -> None:
         """Sends everything; see `TcpStream.send_all`."""
         if self._tcp.is_sending:
             raise trio.BusyResourceError("another task is sending")
-        await self._tcp.send_all(self._seal(data))
+        await self._tcp.send_all(self._encrypt(data))
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         """Reads the available data; see `TcpStream.receive_some`."""
         limit = max_bytes or RECEIVE_BYTES_DEFAULT
         while not (self._plain or self._session.has_ended):
-            self._open(await self._tcp.receive_some(max(limit, RECORD_BYTES)))
+            self._decrypt(await self._tcp.receive_some(max(limit, RECORD_BYTES)))
             if not self._plain:
                 await trio.lowlevel.checkpoint()  # let other tasks run between TLS messages
         return self._take(limit)
@@ -65,7 +65,7 @@ class TlsStream:
         if not (self._plain or self._session.has_ended):
             sealed = self._tcp.receive_now(max(max_bytes, RECORD_BYTES))
             if sealed is not None:
-                self._open(sealed)
+                self._decrypt(sealed)
         return self._take(max_bytes) if self._plain or self._session.has_ended else None
 
     @property
@@ -102,26 +102,26 @@ class TlsStream:
         self.close()
         await trio.lowlevel.checkpoint()
 
-    def _open(self, sealed: bytes) -> None:
+    def _decrypt(self, sealed: bytes) -> None:
         try:
             self._plain = self._session.receive(sealed)
         except TlsFailed as error:
             self.trouble = str(error)
             raise trio.BrokenResourceError(self.trouble) from None
         finally:
-            self._answer()
+            self._send_tls_messages()
 
     def _take(self, limit: int) -> bytes:
         data, self._plain = self._plain[:limit], self._plain[limit:]
         return data
 
-    def _seal(self, data: bytes | bytearray | memoryview) -> bytes:
+    def _encrypt(self, data: bytes | bytearray | memoryview) -> bytes:
         try:
             return self._session.seal(data)
         except TlsFailed as error:
             raise trio.BrokenResourceError(str(error)) from None
 
-    def _answer(self) -> None:
+    def _send_tls_messages(self) -> None:
         """Send the messages of TLS itself now if possible, or else with the next data."""
         if self._tcp.is_free and (outgoing := self._session.take_outgoing()):
             self._tcp.take(outgoing)

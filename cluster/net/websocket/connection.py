@@ -130,7 +130,7 @@ class WebSocketConnection:
                     if (frame := websocket.only_message(data)) and not self._ended:
                         self._read_bytes = READ_BYTES
                         return frame
-                if frames := self._frames_in(data) or await self._go_on():
+                if frames := self._frames_in(data) or await self._receive_large():
                     self._frames.extend(frames)
                     return self._frames.popleft()
         except STREAM_ERRORS:
@@ -164,7 +164,10 @@ class WebSocketConnection:
         return bool(data)
 
     def _frames_in(self, data: bytes) -> list[bytes]:
-        """The frames that received bytes complete; without bytes, those that have waited."""
+        """Decode received bytes into frames, and answer pings.
+
+        Without bytes, decode the frames that still wait; if none do, the stream has ended.
+        """
         websocket = self._websocket
         if data:
             self._read_bytes = LARGE_READ_BYTES if len(data) == self._read_bytes else READ_BYTES
@@ -178,8 +181,11 @@ class WebSocketConnection:
             self._write_outgoing_now()
         return [] if self._ended else frames
 
-    async def _go_on(self) -> list[bytes]:
-        """Receive the rest of a large message once there is room for it; see `_frames_in`."""
+    async def _receive_large(self) -> list[bytes]:
+        """Let other tasks run. If a large message has begun, wait for room and receive its rest.
+
+        Returns the frames that are complete then.
+        """
         await trio.lowlevel.checkpoint()  # parts and pings must not block other tasks
         websocket, frames = self._websocket, list[bytes]()
         if self.keep is None or websocket.unfinished_bytes < KEPT_BYTES_MIN:

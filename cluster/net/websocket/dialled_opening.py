@@ -49,7 +49,11 @@ class ClientWebSocket(WebSocketProtocol):
     # ---------------------------------------------------------------- inside
 
     def _open(self, data: bytes) -> int:
-        """Read the answer to the opening request; returns where it ends."""
+        """Read the answer to the opening request; returns where its head ends.
+
+        Returns 0 if it is incomplete or no HTTP. Status 101 opens the connection; with 503 a node
+        refuses it, and the body says why.
+        """
         if not _HTTP.startswith(data[: len(_HTTP)]):
             self.ended = "no websocket there: the answer is no HTTP"
             return 0
@@ -62,17 +66,18 @@ class ClientWebSocket(WebSocketProtocol):
         first, *lines = data[:end].split(b"\r\n")
         headers = dict(_header(line) for line in lines)
         body = data[end + len(_HEAD_END) :]
-        status = first.split(b" ")[1:2]
-        if status == [b"101"] and headers.get(b"sec-websocket-accept") == self._accept:
+        _, _, after_version = first.partition(b" ")
+        status, _, _ = after_version.partition(b" ")
+        if status == b"101" and headers.get(b"sec-websocket-accept") == self._accept:
             self.is_open = True
-        elif status == [b"503"] and len(body) < _size_said(headers):
+        elif status == b"503" and len(body) < _size_said(headers):
             self._needed = len(data) + 1
             return 0
-        elif status == [b"503"] and body:
+        elif status == b"503" and body:
             reason = body[:SAID_BYTES_MAX].decode(errors="replace").strip()
             self.ended = f"refused: {reason.removesuffix('.')}"
         else:
-            code = b"".join(status).decode(errors="replace")
+            code = status.decode(errors="replace")
             self.ended = f"no websocket there: HTTP status {code:.9}; is it the management port?"
         return end + len(_HEAD_END)
 

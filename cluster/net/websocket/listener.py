@@ -89,19 +89,20 @@ class WebSocketListener:
 
     async def _accept(self, handler: Handler, stream: TcpStream) -> None:
         """Serves one TCP connection from its first byte to its last. Raises no `Exception`."""
+        # Connections that are still opening count as open, but may have to give up their places.
         places = self._limits.connections_max - self._open + len(self._pending_handshakes)
         opening = self._pending_handshakes.enter(stream.remote, 0 if self._is_crowded else places)
         if opening.scope.cancel_called:
             await self._refuse(stream)
             return
         self._open += 1
-        with self._left(stream) as leave:
+        with self._holding_place(stream) as leave:
             connection = await self._open_server(stream, opening)
             if connection is not None:
                 await run_handler(connection, handler, self._on_error, leave)
 
     @contextlib.contextmanager
-    def _left(self, stream: TcpStream) -> Iterator[Callable[[], None]]:
+    def _holding_place(self, stream: TcpStream) -> Iterator[Callable[[], None]]:
         """Count an open connection until the block ends.
 
         The block calls the given function once the connection only has to be closed. From then on,

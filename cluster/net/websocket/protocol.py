@@ -85,7 +85,7 @@ class WebSocketProtocol:
     """
 
     __slots__ = (
-        "_closing", "_held", "_message", "_needed", "_pieces", "control_frames_left", "ended",
+        "_closing", "_held_bytes", "_message", "_needed", "_pieces", "control_frames_left", "ended",
         "frame_bytes_max", "has_more", "is_broken", "is_in_message", "is_open", "outgoing",
     )  # fmt: skip
 
@@ -104,7 +104,7 @@ class WebSocketProtocol:
         self.frame_bytes_max = frame_bytes_max
         self._pieces: list[bytes] = []
         """The received parts of the next frame."""
-        self._held = 0
+        self._held_bytes = 0
         self._needed = 1
         """Bytes needed before decoding can continue."""
         self._message: bytearray | None = None
@@ -121,7 +121,7 @@ class WebSocketProtocol:
     def forget(self) -> None:
         """Free the memory of an incomplete message; nothing is received afterwards."""
         self._pieces = []
-        self._held = 0
+        self._held_bytes = 0
         self._message = None
 
     def framed(self, message: bytes) -> bytes:
@@ -143,8 +143,8 @@ class WebSocketProtocol:
             return [message]
         if self._pieces:
             self._pieces.append(data)
-            self._held += len(data)
-            if self._held < self._needed:
+            self._held_bytes += len(data)
+            if self._held_bytes < self._needed:
                 if len(self._pieces) > PIECES_MAX:
                     self._pieces = [b"".join(self._pieces)]
                 return []
@@ -154,9 +154,9 @@ class WebSocketProtocol:
         messages: list[bytes] = []
         if self.is_open:
             start = self._read(data, start, messages)
-        self._held = len(data) - start
-        self._pieces = [data[start:]] if self._held else []
-        self.is_in_message = self._held > 0 or self._message is not None
+        self._held_bytes = len(data) - start
+        self._pieces = [data[start:]] if self._held_bytes else []
+        self.is_in_message = self._held_bytes > 0 or self._message is not None
         return messages
 
     def only_message(self, data: bytes) -> bytes | None:
@@ -188,7 +188,7 @@ class WebSocketProtocol:
         raise NotImplementedError
 
     def _read(self, data: bytes, start: int, messages: list[bytes]) -> int:
-        """Decode whole frames; returns where the first incomplete one begins."""
+        """Add the messages in whole frames to `messages`; returns where the unread rest begins."""
         size = len(data)
         mask_bit = self._mask_bit
         self.has_more = False
@@ -196,11 +196,11 @@ class WebSocketProtocol:
             if size - start < _HEAD_BYTES_MIN or self.ended or data[start] not in _FIRST_BYTES:
                 break
             first = data[start]
-            length = data[start + 1] - mask_bit
+            length = data[start + 1] - mask_bit  # outside 0 to 127 if the mask bit is wrong
             at = start + 2
             if not 0 <= length < TWO_BYTES:
                 at, length = self._long_head(data, start, length)
-                if not at:
+                if not at:  # the head is incomplete or invalid
                     break
             if mask_bit:
                 at += KEY_BYTES
@@ -215,7 +215,7 @@ class WebSocketProtocol:
             if first == FIN | BINARY and self._message is None:
                 messages.append(bytes(payload))
             else:
-                self._take(first, payload, messages)
+                self._take_other_frame(first, payload, messages)
         else:
             self.has_more = True
         if start < size and not self.ended and data[start] not in _FIRST_BYTES:
@@ -242,7 +242,9 @@ class WebSocketProtocol:
             return 0, 0
         return at, length
 
-    def _take(self, first: int, payload: bytes | bytearray, messages: list[bytes]) -> None:
+    def _take_other_frame(
+        self, first: int, payload: bytes | bytearray, messages: list[bytes]
+    ) -> None:
         """Handle a frame that is not a whole message."""
         opcode = first & ~FIN
         if opcode >= CLOSE:
