@@ -146,7 +146,11 @@ class NodeProcess:
         await self._wait_line("ready", timeout_s)
 
     async def wait(self) -> int:
-        """Wait for the end of the process. Returns its exit code, negative for a signal."""
+        """Wait for the end of the process, and reserve its ports for a restart.
+
+        Returns:
+            Its exit code, negative for a signal.
+        """
         code = await self._started.wait()
         self._tell_guard(f"-{self._started.pid}")
         self.free_ports()
@@ -155,7 +159,7 @@ class NodeProcess:
         return code
 
     def free_ports(self) -> None:
-        """Release the ports of a node that has ended and will not be restarted."""
+        """Release the ports that were reserved when the process ended."""
         self._kept_ports.close()
 
     async def kill(self) -> None:

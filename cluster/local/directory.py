@@ -68,7 +68,8 @@ def check(directory: Path) -> None:
     names = sorted(each.name for each in directory.iterdir())
     foreign = [name for name in names if name not in _KNOWN and not name.startswith(".")]
     journal_files = directory.glob(f"{JOURNAL}/*")
-    if all(each.name.startswith((JOURNAL, "lock")) for each in journal_files):
+    is_journal_ours = all(each.name.startswith((JOURNAL, "lock")) for each in journal_files)
+    if is_journal_ours:
         foreign = [name for name in foreign if name != JOURNAL or (directory / name).is_file()]
     was_used_by_node = JOURNAL in names and (USERS_LOCK in names or IDENTITIES in names)
     if foreign and not was_used_by_node:
@@ -95,7 +96,7 @@ def open_lock(path: Path) -> int:
 
 
 def try_lock(kind: int, *descriptors: int) -> bool:
-    """Take `fcntl.LOCK_SH` or `LOCK_EX` of each as far as possible now; returns whether of all."""
+    """Lock each descriptor with `fcntl.LOCK_SH` or `LOCK_EX`; False at the first that is busy."""
     try:
         for each in descriptors:
             fcntl.flock(each, kind | fcntl.LOCK_NB)

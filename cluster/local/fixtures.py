@@ -59,7 +59,7 @@ def hypercache_options() -> dict[str, Any]:
 @pytest.fixture
 def hypercache_node(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadNode"]:
     """An empty HyperCache node for this test, which can `stop` and `start` it."""
-    with _local().node(**_usual() | hypercache_options) as node:
+    with _import_local().node(**_default_options() | hypercache_options) as node:
         yield node
 
 
@@ -99,11 +99,14 @@ def hypercache_ordered_redis_url(hypercache_node: "local.ThreadNode") -> str:
 @pytest.fixture
 def hypercache_cluster(hypercache_options: dict[str, Any]) -> Iterator["local.ThreadCluster"]:
     """An empty HyperCache cluster of three `nodes`, with `drop`, `delay` and `partition`."""
-    with _local().nodes(3, **_usual() | {"chaos": True} | hypercache_options) as cluster:
+    with _import_local().nodes(
+        3, **_default_options() | {"chaos": True} | hypercache_options
+    ) as cluster:
         yield cluster
 
 
-def _local() -> Any:
+def _import_local() -> Any:
+    """Import `cluster.local`; fail the test if a package of the project hides one of ours."""
     for name, inner in (("cluster", "local/in_thread.py"), ("actors", "testing")):
         origin = getattr(find_spec(name), "origin", None)
         if origin and not (Path(origin).parent / inner).exists():
@@ -114,6 +117,6 @@ def _local() -> Any:
     return import_module("cluster.local")
 
 
-def _usual() -> dict[str, Any]:
+def _default_options() -> dict[str, Any]:
     has_parser = find_spec("hiredis") is not None
     return {"virtual_nodes": PARTITIONS, "resp": has_parser, "resp_ordered": has_parser}

@@ -106,7 +106,7 @@ class ThreadNode:
         self.close()
 
     def _begin(self) -> None:
-        """Start the thread, and wait until the node listens."""
+        """Start the thread, wait until the node listens, and keep its ports for later starts."""
         self._check_process()
         _check_system()
         from cluster.local.node_thread import NodeThread  # noqa: PLC0415 - fails under gevent
@@ -147,9 +147,11 @@ class ThreadNode:
         """Put a rule in force, also for later starts; return the function that ends it."""
         if self._faults is None:
             raise ConfigError("these nodes take no faults: start them with chaos=True")
-        return partial(self._call, self._call(partial(self._faults.table.add, rule)).stop)
+        fault = self._call(partial(self._faults.table.add, rule))
+        return partial(self._call, fault.stop)
 
     def _call(self, function: Callable[[], T]) -> T:
+        """Call a function in the node's thread, or here if the node is stopped."""
         self._check_process()
         return function() if self._thread is None else self._thread.call(function)
 
@@ -335,6 +337,7 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
 
 
 def _config_of(options: Mapping[str, object], name: str = "{node}") -> Config:
+    """Check and convert options. `name` replaces `{node}` in them; by default that stays."""
     texts = texts_of(options)
     for each in ("log_level", "log_format"):
         if each in texts:

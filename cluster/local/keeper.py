@@ -45,6 +45,7 @@ LOG_BYTES_MAX: Final = 8 << 20
 """A longer log is cut down to its last quarter."""
 
 _SECRET_BYTES: Final = 32
+_RIGHTS_OF_OTHERS: Final = 0o077
 _EXIT_USAGE: Final = 2
 _PORTS: Final = {"bind": "ws"} | {option: option for option in OPTIONAL_PORTS}
 """The options for ports, with their names in the node's `listening` line."""
@@ -97,13 +98,13 @@ class Keeper:
         for name, text in _identities(self._directory).items():
             self._write(name, text)
         for path, found in files.own_files(self._directory):
-            if found.st_mode & 0o077 and not path.is_symlink():
+            if found.st_mode & _RIGHTS_OF_OTHERS and not path.is_symlink():
                 path.chmod(found.st_mode & 0o700)
         failures = 0
         while True:
             log_offset = self._log.seek(0, os.SEEK_END)
             code, has_served = self._run_node(pause_s=TICK_S * (2**failures - 1))
-            if not self._starter.closed:
+            if not self._starter.closed:  # the first node has never served: tell the starter why
                 self._log.seek(log_offset)
                 lines = self._log.read().decode(errors="replace").splitlines()
                 why = _LOG_PREFIX.sub("", lines[-1]) if lines else f"it ended with code {code}"
@@ -229,7 +230,8 @@ class Keeper:
     def _with_last_ports(self, reserved: ExitStack) -> dict[str, list[str]]:
         """Return all options, with the ports that clients know unless these are taken by now."""
         options = {"node_id": ["local"], "bind": [FREE_PORT], "http": ["off"], **self._options}
-        for option, last in files.read_address(self._directory)[0].get("addresses", {}).items():
+        published, _ = files.read_address(self._directory)
+        for option, last in published.get("addresses", {}).items():
             if options.get(option) == [FREE_PORT] and _is_free(last):
                 reserved.enter_context(kept_port(last))
                 options[option] = [last]
@@ -238,14 +240,14 @@ class Keeper:
         return options
 
     def _is_needed(self) -> bool:
-        """Whether the node has to go on. If it lacks users, new ones now wait for its end."""
+        """Whether the node has to go on. If not, the locks stay, so new users wait for its end."""
         journal_lock, _ = self._node_locks
         _, users_lock = self._users
         if self._is_over or not files.is_at(journal_lock, self._directory / files.JOURNAL):
             self._is_over = True
-        elif files.try_lock(fcntl.LOCK_EX, *self._users):
+        elif files.try_lock(fcntl.LOCK_EX, *self._users):  # there is no user
             self._is_over = host.now() - self._used_at >= LINGER_S
-        elif files.try_lock(fcntl.LOCK_SH, users_lock):
+        elif files.try_lock(fcntl.LOCK_SH, users_lock):  # there are users
             self._used_at = host.now()
         else:  # the last user has closed, and waits
             self._is_over = True
@@ -295,10 +297,11 @@ def _identities(directory: Path) -> dict[str, str]:
 
 
 def _kept_secret(path: Path, prefix: str) -> str:
+    """Return the secret in a file, or a new one if it is missing, damaged or exposed."""
     with suppress(FileNotFoundError):
         secret = path.read_text(errors="replace").strip()
         is_whole = re.fullmatch(f"{prefix}[0-9a-f]{{{2 * _SECRET_BYTES}}}", secret)
-        if is_whole and not path.stat().st_mode & 0o077:
+        if is_whole and not path.stat().st_mode & _RIGHTS_OF_OTHERS:
             return secret
     return prefix + host.entropy(_SECRET_BYTES).hex()
 
@@ -319,11 +322,12 @@ def main(directory: Path, options: dict[str, list[str]], release: str) -> None:
         sync_directory(directory)
         locks = [files.open_lock(directory / name) for name in (files.JOURNAL, files.NODE_LOCK)]
         while not files.try_lock(fcntl.LOCK_EX, *locks):
-            if files.read_address(directory)[1] or os.getppid() != user:
+            _, is_serving = files.read_address(directory)
+            if is_serving or os.getppid() != user:  # or the user has exited
                 return
             time.sleep(files.POLL_S)
         reading, writing = os.pipe()
-        if os.fork():
+        if os.fork():  # the parent only passes on the keeper's report
             for each in (writing, *locks):
                 os.close(each)
             with os.fdopen(reading, "rb") as report:

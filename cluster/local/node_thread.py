@@ -117,6 +117,8 @@ class NodeThread(threading.Thread):
 
     @contextlib.asynccontextmanager
     async def _attend(self, node: Node) -> AsyncIterator[trio.Nursery]:
+        """During the block, tell other threads how far the node is, and stop it on request."""
+
         async def stop_at(event: trio.Event) -> None:
             await event.wait()
             await shut_down(node)
@@ -147,8 +149,12 @@ def _for_people(error: BaseException) -> BaseException:
 def _budget(config: Config) -> ConnectionBudget:
     """Divide the descriptors that the program has; its limit is not ours to raise."""
     limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    each = 1 if config.transport is None else PER_RELAYED
-    return BUDGET_MAX if limit == resource.RLIM_INFINITY else share_out(limit // each)
+    descriptors_per_connection = 1 if config.transport is None else PER_RELAYED
+    return (
+        BUDGET_MAX
+        if limit == resource.RLIM_INFINITY
+        else share_out(limit // descriptors_per_connection)
+    )
 
 
 class _Log:
@@ -164,6 +170,7 @@ class _Log:
 
     @contextlib.contextmanager
     def wanted(self, wish: bool) -> Iterator[None]:
+        """Count a running node during the block; `wish` says whether it wants the log."""
         with self._lock:
             self._wishes.append(wish)
             self._switch()

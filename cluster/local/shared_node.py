@@ -34,7 +34,7 @@ START_TIMEOUT_S: Final = 120.0
 END_TIMEOUT_S: Final = 60.0
 """Longer than the keeper waits for its node."""
 
-_LOOKS: Final = 3
+_LOCK_ATTEMPTS: Final = 3
 """Attempts at a lock that the keeper takes for a moment now and then."""
 
 
@@ -139,7 +139,7 @@ class SharedNode:
             self._become_user(deadline)
             published, is_serving = files.read_address(self.directory)
             while not is_serving:
-                self._run(self._keeper(self._options), deadline - host.now())
+                self._run(self._keeper_command(self._options), deadline - host.now())
                 published, is_serving = files.read_address(self.directory)
             if not self._has_standby:
                 self._start_standby(published["options"])
@@ -149,7 +149,7 @@ class SharedNode:
             if isinstance(error, OSError):
                 raise self._unusable(error) from None
             raise
-        self._compare(published)
+        self._warn_of_differences(published)
         addresses: dict[str, str] = published["addresses"]
         return addresses
 
@@ -157,6 +157,7 @@ class SharedNode:
         return any(files.is_at(each, path) for each, _ in self._held)
 
     def _become_user(self, deadline: float) -> None:
+        """Take the users' locks, unless this object holds them; create the directory if needed."""
         # The directory may have been deleted, and a daemon closes all its descriptors.
         if all(map(self._holds, self._locks)):
             return
@@ -181,7 +182,7 @@ class SharedNode:
                     os.close(descriptor)  # without unlocking: forked processes share the lock
         return was_user
 
-    def _keeper(self, options: dict[str, list[str]]) -> list[str]:
+    def _keeper_command(self, options: dict[str, list[str]]) -> list[str]:
         arguments = [str(self.directory), json.dumps(options), release()]
         return [_python(), "-P", "-m", "cluster.local.keeper", *arguments]
 
@@ -192,7 +193,9 @@ class SharedNode:
         reading, writing = os.pipe()
         self._held.append((writing, os.fstat(writing)))
         try:
-            self._run([*script, *self._keeper(self._options | ports)], START_TIMEOUT_S, reading)
+            self._run(
+                [*script, *self._keeper_command(self._options | ports)], START_TIMEOUT_S, reading
+            )
         except (NodeFailed, OSError) as error:  # the node serves all the same
             warn(f"this process will not start the node again if it ends: {error}")
         finally:
@@ -228,7 +231,7 @@ class SharedNode:
             reason = last_line or f"its keeper ended with code {code}"
             raise NodeFailed(f"{failed}: {reason}")
 
-    def _compare(self, running: dict[str, Any]) -> None:
+    def _warn_of_differences(self, running: dict[str, Any]) -> None:
         """Warn once if the node is not the one that this program would have started."""
         if self._is_compared:
             return
@@ -246,10 +249,11 @@ class SharedNode:
             )
 
     def _end_if_unused(self) -> None:
+        """If no user is left, take the users' locks, which ends the node, and wait for that."""
         with ExitStack() as stack:
             *users, node = _opened(stack, *self._locks, self.directory / files.NODE_LOCK)
             stack.callback(files.try_lock, fcntl.LOCK_UN, node, *users)  # for a fork meanwhile
-            for _ in range(_LOOKS):
+            for _ in range(_LOCK_ATTEMPTS):
                 if files.try_lock(fcntl.LOCK_EX, *users):
                     deadline = host.now() + END_TIMEOUT_S
                     self._wait(lambda: files.try_lock(fcntl.LOCK_EX, node), deadline, "end")
