@@ -55,7 +55,8 @@ class RecordedTransaction:
     """Steps that take effect at one moment, or not at all.
 
     Attributes:
-        number: position in the history, from 1: in order of invocation, but a backup at its end.
+        number: position in the history, from 1: in order of invocation. A backup gets its
+            number when it ends.
         client: "c1", ...
         steps: in their order. A push or pop is the only step of its transaction.
         invoke_s: when it was sent, in seconds since the start of the run.

@@ -133,7 +133,7 @@ PROPERTIES: Final = (
 )
 """Every name of a property, the most informative first."""
 
-_BAR_LEAST: Final = 8
+_BAR_WIDTH_MIN: Final = 8
 _VALUE_CHARS: Final = 24
 _ENDS: Final = {
     OperationOutcome.OK: "|",
@@ -196,20 +196,25 @@ class Violation:
         begin_s = min(operation.invoke_s for operation in self.operations)
         end_s = max(operation.complete_s for operation in self.operations)
         names = [_name(operation) for operation in self.operations]
-        tails = [f" chain {one.chain:x}" if one.chain else "" for one in self.operations]
+        trace_ids = [f" chain {one.chain:x}" if one.chain else "" for one in self.operations]
         name_width = max(map(len, names))
-        bar_width = max(width - name_width - 1 - max(map(len, tails)), _BAR_LEAST)
+        bar_width = max(width - name_width - 1 - max(map(len, trace_ids)), _BAR_WIDTH_MIN)
         begin = f"{begin_s:.3f} s"
         end = f"{end_s:.3f} s"
         lines = [f"{'':{name_width}} {begin}{end:>{max(bar_width - len(begin), len(end) + 1)}}"]
         span_s = (end_s - begin_s) or 1.0
-        for operation, name, tail in zip(self.operations, names, tails, strict=True):
-            first = round((operation.invoke_s - begin_s) / span_s * (bar_width - 2))
-            last = max(
-                round((operation.complete_s - begin_s) / span_s * (bar_width - 1)), first + 1
+        for operation, name, trace_id in zip(self.operations, names, trace_ids, strict=True):
+            first_column = round((operation.invoke_s - begin_s) / span_s * (bar_width - 2))
+            last_column = max(
+                round((operation.complete_s - begin_s) / span_s * (bar_width - 1)), first_column + 1
             )
-            drawn = " " * first + "|" + "-" * (last - first - 1) + _ENDS[operation.outcome]
-            lines.append(f"{name:{name_width}} {drawn:{bar_width}}{tail}".rstrip())
+            drawn = (
+                " " * first_column
+                + "|"
+                + "-" * (last_column - first_column - 1)
+                + _ENDS[operation.outcome]
+            )
+            lines.append(f"{name:{name_width}} {drawn:{bar_width}}{trace_id}".rstrip())
         return "\n".join(lines)
 
 

@@ -64,7 +64,7 @@ class OrderQueue:
         self._done.set()
 
     async def carried_out(self) -> None:
-        """Wait as `confirmed` does, and leave failures to it."""
+        """Wait until the queue is done or an order has failed; `confirmed` raises the failure."""
         while (self._queue or self._working) and self._failure is None:
             if self._done.is_set():
                 self._done = trio.Event()
@@ -109,6 +109,7 @@ class OrderQueue:
             await self._ask(order)
 
     async def _ask(self, order: Arguments) -> None:
+        """Send an order, and keep its failure for `confirmed`."""
         wanted = " ".join(f"{name}={value}" for name, value in order.items())
         try:
             await self._send(self.process, order)

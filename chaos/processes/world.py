@@ -78,14 +78,16 @@ class ProcessWorld(World):
         self._trace_dir: Final = trace_dir
         self._started_at: Final = trio.current_time()
         self._table: Final = FaultTable()
-        self._desks: Final[dict[str, OrderQueue]] = {}
-        self._standing: Final[dict[str, FaultRule]] = {}
+        self._order_queues: Final[dict[str, OrderQueue]] = {}
+        self._active_rules: Final[dict[str, FaultRule]] = {}
         """Active faults among nodes, to be ordered again at nodes that restart."""
         self._tallies: Final[dict[str, FaultTally]] = {}
         self._counted: Final = Counter[tuple[int, str]]()
         """The frames that the tallies have already, by process id and fault."""
         self._unconfirmed: Final[set[str]] = set()
+        """The nodes whose latest orders may not be in force yet."""
         self._gate: Fault | None = None
+        """Holds the frames of the scenario's own clients until all orders are in force."""
         self._lives: Final[dict[str, int]] = {}
         self._ended_on_purpose: Final[set[int]] = set()
         self._crashes: Final[dict[tuple[int, str], int]] = {}
@@ -97,13 +99,13 @@ class ProcessWorld(World):
         self.ended_s = 0.0
         """When the run ended."""
         for process in local.nodes:
-            self._take_on(process)
+            self._start_order_queue(process)
             self.spawn(self._watch, process)
-        self.spawn(self._look)
+        self.spawn(self._keep_sampling)
 
-    def _take_on(self, process: NodeProcess) -> None:
-        desk = self._desks[process.id] = OrderQueue(process, self._order)
-        self.spawn(desk.work)
+    def _start_order_queue(self, process: NodeProcess) -> None:
+        queue = self._order_queues[process.id] = OrderQueue(process, self._order)
+        self.spawn(queue.work)
 
     async def _watch(self, process: NodeProcess) -> None:
         """Report the end of this process as a failure if no scenario call caused it."""
@@ -120,8 +122,8 @@ class ProcessWorld(World):
 
     async def confirmed(self) -> None:
         """Wait until all orders are in force."""
-        for desk in list(self._desks.values()):
-            await desk.confirmed()
+        for queue in list(self._order_queues.values()):
+            await queue.confirmed()
 
     async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
         """Ask a node about a control topic, over a new connection."""
@@ -175,7 +177,7 @@ class ProcessWorld(World):
                 raise LaunchError(f"the cluster does not come together: {'; '.join(missing)}")
             await trio.sleep(POLL_S)
 
-    async def _look(self) -> None:
+    async def _keep_sampling(self) -> None:
         while True:
             await trio.sleep(PERIOD_S)
             await self.take_samples()
@@ -193,13 +195,13 @@ class ProcessWorld(World):
             for name in self.up():
                 gauges = await self._gauges_of(name)
                 if gauges is not None:
-                    self._sampled(name, gauges)
+                    self._add_sample(name, gauges)
                     seen.setdefault(name, []).append(gauges)
         if quiet:
             for name, looks in seen.items():
-                self._sampled(name, watch.lasting(looks), quiet=True)
+                self._add_sample(name, watch.lasting(looks), quiet=True)
 
-    def _sampled(self, name: str, gauges: dict[str, float], *, quiet: bool = False) -> None:
+    def _add_sample(self, name: str, gauges: dict[str, float], *, quiet: bool = False) -> None:
         self.samples.append(GaugeSample(at_s=self.now_s(), node=name, gauges=gauges, quiet=quiet))
 
     async def _gauges_of(self, name: str) -> dict[str, float] | None:
@@ -241,18 +243,21 @@ class ProcessWorld(World):
         self._ended_on_purpose.update(self._local.pids)
 
     async def _order(self, process: NodeProcess, order: Arguments) -> None:
+        """Send an order, and add the new hits that its answer reports to the tallies."""
         arguments: dict[str, Any] = dict(order)
         answer: Any = await ask_node(process.ws, "faults", arguments, ANSWER_TIMEOUT_S)
-        for number in self._tallies.keys() & answer.get("frames", ()):
-            new = max(0, answer["frames"][number] - self._counted[process.pid, number])
-            self._counted[process.pid, number] += new
-            self._tallies[number].frames += new
+        for fault_id in self._tallies.keys() & answer.get("frames", ()):
+            new = max(0, answer["frames"][fault_id] - self._counted[process.pid, fault_id])
+            self._counted[process.pid, fault_id] += new
+            self._tallies[fault_id].frames += new
 
     async def count_hits(self, *nodes: str) -> None:
         """Add to the tallies the frames that faults have hit within these nodes."""
-        for desk in [self._desks[node] for node in nodes if self._tallies]:
-            desk.give(COUNT)
-            await desk.carried_out()
+        if not self._tallies:
+            return
+        for queue in [self._order_queues[node] for node in nodes]:
+            queue.give(COUNT)
+            await queue.carried_out()
 
     def connect(
         self,
@@ -285,41 +290,44 @@ class ProcessWorld(World):
     # ------------------------------------------------------------------ the network
 
     def _network_fault(self, rule: FaultRule) -> Stop:
-        here = self._table.add(rule)
+        """Apply a rule to the clients in this process, and order its part between nodes."""
+        client_fault = self._table.add(rule)
         nodes = frozenset(self.states)
         sources = rule.sources & nodes
         targets = rule.targets & nodes
         if not sources or not targets:
-            return here.stop
-        number = f"f{len(self._tallies) + 1}"
-        self._tallies[number] = rule.tally
-        self._standing[number] = there = attrs.evolve(rule, sources=sources, targets=targets)
-        self._begin(number, there, *sorted(sources | targets))
+            return client_fault.stop
+        fault_id = f"f{len(self._tallies) + 1}"
+        self._tallies[fault_id] = rule.tally
+        self._active_rules[fault_id] = node_rule = attrs.evolve(
+            rule, sources=sources, targets=targets
+        )
+        self._begin(fault_id, node_rule, *sorted(sources | targets))
 
         def stop() -> None:
-            here.stop()
-            if self._standing.pop(number, None) is not None:
+            client_fault.stop()
+            if self._active_rules.pop(fault_id, None) is not None:
                 for node in sorted(sources | targets):
-                    self._give(node, {"action": "stop", "id": number})
+                    self._give(node, {"action": "stop", "id": fault_id})
 
         return stop
 
-    def _begin(self, number: str, rule: FaultRule, *nodes: str) -> None:
+    def _begin(self, fault_id: str, rule: FaultRule, *nodes: str) -> None:
         """Order a fault at some nodes; skip it if a node concerned has not started yet.
 
         `_add_node` orders it when that node starts.
         """
-        if rule.sources | rule.targets <= self._desks.keys():
+        if rule.sources | rule.targets <= self._order_queues.keys():
             for node in nodes:
-                self._give(node, _adding(number, rule, partial(self._called_by, node)))
+                self._give(node, _order_to_add(fault_id, rule, partial(self._name_in_rules, node)))
 
-    def _called_by(self, node: str, other: str) -> str:
+    def _name_in_rules(self, node: str, other: str) -> str:
         """Return what a node calls another in rules: its address, which needs no lookup."""
         return other if other == node else self._local.node(other).ws
 
     def _give(self, node: str, order: Arguments) -> None:
         """Give an order; calls that the scenario makes after it must not overtake it."""
-        self._desks[node].give(order)
+        self._order_queues[node].give(order)
         self._unconfirmed.add(node)
         if self._own_clients and self._gate is None:
             self._gate = self._table.clog(self._own_clients, self.nodes)
@@ -327,7 +335,7 @@ class ProcessWorld(World):
 
     async def _open_gate(self, gate: Fault) -> None:
         while self._unconfirmed:
-            await self._desks[self._unconfirmed.pop()].carried_out()
+            await self._order_queues[self._unconfirmed.pop()].carried_out()
         self._gate = None
         gate.stop()
 
@@ -335,7 +343,7 @@ class ProcessWorld(World):
 
     def _pause(self, node: str) -> None:
         if self._tallies:
-            self._give(node, COUNT)
+            self._give(node, COUNT)  # a paused node cannot report its hits
         self._give(node, PAUSE)
 
     def _resume(self, node: str) -> None:
@@ -343,18 +351,20 @@ class ProcessWorld(World):
 
     def _lag(self, node: str, ms: float) -> Stop:
         whole_ms = max(1, round(ms))
-        return self._lasting(node, {"action": "lag", "ms": whole_ms}, {"action": "lag", "ms": 0})
+        return self._begin_node_fault(
+            node, {"action": "lag", "ms": whole_ms}, {"action": "lag", "ms": 0}
+        )
 
     def _set_skew(self, node: str, ms: int) -> None:
         self._give(node, {"action": "skew", "ms": ms})
 
     def _freeze(self, node: str, path: str) -> Stop:
         begin, end = ({"action": action, "actor": path} for action in ("freeze", "thaw"))
-        return self._lasting(node, begin, end)
+        return self._begin_node_fault(node, begin, end)
 
     def _squeeze(self, node: str, path: str) -> Stop:
         begin, end = ({"action": action, "actor": path} for action in ("squeeze", "release"))
-        return self._lasting(node, begin, end)
+        return self._begin_node_fault(node, begin, end)
 
     def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
         raise NotPossible(
@@ -362,12 +372,12 @@ class ProcessWorld(World):
             "whole node lag; a slow actor is to be had in a simulation only"
         )
 
-    def _lasting(self, node: str, begin: Arguments, end: Arguments) -> Stop:
-        pid = self._desks[node].process.pid
+    def _begin_node_fault(self, node: str, begin: Arguments, end: Arguments) -> Stop:
+        pid = self._order_queues[node].process.pid
         self._give(node, begin)
 
         def stop() -> None:
-            if self._desks[node].process.pid == pid:  # the fault ended with its process
+            if self._order_queues[node].process.pid == pid:  # else the fault has ended already
                 self._give(node, end)
 
         return stop
@@ -376,17 +386,17 @@ class ProcessWorld(World):
 
     async def _crash(self, node: str) -> None:
         await self.count_hits(node)
-        process = self._ending(node)
+        process = self._expect_end(node)
         await process.kill()
-        self._desks[node].forget()
+        self._order_queues[node].forget()
 
     async def _stop_node(self, node: str) -> None:
         await self.count_hits(node)
-        process = self._ending(node)
+        process = self._expect_end(node)
         await process.terminate()
-        self._desks[node].forget()
+        self._order_queues[node].forget()
 
-    def _ending(self, node: str) -> NodeProcess:
+    def _expect_end(self, node: str) -> NodeProcess:
         process = self._local.node(node)
         self._ended_on_purpose.add(process.pid)
         return process
@@ -397,17 +407,17 @@ class ProcessWorld(World):
         await process.start(process.ws, process.http or "off", process.seeds)
         await process.wait_listening()
         self.spawn(self._watch, process)
-        for number, rule in self._standing.items():
+        for fault_id, rule in self._active_rules.items():
             if node in rule.sources | rule.targets:
-                self._begin(number, rule, node)
+                self._begin(fault_id, rule, node)
 
     async def _add_node(self, node: str) -> None:
         process = await self._local.add(node)
-        self._take_on(process)
+        self._start_order_queue(process)
         self.spawn(self._watch, process)
-        for number, rule in self._standing.items():
+        for fault_id, rule in self._active_rules.items():
             if node in rule.sources | rule.targets:
-                self._begin(number, rule, *sorted(rule.sources | rule.targets))
+                self._begin(fault_id, rule, *sorted(rule.sources | rule.targets))
 
     def _keep_trace(self, node: str) -> None:
         """Rename the trace of the last process, since the next one overwrites the file."""
@@ -417,9 +427,9 @@ class ProcessWorld(World):
             path.rename(self._trace_dir / f"{node}.{life}{TRACE_SUFFIX}")
 
 
-def _adding(number: str, rule: FaultRule, called: Callable[[str], str]) -> Arguments:
+def _order_to_add(fault_id: str, rule: FaultRule, called: Callable[[str], str]) -> Arguments:
     """Build the order that adds a rule, with the names that its receiver knows."""
-    return fields_of(number, rule) | {
+    return fields_of(fault_id, rule) | {
         "action": "add",
         "text": rule.tally.text,
         "sources": ",".join(map(called, sorted(rule.sources))),

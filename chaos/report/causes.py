@@ -40,8 +40,9 @@ def causes_of(run: Run) -> dict[str, dict[str, Any]]:
     slowest = listed_calls(source, SLOW_MAX + len(failed))
     slow = [call for call in slowest if call["outcome"] == "ok"][:SLOW_MAX]
     lists = {
-        "failed": _list(failed[:FAILED_MAX], faults) | {"has_more": len(failed) > FAILED_MAX},
-        "slow": _list(slow, faults),
+        "failed": _count_and_causes(failed[:FAILED_MAX], faults)
+        | {"has_more": len(failed) > FAILED_MAX},
+        "slow": _count_and_causes(slow, faults),
     }
     causes = [cause for each in lists.values() for cause in each["causes"]]
     examples = [example for cause in causes for example in cause["examples"]]
@@ -53,12 +54,12 @@ def causes_of(run: Run) -> dict[str, dict[str, Any]]:
     return lists
 
 
-def _list(calls: Sequence[ListedCall], faults: Sequence[str]) -> dict[str, Any]:
+def _count_and_causes(calls: Sequence[ListedCall], faults: Sequence[str]) -> dict[str, Any]:
     return {"calls": len(calls), "causes": grouped(calls, faults)[:CAUSES_MAX]}
 
 
 def grouped(calls: Sequence[ListedCall], faults: Sequence[str]) -> list[dict[str, Any]]:
-    """Return an entry for each cause. Failures come by their number, others by their time.
+    """Return an entry for each cause. The most frequent failure, or slowest call, comes first.
 
     Args:
         calls: the calls; the first ones of a cause become its examples.

@@ -66,16 +66,18 @@ def page_data(run: Run) -> dict[str, Any]:
     """Return everything that the page shows of a run."""
     chosen = choose_violations(run.violations, VIOLATIONS_MAX)
     violations = [_with_few_operations(each) for each in chosen]
-    every = sorted([*run.history.operations, *run.own_calls], key=lambda each: each.invoke_s)
-    operations = choose_operations(every, violations)
-    drawn = [each for each in run.events if not each.text.startswith(NOT_LOOKED_AT)]
-    events = _chosen_events(drawn)
+    all_operations = sorted(
+        [*run.history.operations, *run.own_calls], key=lambda each: each.invoke_s
+    )
+    operations = choose_operations(all_operations, violations)
+    all_events = [each for each in run.events if not each.text.startswith(NOT_LOOKED_AT)]
+    events = _chosen_events(all_events)
     flows = choose_flows(run.flows, violations)
     counters = sorted(run.counters.items())[:COUNTERS_MAX]
     return {
         "head": _head(run),
-        "summary": latency_rows(every),
-        "activity": activity(every, run.duration_s),
+        "summary": latency_rows(all_operations),
+        "activity": activity(all_operations, run.duration_s),
         "violations": [_violation(each) for each in violations],
         "operations": _table(OPERATION_FIELDS, map(_operation, operations)),
         "causes": causes_of(run),
@@ -85,8 +87,8 @@ def page_data(run: Run) -> dict[str, Any]:
         "counters": [[_cut(name), finite(value)] for name, value in counters],
         "whole": {
             "violations": len(run.violations),
-            "operations": len(every),
-            "events": len(drawn),
+            "operations": len(all_operations),
+            "events": len(all_events),
             "messages": len(run.flows),
             "counters": len(run.counters),
         },

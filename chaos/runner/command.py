@@ -110,11 +110,14 @@ def _play_seed(arguments: argparse.Namespace) -> Run | str:
     except ScenarioError as error:
         return str(error)
     folder = arguments.trace or _folder(scenario, arguments.seed)
-    return _tested(_play(scenario, arguments, folder))
+    return _rejected_if_untested(_play(scenario, arguments, folder))
 
 
 def _search(arguments: argparse.Namespace) -> Run | str:
-    """Return the first run that does not hold, or else the last one."""
+    """Play seed after seed, advancing `arguments.seed`, and print how many have held.
+
+    Return the first run that does not hold, or else the last one. A text says why there is no run.
+    """
     run: Run | str = f"--seeds: at least 1, not {arguments.seeds}"
     held = 0
     while held < arguments.seeds:
@@ -129,7 +132,10 @@ def _search(arguments: argparse.Namespace) -> Run | str:
 
 
 def _play_apart(arguments: argparse.Namespace) -> Run | str:
-    """Play in a forked process: state that the application keeps would be missing in a replay."""
+    """Play one seed in a forked process, so that it leaves no state to the next one.
+
+    A replay of the next seed alone would lack that state of the application.
+    """
     reader, writer = multiprocessing.Pipe(duplex=False)
 
     def play() -> None:
@@ -158,7 +164,7 @@ def bad_paths(arguments: argparse.Namespace) -> str:
     return ""
 
 
-def _tested(run: Run) -> Run:
+def _rejected_if_untested(run: Run) -> Run:
     """Turn a run without any client operation into a usage error: it has tested nothing."""
     if run.verdict is not Verdict.HELD or run.outcomes or run.calls:
         return run
@@ -256,7 +262,7 @@ def _show_what_happened(run: Run) -> None:
             _say(f"    {each.at_s:9.3f} s  {each.text}")
             if each.chain in why:
                 _say(f"    {why[each.chain]}")
-            _show_look(run, each.chain)
+            _show_trace_command(run, each.chain)
 
 
 def _listed(counts: dict[str, int]) -> str:
@@ -319,10 +325,10 @@ def _show_violation(run: Run, violation: Violation) -> None:
     for line in violation.timeline().splitlines():
         _say(f"    {line}")
     for chain in violation.chains[:CHAINS_SHOWN]:
-        _show_look(run, chain)
+        _show_trace_command(run, chain)
 
 
-def _show_look(run: Run, chain: int) -> None:
+def _show_trace_command(run: Run, chain: int) -> None:
     files = f"{shlex.quote(run.trace_dir)}/*.trace" if run.trace_dir else "TRACES"
     _say(f"    look: {run.trace_program} {files} --chain {chain:x} --tree")
 

@@ -120,8 +120,10 @@ class _ProcessStage(ScenarioStage):
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes has 1 to {NODES_MAX} nodes: {self._nodes}")
         values = checked_options(self._nodes, by_field(self._options))
-        few = () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
-        options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *few, *flags)
+        partitions = (
+            () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
+        )
+        options = ("--chaos", "--trace", f"{folder}/{{node}}{TRACE_SUFFIX}", *partitions, *flags)
         failure: BaseException | None = None
         async with (
             launch_cluster(self._nodes, options=options, log_dir=folder) as local,

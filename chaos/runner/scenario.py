@@ -113,8 +113,10 @@ def load(path: str | Path) -> Scenario:
         raise BadScenario(f"{file}: `scenario` is not async; write `async def scenario(world)`")
     nodes = getattr(module, "NODES", NODES_DEFAULT)
     options = getattr(module, "OPTIONS", {})
-    named = isinstance(options, Mapping) and all(isinstance(name, str) for name in options)
-    if type(nodes) is not int or not named:
+    has_named_options = isinstance(options, Mapping) and all(
+        isinstance(name, str) for name in options
+    )
+    if type(nodes) is not int or not has_named_options:
         raise BadScenario(f"{file}: NODES is a number, OPTIONS a dict of options of a node")
     return Scenario(file.stem, play, str(path), nodes, dict(options))
 
@@ -195,6 +197,7 @@ def awaited(path: str) -> Iterator[None]:
             sys.set_coroutine_origin_tracking_depth(depth)
     forgotten: list[tuple[int, str]] = []
     for each in caught:
+        # Only the warning about a coroutine has an origin: the file and line that created it.
         [(name, line, _)] = getattr(each.source, "cr_origin", None) or [("", 0, "")]
         if file is not None and Path(name).resolve() == file:
             call = getattr(each.source, "__name__", "")
@@ -293,7 +296,7 @@ class _SimulatedStage(ScenarioStage):
         self._buggify_sites = buggify_sites
         self._keep_frames = keep_frames
         self._keep_records = keep_records
-        self._early: list[Violation] = []
+        self._bootstrap_failures: list[Violation] = []
         """Failures during bootstrap, before there was a world."""
 
     def log(self, message: Any) -> None:
@@ -349,13 +352,13 @@ class _SimulatedStage(ScenarioStage):
         cluster.disk_latency_s = DISK_LATENCY_S
         await cluster.found(self._nodes, **options)
         self.world = world = SimulatedWorld(self._seed, cluster, nursery, options)
-        world.found(self._early)
+        world.found(self._bootstrap_failures)
         try:
             await self._scenario.play(world)
         finally:
             world.check_all()
         for name in world.up():
-            await replicator_counters(cluster.lives[name])
+            await replicator_counters(cluster.lives[name])  # the life keeps them for `result`
 
     def _actor_crashed(self, node: str, report: CrashReport) -> None:
         if self.world is None:
@@ -372,7 +375,9 @@ class _SimulatedStage(ScenarioStage):
     def _failed_early(self, node: str, text: str) -> None:
         assert self.cluster is not None, "without a cluster nothing of it fails"
         at_s = self.cluster.clock.current_time()
-        self._early.append(Violation(property=NO_CRASH, text=text, at_s=at_s, nodes=(node,)))
+        self._bootstrap_failures.append(
+            Violation(property=NO_CRASH, text=text, at_s=at_s, nodes=(node,))
+        )
 
     # ------------------------------------------------------------------ what is left
 
@@ -385,10 +390,10 @@ class _SimulatedStage(ScenarioStage):
             flows = flows_of(cluster.frames, run.violations, world.history, world.sessions)
             digest = _digest(cluster, world)
             return attrs.evolve(run, flows=flows, counters=counters_of(cluster), digest=digest)
-        if not self._early:
+        if not self._bootstrap_failures:
             return run
-        error = f"the cluster could not be founded: {self._early[-1].text}"
-        return attrs.evolve(run, error=error, violations=tuple(self._early))
+        error = f"the cluster could not be founded: {self._bootstrap_failures[-1].text}"
+        return attrs.evolve(run, error=error, violations=tuple(self._bootstrap_failures))
 
 
 def command_of(scenario: Scenario, seed: int, nodes: int, options: Mapping[str, Any]) -> str:
@@ -462,7 +467,7 @@ def _offers(thing: object) -> list[str]:
 
 
 def _error_line(error: BaseException, path: str) -> str:
-    """Describe an error in one line, with the innermost line of the scenario's file behind it."""
+    """Describe an error in one line, after the innermost place in the scenario that led to it."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
     if isinstance(error, SyntaxError):
         return text

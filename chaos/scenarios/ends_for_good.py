@@ -17,7 +17,11 @@ STAGE_S = 0.5
 
 
 async def end_one(world: World, members: list[str], part: int, stage: str) -> list[str]:
-    """Replace a member, kill the node with this role meanwhile, and repair the ring."""
+    """Replace a member, kill a node meanwhile, repair the ring, and return its members.
+
+    `part` is the role of that node: 0 drives the change, 1 stays, 2 leaves, 3 joins. `stage` is one
+    of `STAGES`.
+    """
     joiner = await world.add_node()
     lost = world.drop("n*", "n*", rate=1.0, message=stage)
     driver, owner, *_, leaver = members

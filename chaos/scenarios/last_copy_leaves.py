@@ -14,17 +14,17 @@ KEYS = 200
 
 async def scenario(world: World) -> None:
     """Write at ONE to a node that is cut off from the others; let it leave; read."""
-    apart = world.partition("n1", ("n2", "n3", "n4"))
+    node_cut = world.partition("n1", ("n2", "n3", "n4"))
     name = world.new_client()
-    elsewhere = world.partition(name, ("n2", "n3", "n4"))
+    client_cut = world.partition(name, ("n2", "n3", "n4"))
     async with world.client(name=name, level="ONE") as client:
         for number in range(KEYS):
             try:
                 await client.set(f"k{number}", client.new_value(), timeout_s=0.2)
             except ClusterError:
                 continue  # n1 does not own it
-        apart.stop()
-        elsewhere.stop()
+        node_cut.stop()
+        client_cut.stop()
         await world.sleep(5)
         await world.change("leave", "n1")
         await world.changed()

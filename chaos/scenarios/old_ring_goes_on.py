@@ -17,12 +17,12 @@ async def scenario(world: World) -> None:
     """Replace all owners, and write through a node that does not know it."""
     for _ in NEW:
         await world.add_node()
-    deaf = await world.add_node()
+    coordinator = await world.add_node()
     name = world.new_client()
     async with world.workload(clients=6, keys=40, rate=80):
         await world.sleep(2)
-        alone = world.partition(name, OLD + NEW)
-        old_ring = world.drop("n*", deaf, rate=1.0, message="RingState")
+        client_cut = world.partition(name, OLD + NEW)
+        lost_rings = world.drop("n*", coordinator, rate=1.0, message="RingState")
         await world.change("join", *NEW, leave=OLD)
         await world.changed(*OLD, *NEW)
         async with world.client(name=name, timeout_s=0.1) as client:
@@ -31,9 +31,9 @@ async def scenario(world: World) -> None:
                     await client.set(f"old-{number}", client.new_value())
                 except ClusterError:
                     continue  # expected until the node has the new ring
-            old_ring.stop()
+            lost_rings.stop()
             await world.changed()
             await client.set("new", client.new_value(), timeout_s=2.0)
-        alone.stop()
+        client_cut.stop()
     await world.settle()
     world.check_all()

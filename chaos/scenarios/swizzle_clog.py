@@ -13,12 +13,12 @@ async def scenario(world: World) -> None:
     """Clog n1 to n3 one by one, release them in the order 2, 3, 1; three times."""
     async with world.workload(clients=5, keys=20, rate=100):
         for _ in range(3):
-            clogs = []
+            clogs = {}
             for node in ("n1", "n2", "n3"):
-                clogs.append((world.clog(node, "*"), world.clog("*", node)))
+                clogs[node] = (world.clog(node, "*"), world.clog("*", node))
                 await world.sleep(1)
-            for number in (1, 2, 0):
-                for clog in clogs[number]:
+            for node in ("n2", "n3", "n1"):
+                for clog in clogs[node]:
                     clog.stop()
                 await world.sleep(1.5)
     await world.settle(timeout=30)

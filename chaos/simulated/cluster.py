@@ -103,7 +103,7 @@ class Life:
     is_killed: bool = False
     counters: dict[str, float] = attrs.field(factory=dict)
     records: deque[Record] | None = None
-    _last: tuple[Record, ...] | None = None
+    _ring_when_killed: tuple[Record, ...] | None = None
 
     @property
     def address(self) -> str:
@@ -113,23 +113,27 @@ class Life:
     @property
     def ring(self) -> tuple[Record, ...]:
         """The newest records of its trace; if it was killed, those until then."""
-        return self.node.system.trace.raw() if self._last is None else self._last
+        return (
+            self.node.system.trace.raw()
+            if self._ring_when_killed is None
+            else self._ring_when_killed
+        )
 
     @property
     def fenced(self) -> set[str]:
-        """The nodes for which it has known a fence."""
+        """The nodes whose earlier boots are void by a fence, as its journals know."""
         journals = (each.journal for each in (*self.earlier, self.node))
         return {node for each in journals if each for node in each.found.known_boots.fences}
 
     def has_saved(self, since_s: float) -> bool:
-        """Whether the disk has all that the node held at this time, or fails."""
+        """Whether the disk has all that the node held at `since_s`, or fails, or is absent."""
         saved = None if self.node.journal is None else self.node.journal.upkeep.saved
         return saved is None or saved.at > since_s or bool(saved.failure)
 
     def fence(self) -> None:
         """Mark the node as killed, so that its cleanup leaves no records in the trace."""
         self.is_killed = True
-        self._last = self.ring
+        self._ring_when_killed = self.ring
         self.records = None if self.records is None else self.records.copy()
 
     def crash(self, actor: str, error: Exception | None = None) -> None:
@@ -272,7 +276,7 @@ class SimulatedCluster:
         In the option `auth_file`, `{node}` stands for its name.
         """
         host = host or name
-        number = 1 + sum(life.node.config.node_id == name for life in self.past)
+        life_number = 1 + sum(life.node.config.node_id == name for life in self.past)
         options.setdefault("virtual_nodes", VIRTUAL_NODES_DEFAULT)
         if auth_file := options.get("auth_file"):
             options["auth_file"] = auth_file.replace("{node}", name)
@@ -283,11 +287,13 @@ class SimulatedCluster:
             http=None,
             **options,
         )
-        world = self._environment(
-            f"{name}/{number}", host, skew_ms, frame_max=config.frame_max_bytes
+        environment = self._environment(
+            f"{name}/{life_number}", host, skew_ms, frame_max=config.frame_max_bytes
         )
         began_s = self.clock.current_time()
-        life = Life(self._make(config, world, above, await self._load(config)), host, began_s)
+        life = Life(
+            self._make_node(config, environment, above, await self._load(config)), host, began_s
+        )
         self._record(life)
         self.lives[name] = life
         await self._nursery.start(self._live, name, life)
@@ -328,10 +334,10 @@ class SimulatedCluster:
             uncounted_bytes_max=config.tombstone_max_bytes,
         )
 
-    def _make(
+    def _make_node(
         self,
         config: Config,
-        world: SimulatedEnvironment,
+        environment: SimulatedEnvironment,
         above: BootId,
         journal: LoadedJournal | None,
     ) -> Node:
@@ -339,9 +345,14 @@ class SimulatedCluster:
         host = parse_address(config.bind)[0]
         for kind in config.resp_addresses:
             check_parser(kind.flag)
-            ports[kind] = MemoryPort(world.transport, host, world.random("port"), kind)
+            ports[kind] = MemoryPort(environment.transport, host, environment.random("port"), kind)
         node = Node(
-            config, world, resp_ports=ports, above=above, emit_span=self.emit_span, journal=journal
+            config,
+            environment,
+            resp_ports=ports,
+            above=above,
+            emit_span=self.emit_span,
+            journal=journal,
         )
         node.system.on_crash.add(lambda report: self._crashed(node, report))
         return node
@@ -375,12 +386,12 @@ class SimulatedCluster:
         life.ended.set()
 
     async def _run_boots(self, life: Life, task_status: trio.TaskStatus[None]) -> None:
-        """Run a node.
+        """Run a node, and boot it again whenever its peers know a later boot of it.
 
-        Start it again if it was fenced; or if its peers know a later boot, unless it has served
-        already.
+        A fenced node always boots again. Any other does so only if it has not served yet, and has
+        `boots_max` boots at most.
         """
-        left = self._boots_max
+        boots_left = self._boots_max
         while True:
             node = life.node
             try:
@@ -389,12 +400,14 @@ class SimulatedCluster:
                 if node.has_old_journal and node.journal is not None:
                     await set_journal_aside(node.journal)
                 if not node.is_fenced:
-                    left = 0 if node.serving.is_set() else left - 1
-                if not (node.outdated_by and left):
+                    boots_left = 0 if node.serving.is_set() else boots_left - 1
+                if not (node.outdated_by and boots_left):
                     raise
                 journal = await self._load(node.config)
                 life.earlier.append(node)
-                life.node = self._make(node.config, _simulated(node), node.outdated_by, journal)
+                life.node = self._make_node(
+                    node.config, _environment_of(node), node.outdated_by, journal
+                )
                 self._record(life)
                 task_status = trio.TASK_STATUS_IGNORED
             else:
@@ -521,9 +534,9 @@ class SimulatedCluster:
         """Connect a client on a host of its own, with these nodes, or all, as seeds."""
         seeds = [self._address_of(name) for name in names or self.lives]
         # Buggify sites would overrule the choice of a path.
-        world = self._environment(host, host, has_sites=options.get("direct") is None)
-        world.on_call = on_call
-        return self._client(world, host, seeds, options)
+        environment = self._environment(host, host, has_sites=options.get("direct") is None)
+        environment.on_call = on_call
+        return self._client(environment, host, seeds, options)
 
     def _address_of(self, name: str) -> str:
         life = self.lives.get(name)
@@ -531,10 +544,14 @@ class SimulatedCluster:
 
     @asynccontextmanager
     async def _client(
-        self, world: SimulatedEnvironment, host: str, seeds: list[str], options: dict[str, Any]
+        self,
+        environment: SimulatedEnvironment,
+        host: str,
+        seeds: list[str],
+        options: dict[str, Any],
     ) -> AsyncIterator[Cache]:
         try:
-            async with connect(*seeds, environment=world, **options) as cache:
+            async with connect(*seeds, environment=environment, **options) as cache:
                 yield cache
         finally:
             self.network.kill(host)
@@ -573,7 +590,7 @@ def _is_heartbeat(frame: bytes) -> bool:
     return bool(names) and HEARTBEATS.issuperset(names)
 
 
-def _simulated(node: Node) -> SimulatedEnvironment:
-    world = node.environment
-    assert isinstance(world, SimulatedEnvironment), "every node here was made with one"
-    return world
+def _environment_of(node: Node) -> SimulatedEnvironment:
+    environment = node.environment
+    assert isinstance(environment, SimulatedEnvironment), "every node here was made with one"
+    return environment

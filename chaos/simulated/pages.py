@@ -20,7 +20,11 @@ PAGES_AT_ONCE: Final = 32
 
 
 def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
-    """Make the sweeps that a node has planned due at its next message, as if an hour had passed."""
+    """Make the sweeps that a node has planned due at its next message, as if an hour had passed.
+
+    With `ends_waits`, the waits for delivered pops and the time for which backups keep pages end,
+    too.
+    """
     actor = behaviour_of(life, "ordered", OrderedActor)
     if actor is None:
         return
@@ -38,9 +42,13 @@ def hasten_sweeps(life: Life, *, ends_waits: bool) -> None:
 
 
 async def held_pages(lives: list[Life], database: int) -> HeldPages:
-    """Compare the last commit with the tables of these nodes. Each gets a message."""
+    """Find the pages that the last commit lacks, and those that these nodes hold needlessly.
+
+    Every node is asked for the head, since a hastened sweep begins only at a message.
+    """
     head, *_ = [await _ask(life, ReadHead(database)) for life in lives]
-    cache, level = PageCache(), [] if head.root == EMPTY else [head.root]
+    cache = PageCache()
+    level = [] if head.root == EMPTY else [head.root]
     used, missing = set[bytes](), list[str]()
     while level:
         pages = dict[bytes, bytes]()
@@ -54,12 +62,13 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
         level = [child for page in loaded if page.height for child in page.values]
     if missing and (await _ask(lives[0], ReadHead(database))).root != head.root:
         return await held_pages(lives, database)  # a checkpoint has freed them meanwhile
-    prefix, size = page_prefix(database), len(head.root)
+    prefix = page_prefix(database)
+    page_id_bytes = len(head.root)
     unused = [
         f"{key.removeprefix(prefix).hex()} at {life.host}"
         for life in lives
         for key in _page_keys(life, prefix)
-        if key.removeprefix(prefix)[:size] not in used
+        if key.removeprefix(prefix)[:page_id_bytes] not in used
     ]
     return HeldPages(missing, unused, any(_has_checkpoint_ahead(each, database) for each in lives))
 
@@ -67,7 +76,8 @@ async def held_pages(lives: list[Life], database: int) -> HeldPages:
 def _has_checkpoint_ahead(life: Life, database: int) -> bool:
     """Whether this node leads the database, and has begun or planned a checkpoint.
 
-    A tail is no sign of that: it stays for good if it has only answers to polls, or no leader.
+    Changes that the tree still lacks are no sign of that. They stay for good if they are only
+    answers to polls, or if the database has no leader.
     """
     actor = behaviour_of(life, "ordered", OrderedActor)
     sender = None if actor is None else actor._used.get(database)  # noqa: SLF001
@@ -86,7 +96,10 @@ async def _ask(life: Life, request: ReadHead | ReadPages) -> Any:
 
 
 def _page_keys(life: Life, prefix: bytes) -> list[bytes]:
-    """Return those that are not removed. A removal expires, late if clocks were set back."""
+    """Return the keys of the pages that a node holds and has not removed.
+
+    A page with an expiry counts as removed: it may expire late if clocks were set back.
+    """
     replicator = behaviour_of(life, "replicator", Replicator)
     assert replicator is not None, "it has just answered"
     table = replicator._table  # noqa: SLF001 - its own replicas

@@ -71,7 +71,8 @@ class StuckWatch:
         quiet_s = now_s - self._since_s
         if signs != self._signs or _sleeper_in(self._scenario) is not None:
             self._signs, self._since_s = signs, now_s
-        elif quiet_s > STUCK_S / 2 and _has_sleeping_task(self._scenario):  # this look is slow
+        elif quiet_s > STUCK_S / 2 and _has_sleeping_task(self._scenario):
+            # Searching all tasks is slow, so it begins only after half of the time.
             self._since_s = now_s
         elif quiet_s > STUCK_S:
             raise Stuck(
@@ -95,8 +96,8 @@ def _has_sleeping_task(parent: trio.lowlevel.Task) -> bool:
     for nursery in parent.child_nurseries:
         for task in nursery.child_tasks:
             module = _sleeper_in(task)
-            is_ours = module is None or module.startswith(OUR_PACKAGES)
-            if module == WORLD_MODULE or not is_ours or _has_sleeping_task(task):
+            sleeps_in_user_code = module is not None and not module.startswith(OUR_PACKAGES)
+            if module == WORLD_MODULE or sleeps_in_user_code or _has_sleeping_task(task):
                 return True
     return False
 
@@ -113,7 +114,8 @@ async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
             continue
         answered.append(name)
         seen.update(each.id for each in members if each.state == "alive" and each.id != name)
-    return {name for name in names if name not in seen and answered not in ([], [name])}
+    unseen = (name for name in names if name not in seen)
+    return {name for name in unseen if any(other != name for other in answered)}
 
 
 def void_members(cluster: SimulatedCluster) -> set[str]:

@@ -145,7 +145,7 @@ class SimulatedWorld(World):
         self._own_options: Final[dict[str, dict[str, Any]]] = {}
         self.sample_s = PERIOD_S
         self._founders: Final = len(cluster.names)
-        self._grips: Final[dict[str, _NodeHolds]] = {}
+        self._node_holds: Final[dict[str, _NodeHolds]] = {}
         self._busy_s: Final[dict[str, list[float]]] = {}
         self._cpu_limits: Final[list[tuple[Selection, float]]] = []
         self._clogs: Final[dict[str, NetworkFault]] = {}
@@ -157,9 +157,9 @@ class SimulatedWorld(World):
         self.begins_readonly = options.get("read_consistency") == Level.ONE
         self.sync_interval_s = options.get("sync_interval_s", self.sync_interval_s)
         defaults = Config()
-        self._interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
+        self._fsync_interval_s: Final = options.get("fsync_interval_s", defaults.fsync_interval_s)
         self._replicas: Final = options.get("replication_factor", defaults.replication_factor)
-        self._forgetting: Final = Forgetting(self._interval_s)
+        self._forgetting: Final = Forgetting(self._fsync_interval_s)
         self._disk_copies: Final[dict[str, MemoryFiles]] = {}
         self._unreachable: set[str] = set()
         self._stuck: Final = StuckWatch(trio.lowlevel.current_task())
@@ -185,7 +185,7 @@ class SimulatedWorld(World):
         """
         self.cluster.bury(node)
         self._forget(node)
-        if not self._interval_s and str(error).endswith("a node stops when its disk fails"):
+        if not self._fsync_interval_s and str(error).endswith("a node stops when its disk fails"):
             self._to_state(node, CRASHED)
             self.event("node", f"{node} ends: {error}", node)
             self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
@@ -206,6 +206,7 @@ class SimulatedWorld(World):
         ]
 
     async def _watch(self) -> None:
+        """Sample the nodes, note which are void or have recovered, and detect a stuck run."""
         while True:
             await trio.sleep(self.sample_s)
             await self.take_samples()
@@ -235,9 +236,9 @@ class SimulatedWorld(World):
     async def saved(self) -> None:
         """Wait until every running node has saved its records."""
         if self._options.get("data_dir") is None:
-            await super().saved()
+            await super().saved()  # raises, since there is no disk
         if self._options.get("fsync_interval_s") == 0:
-            return  # nothing else is acknowledged
+            return  # nodes acknowledge only what they have saved
         since_s = self.now_s()
         for name in self.living():
             life = self.cluster.lives.get(name)
@@ -276,8 +277,8 @@ class SimulatedWorld(World):
         if held is None or records.is_expired(held, life.node.wall_ms()):
             return None
         stamp = Stamp(held[:STAMP_BYTES])
-        is_old = self.may_evict and life.node.wall_ms() - stamp.wall_ms > EARLY_REPAIR_MS
-        if is_old and records.is_tombstone(held):
+        may_be_purged = self.may_evict and life.node.wall_ms() - stamp.wall_ms > EARLY_REPAIR_MS
+        if may_be_purged and records.is_tombstone(held):
             return None
         kind = " deleted" if records.is_tombstone(held) else ""
         expiry_ms = records.expiry_of(held)
@@ -340,39 +341,41 @@ class SimulatedWorld(World):
             clog.joined(name, self.everyone())
         self._set_cpu_shares()
 
-    def _grip(self, node: str) -> _NodeHolds:
+    def _holds_of(self, node: str) -> _NodeHolds:
         life = self.cluster[node]
-        grip = self._grips.get(node)
-        if grip is None or grip.life is not life:
-            grip = self._grips[node] = _NodeHolds(life)
-        return grip
+        node_holds = self._node_holds.get(node)
+        if node_holds is None or node_holds.life is not life:
+            node_holds = self._node_holds[node] = _NodeHolds(life)
+        return node_holds
 
     def _pause(self, node: str) -> None:
-        self._grip(node).hold()
+        """Suspend all actors of a node, and hold the frames from and to it."""
+        self._holds_of(node).hold()
         alone, rest = Selection((node,)), Selection((EVERYONE,), frozenset((node,)))
-        nobody = frozenset((node,))
-        template = FaultRule(kind="clog", sources=nobody, targets=nobody)
+        placeholder = frozenset((node,))
+        template = FaultRule(kind="clog", sources=placeholder, targets=placeholder)
         clog = NetworkFault(template, ((alone, rest), (rest, alone)), self._network_fault)
         clog.start(self.everyone())
         self._clogs[node] = clog
 
     def _resume(self, node: str) -> None:
         self._clogs.pop(node).stop()
-        self._grip(node).let_go()
+        self._holds_of(node).let_go()
 
     def _forget(self, node: str) -> None:
         """Drop the faults of a node that has ended, and the frames held for it."""
         clog = self._clogs.pop(node, None)
         if clog is not None:
             clog.stop()
-        self._grips.pop(node, None)
+        self._node_holds.pop(node, None)
 
     def _lag(self, node: str, ms: float) -> Stop:
-        grip = self._grip(node)
-        return self._again_and_again(ms, grip.life, grip.hold, grip.let_go)
+        node_holds = self._holds_of(node)
+        return self._suspend_repeatedly(ms, node_holds.life, node_holds.hold, node_holds.let_go)
 
     def _busy(self, node: str, ms: float) -> Stop:
-        times_s, busy_s = self._busy_s.setdefault(node, []), self.cluster.network.delivery.busy_s
+        times_s = self._busy_s.setdefault(node, [])
+        busy_s = self.cluster.network.delivery.busy_s
         times_s.append(ms * MS)
         busy_s[node] = sum(times_s)
 
@@ -400,25 +403,26 @@ class SimulatedWorld(World):
     def _take_backlog(self, host: Host) -> None:
         """Let a replicator wait until all frames of this instant are in its mailbox."""
         if isinstance(host, str) and host in self.cluster.lives:
-            grip = self._grip(host)
-            grip.freeze("replicator")
-            self.cluster.clock.call_later(0.0, lambda: grip.thaw("replicator"))
+            node_holds = self._holds_of(host)
+            node_holds.freeze("replicator")
+            self.cluster.clock.call_later(0.0, lambda: node_holds.thaw("replicator"))
 
     def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
         self._check_actor(node, path)
-        grip = self._grip(node)
+        node_holds = self._holds_of(node)
 
         def freeze() -> None:
-            grip.freeze(path)
+            node_holds.freeze(path)
 
         def thaw() -> None:
-            grip.thaw(path)
+            node_holds.thaw(path)
 
-        return self._again_and_again(ms, grip.life, freeze, thaw)
+        return self._suspend_repeatedly(ms, node_holds.life, freeze, thaw)
 
-    def _again_and_again(
+    def _suspend_repeatedly(
         self, ms: float, life: Life, begin: Callable[[], None], end: Callable[[], None]
     ) -> Stop:
+        """Call `begin`, and `end` after `ms`, again and again until stopped or the node ends."""
         over = trio.Event()
 
         async def run() -> None:
@@ -439,15 +443,15 @@ class SimulatedWorld(World):
 
     def _freeze(self, node: str, path: str) -> Stop:
         self._check_actor(node, path)
-        grip = self._grip(node)
-        grip.freeze(path)
-        return lambda: grip.thaw(path)
+        node_holds = self._holds_of(node)
+        node_holds.freeze(path)
+        return lambda: node_holds.thaw(path)
 
     def _squeeze(self, node: str, path: str) -> Stop:
         self._check_actor(node, path)
-        grip = self._grip(node)
-        grip.squeeze(path)
-        return lambda: grip.release(path)
+        node_holds = self._holds_of(node)
+        node_holds.squeeze(path)
+        return lambda: node_holds.release(path)
 
     def _check_actor(self, node: str, path: str) -> None:
         try:
@@ -458,7 +462,7 @@ class SimulatedWorld(World):
     def _break_disk(self, node: str, fault: DiskFault) -> Stop:
         disk = self.cluster.disks.get(node)
         if disk is None:
-            return super()._break_disk(node, fault)
+            return super()._break_disk(node, fault)  # raises, since there is no disk
         if fault.is_lost:
             disk.lose()
             self._forgetting.lost_disk(node, self.now_s(), self._majority)
@@ -473,7 +477,7 @@ class SimulatedWorld(World):
     def copy_disk(self, node: str) -> None:
         """Make a copy of the disk of a node as it is now, for `restore_disk`."""
         if self.node(node) not in self.cluster.disks:
-            super().copy_disk(node)
+            super().copy_disk(node)  # raises, since there is no disk
         self._disk_copies[node] = self.cluster.copy_of_disk(node)
 
     def restore_disk(self, node: str) -> None:
@@ -483,7 +487,7 @@ class SimulatedWorld(World):
     def clone(self) -> FaultHandle:
         """Start copies of the disks on other hosts, with clients that delete the keys in use."""
         if not self.has_disks:
-            return super().clone()
+            return super().clone()  # raises, since there is no disk
         names = list(self.cluster.disks)[: clone.NODES_MAX]
         disks = {name: self.cluster.copy_of_disk(name) for name in names}
         scope = trio.CancelScope()
@@ -507,18 +511,18 @@ class SimulatedWorld(World):
 
     def _put_in_disk(self, node: str, disk: MemoryFiles | None, text: str) -> None:
         if self.node(node, CRASHED, STOPPED) not in self.cluster.disks:
-            super().replace_disk(node)
+            super().replace_disk(node)  # raises, since there is no disk
         self.cluster.set_disk(node, disk)
         self.event("fault", text, node)
         self._forgetting.lost_disk(node, self.now_s(), self._majority)
 
     async def disk_works(self, node: str) -> None:
         """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
-        while not self._interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
+        while not self._fsync_interval_s and self.cluster.disks[node].failure:  # noqa: ASYNC110 - virtual
             await trio.sleep(POLL_S)
 
     def _keeps_everything(self, node: str) -> bool:
-        is_strict = self.has_disks and not self._interval_s
+        is_strict = self.has_disks and not self._fsync_interval_s
         return is_strict and node not in self._forgetting.without_disk
 
     def _note_stall(self, node: str) -> Stop:
@@ -545,11 +549,13 @@ class SimulatedWorld(World):
         lives = (*self.cluster.past, *self.cluster.lives.values())
         doubts = []
         for crash in self._forgetting.crashes:
-            after = [
+            witnesses = [
                 life for life in lives if crash.at_s < life.ended_s and life.began_s <= crash.over_s
             ]
-            if any(life.total(LOSSES) for life in after):
-                away = {node for life in after if life.total(WITHOUT_ALL) for node in life.fenced}
+            if any(life.total(LOSSES) for life in witnesses):
+                away = {
+                    node for life in witnesses if life.total(WITHOUT_ALL) for node in life.fenced
+                }
                 doubts.append(self._forgetting.doubt(crash, away))
         return doubts
 

@@ -59,7 +59,7 @@ class BatchOrder:
 
 @attrs.frozen
 class Race:
-    """A seed whose second run differed from the first."""
+    """A seed whose second run differed from the first, with the digests of both runs."""
 
     seed: int
     first: str
@@ -216,6 +216,7 @@ class Batch:
         )
 
     def _take(self, result: RunResult) -> None:
+        """Count and announce a result, and queue the first failures for shrinking."""
         self.tally.results.append(result)
         for name, value in result.counters.items():
             self.tally.counters[name] = self.tally.counters.get(name, 0.0) + value

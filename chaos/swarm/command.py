@@ -97,13 +97,8 @@ def run(arguments: argparse.Namespace) -> int:
             interrupted = True
     tally = batch.tally
     if arguments.json:
-        _say(
-            [
-                json.dumps(
-                    show.as_json(tally, order.kinds, screen.shrunk_ones, order.nodes), indent=1
-                )
-            ]
-        )
+        summary = show.as_json(tally, order.kinds, screen.shrunk_ones, order.nodes)
+        _say([json.dumps(summary, indent=1)])
     else:
         _say(show.summary_lines(tally, order.kinds, order.selection, order.nodes))
     return INTERRUPTED if interrupted else tally.exit_code

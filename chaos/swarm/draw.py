@@ -242,17 +242,15 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         victim = _add_disks(random_stream(seed, "plan/disk"), names, options)
     moments = [rng.uniform(FIRST_S, LAST_S - 2.0) for _ in range(rng.choice(MOMENTS))]
     steps = _steps(seed, enabled, names, moments, spare_replicas, victim)
-    lost = list(dict.fromkeys(filter(None, (step.ends_for_good for step in steps))))
+    ended_nodes = list(dict.fromkeys(filter(None, (step.ends_for_good for step in steps))))
     outcast = None
-    if rng.random() < OUTCAST_RATE and len(lost) < spare_replicas:
-        node = rng.choice([name for name in names if name not in lost])
+    if rng.random() < OUTCAST_RATE and len(ended_nodes) < spare_replicas:
+        node = rng.choice([name for name in names if name not in ended_nodes])
         outcast = Outcast(node=node, how=rng.choice(("isolate", "pause")))
-    loads = (
-        _ordinary_loads(seed, enabled, options, is_large=is_large)
-        if ALONE.isdisjoint(enabled)
-        else []
-    )
-    if not WITH_ORDERED.isdisjoint(enabled):
+    has_usual_loads = ALONE.isdisjoint(enabled)
+    is_ordered = not WITH_ORDERED.isdisjoint(enabled)
+    loads = _ordinary_loads(seed, enabled, options, is_large=is_large) if has_usual_loads else []
+    if is_ordered:
         options["resp"] = RESP
         ordered = ordered_loads(
             random_stream(seed, "plan/ordered"), options, is_full=FULL_MEMORY in enabled
@@ -261,7 +259,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         # With two or three records in a message, thousands of pages miss the deadlines of a plan.
         probabilities["repair_does_little"] = probabilities["rebalancer_short_pages"] = 0.0
         probabilities["hint_queue_small_batches"] = 0.0
-    if not ALONE.isdisjoint(enabled):
+    if not has_usual_loads:
         options["sync_interval_s"] = max(options["sync_interval_s"], ALONE_SYNC_S_MIN)
     plan = Plan(
         seed=seed,
@@ -270,12 +268,12 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
         kinds=enabled,
         loads=_numbered(loads),
         steps=steps,
-        sites=_sites(seed, probabilities, is_ordered=not WITH_ORDERED.isdisjoint(enabled)),
+        sites=_sites(seed, probabilities, is_ordered=is_ordered),
         outcast=outcast,
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
     plan = _with_saturation(plan, moments)
-    plan = _with_expiry(plan) if ALONE.isdisjoint(enabled) else plan
+    plan = _with_expiry(plan) if has_usual_loads else plan
     plan = _with_own_limits(plan, may_have_redis="redis" in kinds)
     return _with_counts(_with_spare_memory(plan))
 
@@ -300,10 +298,9 @@ def _with_counts(plan: Plan) -> Plan:
 
 def _compatible(enabled: tuple[str, ...], *, is_large: bool) -> tuple[str, ...]:
     """Leave out the kinds whose memory limits or trials do not fit the others."""
-    fits = not is_large and WITH_ORDERED.isdisjoint(enabled)
-    limiting = [kind for kind in OWN_LIMITS if fits and kind in enabled][
-        :1
-    ]  # only one may set the limit
+    may_set_limit = not is_large and WITH_ORDERED.isdisjoint(enabled)
+    candidates = [kind for kind in OWN_LIMITS if kind in enabled] if may_set_limit else []
+    limiting = candidates[:1]  # only one may set the limit
     left_out = {*OWN_LIMITS} - {*limiting}
     if limiting or FULL_MEMORY in enabled or ONLY_ORDERED in enabled:
         left_out |= {SPARE, LOCK_LINE, FRESH_CLIENTS}
@@ -328,7 +325,7 @@ def _with_own_limits(plan: Plan, *, may_have_redis: bool) -> Plan:
         loads = loads_beside_limit(may_evict=False)
     else:
         return plan
-    # Without Redis clients, `duplicate` repeats whole frames between nodes.
+    # `duplicate` may repeat whole frames between nodes, so it rules out further Redis clients.
     trial_has_redis = may_have_redis and DELETES not in kinds and "duplicate" not in kinds
     if "redis" in kinds or trial_has_redis:
         options["resp"] = RESP
@@ -336,7 +333,7 @@ def _with_own_limits(plan: Plan, *, may_have_redis: bool) -> Plan:
 
 
 def _with_spare_memory(plan: Plan) -> Plan:
-    """Give a plan of this kind a memory limit that it does not reach."""
+    """Give a plan of the kind `SPARE` a memory limit that it does not reach."""
     if SPARE not in plan.kinds:
         return plan
     rng = random_stream(plan.seed, "plan/spare")
@@ -364,7 +361,7 @@ def _with_contention(plan: Plan, moments: Sequence[float], *, may_have_redis: bo
         steps += uneven_steps(random_stream(plan.seed, "plan/uneven"))
     if BURST in plan.kinds and ALONE.isdisjoint(plan.kinds):
         rng = random_stream(plan.seed, "plan/bursts")
-        # Without Redis clients, `duplicate` repeats whole frames between nodes.
+        # `duplicate` may repeat whole frames between nodes, so it rules out further Redis clients.
         if may_have_redis and "duplicate" not in plan.kinds:
             plan = attrs.evolve(plan, options={**plan.options, "resp": RESP})
         steps += burst_steps(rng, plan, moments)
@@ -391,7 +388,7 @@ def _sites(seed: int, likely: dict[str, float], *, is_ordered: bool) -> tuple[st
 
 
 def _ordinary_loads(
-    seed: int, on: Sequence[str], options: dict[str, Any], *, is_large: bool
+    seed: int, enabled: Sequence[str], options: dict[str, Any], *, is_large: bool
 ) -> list[dict[str, Any]]:
     """Draw all clients but those of ordered databases, and add the options that they need."""
     loads = _loads(random_stream(seed, "plan/loads"))
@@ -399,13 +396,13 @@ def _ordinary_loads(
         random_stream(seed, "plan/mixed")
     )
     loads += _near(random_stream(seed, "plan/leases"))
-    if "redis" in on:
+    if "redis" in enabled:
         options["resp"] = RESP
         loads = _slower(loads, BESIDE_REDIS_SHARE) + _redis(random_stream(seed, "plan/redis"))
     if is_large:
         large = random_stream(seed, "plan/large")
         loads = _slower([large.choice(loads)], LARGE_LOAD_SHARE)
-        loads += large_loads(large, has_redis="redis" in on)
+        loads += large_loads(large, has_redis="redis" in enabled)
     loads = _with_own_reads(random_stream(seed, "plan/readonly"), loads, options)
     if "data_dir" in options:
         loads = _slower(loads, DISK_LOAD_SHARE) + _cold(random_stream(seed, "plan/cold"))
@@ -452,13 +449,13 @@ def _numbered(loads: Sequence[Mapping[str, Any]]) -> tuple[Load, ...]:
 
 def _loads(rng: random.Random) -> list[dict[str, Any]]:
     """Draw a load that reads and writes a few hot keys, and often others on the same keys."""
-    lasting = rng.random() < LASTING_SHARE
+    values_never_end = rng.random() < LASTING_SHARE
     loads = [
         {
             "clients": rng.randint(3, 5),
             "keys": rng.choice((3, 8, 20, 40)),
             "rate": rng.randint(50, 90),
-            "mix": _mix(rng) | ({} if lasting else _ends(rng)),
+            "mix": _mix(rng) | ({} if values_never_end else _ends(rng)),
             "levels": rng.choice((("QUORUM",), ("QUORUM",), ("QUORUM", "ALL"))),
             "ttl_s": (round(rng.uniform(0.3, 1.0), 1), round(rng.uniform(1.0, 8.0), 1)),
             "timeout_s": round(rng.uniform(0.3, 2.5), 1),
@@ -467,9 +464,9 @@ def _loads(rng: random.Random) -> list[dict[str, Any]]:
     if rng.random() < LOAD_AT_ONE_SHARE:
         loads.append(loads[0] | {"clients": 2, "rate": 20, "levels": ("ONE", "ONE+QUORUM")})
     if rng.random() < BATCH_LOAD_SHARE:
-        batches = {"get_many": 3, "set_many": 2} | ({} if lasting else {"delete_many": 1})
+        batches = {"get_many": 3, "set_many": 2} | ({} if values_never_end else {"delete_many": 1})
         loads.append(loads[0] | {"clients": 2, "rate": 10, "mix": batches, "batch": (2, 6)})
-    if not lasting and rng.random() < TOUCH_LOAD_SHARE:
+    if not values_never_end and rng.random() < TOUCH_LOAD_SHARE:
         loads += _touched(rng, loads[0])
     return loads
 
@@ -645,7 +642,7 @@ def _ends(rng: random.Random) -> dict[str, int]:
 
 def _steps(
     seed: int,
-    on: Sequence[str],
+    enabled: Sequence[str],
     names: tuple[str, ...],
     moments: Sequence[float],
     spare: int,
@@ -653,10 +650,10 @@ def _steps(
 ) -> tuple[PlanStep, ...]:
     """Return the steps of all kinds in order of time. At most `spare` nodes end for good."""
     steps: list[PlanStep] = []
-    ending: list[object] = []
+    ended_nodes: list[object] = []
     skewed: list[object] = []
-    has_redis = "redis" in on or not WITH_ORDERED.isdisjoint(on)
-    for kind in on:
+    has_redis = "redis" in enabled or not WITH_ORDERED.isdisjoint(enabled)
+    for kind in enabled:
         rng = random_stream(seed, f"plan/kind/{kind}")
         scene = Scene(rng=rng, names=names, victim=victim, has_redis=has_redis)
         for _ in range(rng.randint(1, OUTAGES_MAX if kind == "outage" else OCCURRENCES_MAX)):
@@ -664,15 +661,15 @@ def _steps(
             for draft in KINDS[kind](scene):
                 node = next(iter(draft.subjects), "")
                 if draft.method in ENDS_A_NODE and not draft.undo:
-                    if node in ending or len(ending) >= spare:
+                    if node in ended_nodes or len(ended_nodes) >= spare:
                         continue
-                    ending.append(node)
+                    ended_nodes.append(node)
                 elif draft.method == "skew":
                     if node in skewed:
                         continue  # several errors of one clock would add up
                     skewed.append(node)
-                at = round(min(max(at_s + draft.at_s, FIRST_S), LAST_S), 2)
-                steps.append(attrs.evolve(draft, at_s=at))
+                begin_s = round(min(max(at_s + draft.at_s, FIRST_S), LAST_S), 2)
+                steps.append(attrs.evolve(draft, at_s=begin_s))
     return _numbered_steps(sorted(steps, key=lambda step: step.at_s))
 
 

@@ -79,9 +79,9 @@ class RunResult:
 
     @property
     def marks(self) -> tuple[str, ...]:
-        """The failures with their keys, the most informative first.
+        """A label for each failure, with property and key, the most informative first.
 
-        The verdict if it ended early.
+        If the run ended early, its verdict comes before them.
         """
         ended = [self.verdict.value] if self.ended_early else []
         by_weight = sorted(self.failures, key=lambda each: PROPERTIES.index(each.property))
@@ -175,6 +175,7 @@ def _mark(violation: Violation) -> str:
 
 
 def _done_under_faults(run: Run, plan: Plan) -> int:
+    """Count the successful operations that began in the first phase, which has the faults."""
     operations: list[Operation | RecordedTransaction] = [*run.history.operations, *run.transactions]
     if not operations:
         return 0

@@ -213,17 +213,17 @@ def _swizzle(scene: Scene) -> list[PlanStep]:
     """Clog half of the nodes one by one, and release them in another order."""
     count = max(2, len(scene.names) // 2)
     clogged = scene.rng.sample(scene.names, count)
-    released = scene.rng.sample(range(count), count)
+    release_places = scene.rng.sample(range(count), count)
     pace_s = scene.span(0.1, 0.8)
     return [
         PlanStep(
             method="clog",
             subjects=(node, NODES),
             options={"both": True},
-            at_s=at * pace_s,
-            for_s=round((count - at + released[at]) * pace_s, 2),
+            at_s=place * pace_s,
+            for_s=round((count - place + release_places[place]) * pace_s, 2),
         )
-        for at, node in enumerate(clogged)
+        for place, node in enumerate(clogged)
     ]
 
 
@@ -271,15 +271,16 @@ def _redis(scene: Scene) -> list[PlanStep]:
 
 
 def _ordered(scene: Scene) -> list[PlanStep]:
-    """Make a leader lose its term unawares, or its answers. `draw` adds the clients.
+    """Stall the leader of an ordered database, or disturb its messages. `draw` adds the clients.
 
-    Any node may lead, so one after the other is struck.
+    A stalled leader may be replaced without noticing. Any node may lead, so up to three are
+    stalled, one after the other.
     """
     rng = scene.rng
     way = scene.rng.choice(("pause", "isolate", "actor", *ORDERED_WAYS))
     if way in ORDERED_WAYS:
-        late = {"low_ms": 10, "high_ms": scene.whole(200, 4000)}
-        options = late if way == "delay" else {"rate": scene.rate(0.2, 0.9)}
+        delays = {"low_ms": 10, "high_ms": scene.whole(200, 4000)}
+        options = delays if way == "delay" else {"rate": scene.rate(0.2, 0.9)}
         if way == "reorder":
             options["window_ms"] = scene.whole(50, 2000)
         message = {"message": rng.choice(ORDERED_MESSAGES)}
@@ -317,7 +318,7 @@ def _memory_loss(scene: Scene) -> list[PlanStep]:
     loss = PlanStep(
         method=method,
         subjects=(node,),
-        at_s=away_s + scene.rate(-0.3, 1.5),
+        at_s=away_s + scene.rate(-0.3, 1.5),  # seconds around the return of the other node
         for_s=scene.span(0.1, 1.0),
         undo="restart",
     )
@@ -492,7 +493,10 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     FRESH_CLIENTS: lambda _: [],
     FOUNDERS: lambda _: [],
 }
-"""Functions that draw a fault, by kind, in the order in which they are called."""
+"""Functions that draw a fault, by kind, in the order in which they are called.
+
+The kinds without steps here are loads and trials, which are added elsewhere.
+"""
 
 OFF: Final = frozenset({"duplicate_requests", ONLY_ORDERED})
 """Kinds that are drawn only on demand.

@@ -94,10 +94,10 @@ async def play_outage(
         await world.sleep(outage.again_s)
         await _start(world, await world.power_cut(*nodes), outage, rng)
     if fate == LATE:
-        await _served(world, is_calm)
+        await _wait_until_serving(world, is_calm)
         await _read_back(world, cut_s)
         await _start_late(world, outage, rng)
-    await _served(world, is_calm)
+    await _wait_until_serving(world, is_calm)
     await _read_back(world, cut_s)
 
 
@@ -129,7 +129,11 @@ async def _start(world: World, nodes: Sequence[str], outage: Outage, rng: random
 
 
 async def _start_late(world: World, outage: Outage, rng: random.Random) -> None:
-    """Start the late node, maybe beside one that could take its lost writes for the truth."""
+    """Start the late node.
+
+    With `outage.emptied`, that node restarts with an empty disk, and is at first the only one that
+    the late node reaches. It could then take over writes that the others have lost.
+    """
     if not outage.emptied or not await world.power_cut(outage.emptied):
         await _start(world, [outage.victim], outage, rng)
         return
@@ -141,12 +145,12 @@ async def _start_late(world: World, outage: Outage, rng: random.Random) -> None:
     apart.stop()
 
 
-async def _served(world: World, is_calm: Callable[[], bool]) -> None:
+async def _wait_until_serving(world: World, is_calm: Callable[[], bool]) -> None:
     """Wait until no node recovers; report it if that takes too long without other faults."""
-    since_s = world.now_s()
+    calm_since_s = world.now_s()
     while recovering := await world.recovering():
-        since_s = since_s if is_calm() else world.now_s()
-        if world.now_s() > since_s + BACK_S:
+        calm_since_s = calm_since_s if is_calm() else world.now_s()
+        if world.now_s() > calm_since_s + BACK_S:
             text = f"{', '.join(recovering)} did not serve within {BACK_S:g} s after a power cut"
             world.found([Violation(LIVENESS, text, at_s=world.now_s(), nodes=tuple(recovering))])
             return

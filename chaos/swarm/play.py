@@ -154,6 +154,10 @@ async def _safety(
     special_loads: list[LockLoad | CountLoad | Trials],
     deletes: Deletes | None,
 ) -> KeyWatcher | None:
+    """Play the first phase: run all loads while the steps inject faults.
+
+    Return the watcher of a key, which goes on running; None if no client has a near cache.
+    """
     async with AsyncExitStack() as stack:
         for load in plan.loads:
             if "lock" in load.options or _is_counting(load):
@@ -199,7 +203,7 @@ class _Steps:
         self._is_strict: Final = plan.options.get("fsync_interval_s") == 0
         self._unaware: Final[list[str]] = []
         """Nodes that may yet end for a failure of their disk, which has passed."""
-        self._beside = 0
+        self._tasks_beside = 0
         """How many bursts, outages, shutdowns and restarts are under way beside the other steps."""
         self._outages: Final = trio.Lock()
         self._partial_cuts = 0
@@ -224,7 +228,10 @@ class _Steps:
         await world.sleep(max(0.0, start_s + SAFETY_S - world.now_s()))
 
     async def end(self) -> None:
-        """Undo the remaining steps, except those that last for good."""
+        """Undo the remaining steps, except those that last for good, and wait for their tasks.
+
+        Nodes that have ended because their disks failed are started again.
+        """
         for step in self._plan.steps:
             await self._undo(step)
         self._has_ended = True
@@ -233,14 +240,14 @@ class _Steps:
             with trio.move_on_after(UNAWARE_S):
                 while any(world.states[node] in (UP, PAUSED) for node in self._unaware):
                     await world.sleep(DEMAND_PAUSE_S)
-            for node in world.nodes:  # those that have ended for their disks
+            for node in world.nodes:  # `_restart` skips those that run
                 self._start_beside(self._restart, node)
             was_down = False
-            while self._beside:
+            while self._tasks_beside:
                 await world.sleep(DEMAND_PAUSE_S)
                 was_down = was_down or self._outages.locked()
             await world.sleep(AFTER_OUTAGE_S if was_down else 0.0)
-        while self._beside:
+        while self._tasks_beside:
             await world.sleep(DEMAND_PAUSE_S)
 
     def _start_beside(self, function: Callable[..., Awaitable[None]], *arguments: object) -> None:
@@ -250,9 +257,9 @@ class _Steps:
             try:
                 await function(*arguments)
             finally:
-                self._beside -= 1
+                self._tasks_beside -= 1
 
-        self._beside += 1
+        self._tasks_beside += 1
         self._world.spawn(run)
 
     async def _restart(self, node: str) -> None:
@@ -270,11 +277,11 @@ class _Steps:
         nodes = tuple(map(str, step.subjects))
         rng = random_stream(self._plan.seed, f"outage/{step.number}")
         if nodes and (self._plan.lost or self._held_back):
-            # Beside a node that is away, those that restart may have to wait until all have.
+            # Beside a node that is away, those that restart may not serve until all have restarted.
             self._partial_cuts += 1
             await play_partial_cut(world, nodes, outage, rng)
             self._partial_cuts -= 1
-            nodes = ()
+            nodes = ()  # so a cut of all nodes follows
         if self._outages.locked():
             outage = Outage(down_s=outage.down_s, apart_s=outage.apart_s)
             await play_outage(world, nodes, outage, rng, self._is_calm_and_back)
@@ -294,7 +301,10 @@ class _Steps:
         return self._has_ended and not self._partial_cuts
 
     def _is_calm_and_back(self) -> bool:
-        """The return of a late node is a fault, too: see `Outage.emptied`."""
+        """Whether all steps have ended, and no other outage is still bringing nodes back.
+
+        The return of a late node is a fault, too: see `Outage.emptied`.
+        """
         return self._is_calm() and not self._outages.locked()
 
     @property
@@ -358,12 +368,14 @@ class _Steps:
             await self._undo(step)
 
     async def _call(self, step: PlanStep) -> None:
+        """Call the world's method of a step, and note how to undo it. Skip an impossible step."""
         method = getattr(self._world, step.method)
         try:
             result = method(*step.subjects, **step.options)
             if inspect.isawaitable(result):
                 await result
-                self._gone.update(filter(None, [step.ends_for_good]))
+                if step.ends_for_good:
+                    self._gone.add(step.ends_for_good)
                 if step.undo == RESTART:
                     self._to_restart[step.number] = str(step.subjects[0])
             elif result is not None:
@@ -376,12 +388,13 @@ class _Steps:
             self._world.event("phase", f"step {step.number} is left out: {error}")
 
     async def _undo(self, step: PlanStep) -> None:
+        """End the fault of a step, and restart the node that it has ended, if any."""
         handle = self._handles.pop(step.number, None)
         if handle is not None:
             handle.stop()
         node = self._to_restart.pop(step.number, "")
         if handle is not None and step.method in BREAKS_A_DISK and self._is_strict:
-            node = str(step.subjects[0])  # it has ended for its disk
+            node = str(step.subjects[0])  # with `--fsync-interval 0`, a failed write ends it
             if self._world.states[node] in (UP, PAUSED):
                 self._unaware.append(node)
         if node and self._world.has_disks:
@@ -393,8 +406,8 @@ class _Steps:
 async def _liveness(world: World, plan: Plan, watcher: KeyWatcher | None) -> None:
     """Check that every operation works in the core while the outcast is broken."""
     world.heal()
-    await _recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
-    _break(world, plan.outcast)
+    await _wait_until_recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
+    _break_outcast(world, plan.outcast)
     world.event("phase", CORE_WORKS)
     await world.sleep(GRACE_S)
     if ALONE.isdisjoint(plan.kinds):
@@ -427,7 +440,8 @@ async def _demand_keys(world: World, plan: Plan, watcher: KeyWatcher | None) -> 
 async def _outlast_sites(world: World, plan: Plan) -> None:
     """Wait until the buggify sites, which were stopped, have no more effects."""
     is_redialling = "link_closes_after_frame" in plan.sites
-    await world.sleep(STEADY_AFTER_S + is_redialling * (REDIAL_MAX_S + BUGGIFIED_REDIAL_S))
+    redial_s = REDIAL_MAX_S + BUGGIFIED_REDIAL_S if is_redialling else 0.0
+    await world.sleep(STEADY_AFTER_S + redial_s)
 
 
 async def _demand_commands(world: World, plan: Plan) -> None:
@@ -473,7 +487,7 @@ async def _end_changes(world: World) -> None:
     await world.changed(timeout=SETTLE_S)
 
 
-async def _recovered(world: World, *, has_pages: bool) -> None:
+async def _wait_until_recovered(world: World, *, has_pages: bool) -> None:
     """Wait until no node is recovering, so that the outcast has no replica that others need."""
     within_s = BACK_S if world.has_disks or has_pages else RECOVERY_S
     until_s = world.now_s() + within_s
@@ -485,7 +499,7 @@ async def _recovered(world: World, *, has_pages: bool) -> None:
         await world.sleep(DEMAND_PAUSE_S)
 
 
-def _break(world: World, outcast: Outcast | None) -> None:
+def _break_outcast(world: World, outcast: Outcast | None) -> None:
     if outcast is None or world.states[outcast.node] not in (UP, PAUSED):
         return
     if outcast.how == "pause":

@@ -105,7 +105,8 @@ class Pool(Generic[TaskT, DoneT]):
         self, next_task: Callable[[], TaskT | None], workers: list[_Worker[TaskT]]
     ) -> None:
         free = [worker for worker in workers if worker.task is None]
-        for _ in range(len(free) + self._jobs - len(workers)):
+        not_started = self._jobs - len(workers)
+        for _ in range(len(free) + not_started):
             task = next_task()
             if task is None:
                 return

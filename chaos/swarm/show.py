@@ -62,7 +62,7 @@ def plan_lines(plan: Plan) -> list[str]:
 
 def lost_lines(task: Task, reason: str) -> list[str]:
     """Describe a seed without a result."""
-    return [f"seed {task.seed} has no result: {reason}", f"  repeat it: {_of(task)}"]
+    return [f"seed {task.seed} has no result: {reason}", f"  repeat it: {_command_of(task)}"]
 
 
 def race_lines(race: Race, kinds: tuple[str, ...], nodes: int = 0) -> list[str]:
@@ -187,5 +187,5 @@ def _seeds(seeds: list[int]) -> str:
     return shown if len(seeds) <= SEEDS_SHOWN else f"{shown} ..."
 
 
-def _of(task: Task) -> str:
+def _command_of(task: Task) -> str:
     return command(task.seed, task.kinds, task.selection, task.nodes)

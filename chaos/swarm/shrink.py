@@ -6,6 +6,7 @@ steps again, since fewer clients often need fewer faults. Every try is a whole r
 limit of runs and one of real time. The plan reached by then still fails.
 """
 
+import math
 import time
 from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeVar
@@ -34,7 +35,7 @@ def minimize(
         return ()
     pieces = 2
     while len(left) > 1:
-        size = -(-len(left) // pieces)
+        size = math.ceil(len(left) / pieces)
         for start in range(0, len(left), size):
             rest = left[:start] + left[start + size :]
             if rest and fails(rest):
@@ -95,9 +96,10 @@ class Shrinker:
         return self._plan
 
     def _leave_out(self, sort: str, parts: Sequence[object]) -> None:
-        minimize(parts, lambda left: self._reach(**{sort: left}))
+        """Shrink one field of the plan; `_try_smaller` keeps each plan that still fails."""
+        minimize(parts, lambda left: self._try_smaller(**{sort: left}))
 
-    def _reach(self, **changes: Any) -> bool:
+    def _try_smaller(self, **changes: Any) -> bool:
         """Whether a smaller plan fails, too; if so, continue from it."""
         smaller = attrs.evolve(self._plan, **changes)
         selection = smaller.selection_of(self._whole)

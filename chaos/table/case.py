@@ -116,7 +116,7 @@ class Case:
         handicap.until_s = self.world.now_s() + RECOVERY_S
 
     def upset(self, since_s: float | None = None) -> None:
-        """Let calls fail for a short time from now on, and since an earlier moment."""
+        """Excuse the calls that fail from `since_s`, or from now, until `UPSET_S` from now."""
         now_s = self.world.now_s()
         self.upsets.append((now_s if since_s is None else since_s, now_s + UPSET_S))
 
@@ -136,8 +136,8 @@ class Case:
     async def fall_ill(self) -> None:
         """Let the illness begin."""
         assert self._ill is None, "the node is well"
-        number = self.world.event("fault", self.illness.text, self.sick, lasting=True)
-        self._ill = self.handicap(self.sick), self.illness.fault(self), number
+        event = self.world.event("fault", self.illness.text, self.sick, lasting=True)
+        self._ill = self.handicap(self.sick), self.illness.fault(self), event
         self.upset()
         if self.illness.needs_restart:
             await self.world.stop_node(self.sick)
@@ -147,14 +147,15 @@ class Case:
         """End the illness if it lasts, and start the node if it is down and still a member."""
         if self._ill is None:
             return
-        (handicap, repair, number), self._ill = self._ill, None
+        handicap, repair, event = self._ill
+        self._ill = None
         await self.end_course()
         repair()
         if self.illness.needs_restart and self.world.states[self.sick] == UP:
             await self.world.stop_node(self.sick)
         if self.sick not in self.retired:
             await self.start(self.sick)
-        self.world.event_over(number)
+        self.world.event_over(event)
         self.recover(handicap)
 
     def begin_course(self) -> None:
@@ -172,7 +173,8 @@ class Case:
     async def end_course(self) -> None:
         """Leave the process of the sick node as it is now."""
         if self._course is not None:
-            (scope, ended), self._course = self._course, None
+            scope, ended = self._course
+            self._course = None
             scope.cancel()
             await ended.wait()
 

@@ -106,5 +106,6 @@ def cells_named(name: str, seed: int) -> list[TableCell]:
     for kind, given, known in (("illness", illness, ILLNESSES), ("event", event, SECOND_EVENTS)):
         if given and given not in known:
             raise UnknownName(f"there is no {kind} {given!r:.80}; there are {', '.join(known)}")
-    rows, columns = [illness] if illness else ILLNESSES, [event] if event else SECOND_EVENTS
+    rows = [illness] if illness else ILLNESSES
+    columns = [event] if event else SECOND_EVENTS
     return [cell_of(row, column, seed) for row in rows for column in columns]

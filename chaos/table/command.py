@@ -133,6 +133,6 @@ def _outcome_of(task: tuple[str, int]) -> _Outcome:
     logger.remove()  # the logs of nodes are kept with their run
     (cell,) = cells_named(*task)
     run = run_cell(cell)
-    first = {each.property: each.text for each in reversed(run.violations)}
-    lines = [f"{name}: {text}" for name, text in reversed(first.items())]
+    first_text_by_property = {each.property: each.text for each in reversed(run.violations)}
+    lines = [f"{name}: {text}" for name, text in reversed(first_text_by_property.items())]
     return _Outcome(run.verdict, (*lines, *run.error.splitlines()[:1]))

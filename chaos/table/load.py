@@ -44,6 +44,8 @@ QUEUE: Final = "queue-1"
 LOCK: Final = "report"
 LOCK_TTL_S: Final = 3.0
 
+_UNKNOWN_KEY: Final = ("",)
+"""Stands for the keys of a call if the load does not know them."""
 _QUIET: Final = logging.NullHandler()
 
 
@@ -78,16 +80,16 @@ class ThinLoad:
         await self._world.sleep(TIMEOUT_S)
 
     async def outdate(self) -> None:
-        """Delete and overwrite some of these keys. Their old values must never come back."""
-        with self._noting("a delete", self._doomed):
+        """Delete and overwrite some keys of `fill`. Their old values must never come back."""
+        with self._noting_failures("a delete", self._doomed):
             await self._client.delete_many(self._doomed)
-        with self._noting("a write", self._kept[::2]):
+        with self._noting_failures("a write", self._kept[::2]):
             await self._client.set_many(self._new_values(self._kept[::2]))
 
     async def delete_much(self, prefix: str) -> None:
         """Delete so many new keys that their markers alone exceed `--tombstone-bytes-max`."""
         keys = [f"{prefix}-{number}" for number in range(MUCH_PER_NODE * len(self._world.nodes))]
-        with self._noting("a large deletion", keys):
+        with self._noting_failures("a large deletion", keys):
             await self._client.cache.delete_many(keys)
 
     async def leave_markers(self, prefix: str) -> list[str]:
@@ -95,7 +97,7 @@ class ThinLoad:
         keys = [f"{prefix}-{number}" for number in range(2 * KEYS)]
         levels = (keys[:KEYS], Consistency.QUORUM), (keys[KEYS:], Consistency.LINEARIZABLE)
         for some, level in levels:
-            with self._noting("a delete", some):
+            with self._noting_failures("a delete", some):
                 await self._client.cache.set_many(dict.fromkeys(some, 1), consistency=level)
                 await self._client.cache.delete_many(some, consistency=level)
         return keys
@@ -126,7 +128,7 @@ class ThinLoad:
         return {key: self._client.new_value() for key in keys}
 
     @contextmanager
-    def _noting(self, what: str, keys: Sequence[str] = ("",)) -> Iterator[None]:
+    def _noting_failures(self, what: str, keys: Sequence[str] = _UNKNOWN_KEY) -> Iterator[None]:
         """Note the failure of the calls in a block, once for each key that it concerns."""
         began_s = self._world.now_s()
         try:
@@ -146,26 +148,29 @@ class ThinLoad:
         """Play rounds until the event is set, and let the last ones end."""
         async with trio.open_nursery() as nursery:
             for number in count():
-                nursery.start_soon(self._new_round if number % 2 else self._old_round, number)
+                nursery.start_soon(
+                    self._new_client_round if number % 2 else self._old_client_round, number
+                )
                 with trio.move_on_after(ROUND_S):
                     await stopping.wait()
                     return
 
-    async def _old_round(self, number: int) -> None:
+    async def _old_client_round(self, number: int) -> None:
         await self._call_all("an old client", self._client, number)
         async with self._worker_turn:
             await self._use_queue("an old client", self._worker)
 
-    async def _new_round(self, number: int) -> None:
-        with self._noting("the connection of a new client"):
+    async def _new_client_round(self, number: int) -> None:
+        with self._noting_failures("the connection of a new client"):
             async with self._world.client(timeout_s=TIMEOUT_S, patience_s=0.0) as client:
                 await self._call_all("a new client", client, number)
         async with self._world.ordered_client(TIMEOUT_S) as worker:
             await self._use_queue("a new client", worker)
 
     async def _call_all(self, who: str, client: Client, number: int) -> None:
-        """Make one call of each kind, so that each kind is the first one of some new clients."""
-        session, visitor = f"session-{number % SESSIONS}", f"visitor-{number}"
+        """Make one call of each kind, in random order, so that any may be a client's first."""
+        session = f"session-{number % SESSIONS}"
+        visitor = f"visitor-{number}"
         carts = [f"cart-{number}-{each}" for each in range(DELETES)]
         calls: list[tuple[str, Sequence[str], Callable[[], Awaitable[object]]]] = [
             ("a session", [session], partial(self._use_session, client, session)),
@@ -173,13 +178,13 @@ class ThinLoad:
             ("a delete", carts, partial(client.cache.delete_many, carts)),
             (
                 "a cached function",
-                [""],
+                _UNKNOWN_KEY,
                 partial(load_twice, client.cache, f"result-{number}", RESULT, TTL_S),
             ),
-            ("a lock", [""], partial(self._take_lock, client)),
+            ("a lock", _UNKNOWN_KEY, partial(self._take_lock, client)),
         ]
         for what, keys, call in self._case.rng.sample(calls, len(calls)):
-            with self._noting(f"{what} of {who}", keys):
+            with self._noting_failures(f"{what} of {who}", keys):
                 await call()
 
     async def _use_session(self, client: Client, key: str) -> None:
@@ -189,8 +194,9 @@ class ThinLoad:
             await client.delete(key)
 
     async def _take_lock(self, client: Client) -> None:
-        """A holder that could not release the lock keeps it until it expires."""
-        moment_s, wait_s = self._world.moment_s, LOCK_TTL_S + TIMEOUT_S
+        """Hold the lock briefly. The wait outlasts a holder that could not release it."""
+        moment_s = self._world.moment_s
+        wait_s = LOCK_TTL_S + TIMEOUT_S
         async with recorded_lock(
             client, LOCK, self._holds, moment_s, ttl_s=LOCK_TTL_S, wait_s=wait_s
         ):
@@ -202,7 +208,7 @@ class ThinLoad:
             await worker.link.close()
         if not healthy:
             return
-        with self._noting(f"a queue of {who}"):
+        with self._noting_failures(f"a queue of {who}"):
             await worker.connect(self._case.rng.choice(healthy))
             await worker.send(Sending([worker.keys.push(QUEUE, worker.new_element())], PLAIN))
             worker.raise_error()
@@ -220,7 +226,8 @@ class ThinLoad:
 async def running_load(case: Case) -> AsyncIterator[ThinLoad]:
     """Write the first keys to a healthy cluster, and play rounds while a block runs."""
     logging.getLogger("cluster.client").addHandler(_QUIET)  # faults make cached functions warn
-    world, stopping = case.world, trio.Event()
+    world = case.world
+    stopping = trio.Event()
     async with AsyncExitStack() as stack:
         client = await stack.enter_async_context(world.client(timeout_s=TIMEOUT_S))
         worker = await stack.enter_async_context(world.ordered_client(TIMEOUT_S))

@@ -1,8 +1,8 @@
 """Plays one cell of the table, and judges it.
 
 1. The load begins, and the node falls ill.
-2. A client deletes so much that the markers press. Two minutes later the second event happens.
-   An early event happens before that deletion.
+2. A client deletes so much that the markers press: they exceed `--tombstone-bytes-max`. Two
+   minutes later the second event happens. An early event happens before that deletion.
 3. If it leaves a fault at another node, both last for a while. Then the illness ends, and the other
    node is the sick one. Where the cell has a `limit`, an operator mends that node at once.
 4. Some keys are deleted, and the run goes on until all healthy nodes have purged their markers.
@@ -144,12 +144,13 @@ async def _play_event(case: Case, cell: TableCell, load: ThinLoad, operator: Ope
 
 
 async def _demand_purges(case: Case, load: ThinLoad) -> None:
-    """Memory levels off if each marker is purged in time. So follow some through the nodes."""
+    """Delete some keys, and report healthy nodes that do not purge their markers in time."""
     world = case.world
     if len(case.unhealthy()) > 1:
         await world.sleep(RECOVERY_S)
     await world.sleep(UPSET_S)
-    keys, since_s = await load.leave_markers("followed"), world.now_s()
+    keys = await load.leave_markers("followed")
+    since_s = world.now_s()
     holders = await _wait_for_purge(case, keys)
     marker_bytes = [memory_of(world.cluster, node).marker_bytes for node in holders]
     if holders and max(marker_bytes) <= OPTIONS["tombstone_max_bytes"]:
@@ -177,7 +178,10 @@ async def _wait_for_purge(case: Case, keys: Sequence[str]) -> list[str]:
 
 
 def _demand_spare_memory(case: Case) -> None:
-    """The limit has room for all values and markers of a run, even if none is purged."""
+    """Report the first eviction or refusal at a node other than the sick one.
+
+    The limit has room for all values and markers of a run, even if none is purged.
+    """
     for each in case.world.memory_samples:
         if each.node != case.sick and (each.evicted or each.refused):
             text = (
@@ -211,14 +215,18 @@ async def _demand_whole(case: Case, load: ThinLoad) -> bool:
 
 
 async def _demand_calls(case: Case, load: ThinLoad) -> None:
-    """Judge the failed calls. Owners matter only beside two faults, which change no members."""
-    world, keys = case.world, {each.key: None for each in load.failures if each.key}
+    """Judge the failed calls, by the owners that their keys have at the end.
+
+    Owners matter only while two nodes have faults, and such runs change no members.
+    """
+    world = case.world
+    keys = {each.key: None for each in load.failures if each.key}
     owners = {key: await _owners_of(case, key) for key in keys}
     world.found(sick_node.check_calls(load.failures, case.handicaps, case.upsets, owners))
 
 
 async def _owners_of(case: Case, key: str) -> list[str]:
-    """Return all nodes but those that surely have no replica of a key."""
+    """Return the owners of a key; all nodes if the ring does not tell them all."""
     world = case.world
     try:
         ring = await world.ask(world.someone(), "ring", key=key)

@@ -59,8 +59,12 @@ async def _delete_much(_case: Case, load: ThinLoad) -> None:
 
 
 async def _restart_other(case: Case, _load: ThinLoad) -> None:
-    """Without its disk, the node needs both other replicas to recover."""
-    world, handicap = case.world, case.handicap(case.other)
+    """Restart the other node.
+
+    Without disks it needs both other replicas to recover, so the illness is ended, too.
+    """
+    world = case.world
+    handicap = case.handicap(case.other)
     await world.stop_node(case.other)
     await world.sleep(DOWN_S)
     await world.restart(case.other)
@@ -74,7 +78,8 @@ async def _restart_other(case: Case, _load: ThinLoad) -> None:
 
 def _leave_down(case: Case) -> None:
     """Note that the other node stays down, until an operator starts it on a new machine."""
-    world, handicap = case.world, case.handicap(case.other)
+    world = case.world
+    handicap = case.handicap(case.other)
 
     async def repair() -> None:
         if world.has_disks:
@@ -112,11 +117,17 @@ async def _stop_all(case: Case) -> None:
     """Shut all nodes down cleanly, the sick one first. If it is frozen, it is killed."""
     await case.end_course()
     for node in sorted(case.world.nodes, key=lambda node: node != case.sick):
-        await (case.world.stop_node if case.world.states[node] == UP else case.crash)(node)
+        if case.world.states[node] == UP:
+            await case.world.stop_node(node)
+        else:
+            await case.crash(node)
 
 
 async def _start_all(case: Case, since_s: float, pause_s: float) -> None:
-    """Start the nodes in any order, but for one that stays down."""
+    """Start the nodes in any order, but for one that stays down.
+
+    Calls that have failed since the stop at `since_s` are excused.
+    """
     nodes = [node for node in case.world.nodes if node not in case.repairs]
     for node in case.rng.sample(nodes, len(nodes)):
         await case.world.sleep(pause_s)
@@ -153,7 +164,8 @@ async def _cut_power(case: Case, _load: ThinLoad) -> None:
 
 async def _change(case: Case, kind: str, *nodes: str) -> str:
     """Request a ring change and wait for it. Return why it has not ended; empty if it has."""
-    world, at = case.world, case.healthy()[0]
+    world = case.world
+    at = case.healthy()[0]
     try:
         await world.change(kind, *nodes, at=at, patience_s=CHANGE_S)
     except ClusterError as error:
@@ -165,12 +177,12 @@ async def _change(case: Case, kind: str, *nodes: str) -> str:
 
 
 async def _join(case: Case, _load: ThinLoad) -> None:
-    """Beside a dead node the change would be refused, so it may be refused or wait here, too."""
+    """Ask for a new node to join. The change may fail, as it would beside a dead node."""
     await _change(case, "join", await case.world.add_node())
 
 
 async def _leave(case: Case, _load: ThinLoad) -> None:
-    """See `_join`. The node goes on running."""
+    """Ask for the other node to leave the ring, which may fail. The node goes on running."""
     await _change(case, "leave", case.other)
 
 
@@ -190,15 +202,16 @@ async def _replace(case: Case, _load: ThinLoad) -> None:
 
 async def _drain_other(case: Case, load: ThinLoad) -> None:
     """Restart another node if `drain` agrees. The remaining ones then have to serve all keys."""
-    world, since_s = case.world, case.world.now_s()
+    world = case.world
+    since_s = case.world.now_s()
     with suppress(ClusterError):  # beside a dead node it refuses, too
         await world.drain(case.other)
     if world.states[case.other] == UP:
         return
     handicap = case.handicap(case.other)
     why = await load.why_unreadable(within_s=UPSET_S - TIMEOUT_S)
-    has_crashed = any(from_s >= since_s for from_s, _ in case.upsets)
-    if why and not has_crashed:
+    has_sick_node_crashed = any(from_s >= since_s for from_s, _ in case.upsets)
+    if why and not has_sick_node_crashed:
         text = f"drain has stopped {case.other}, but the other nodes cannot do without it: {why}"
         world.found([Violation(NO_WORSE_THAN_DEAD, text, at_s=since_s, nodes=(case.other,))])
     await world.restart(case.other)

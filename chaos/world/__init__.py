@@ -62,7 +62,7 @@ class World(OpenLoads, Changes, Settling):
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
         """Take over running nodes; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
-        self._down: Final[dict[str, int]] = {}
+        self._down_events: Final[dict[str, int]] = {}
         self._stopping: Final[set[str]] = set()
         """Nodes that count as stopped, but still run until their shutdown has ended."""
         self._has_reported_unseen = False
@@ -109,8 +109,11 @@ class World(OpenLoads, Changes, Settling):
         self.node(node, UP, PAUSED)  # something else may have ended it meanwhile
         self.evictions.ended(node)
         self._to_state(node, state)
-        self._down[node] = self.event("node", text, node, lasting=True)
-        self.traces.effects[self._down[node]] = node, "killed" if state == CRASHED else "stopped"
+        self._down_events[node] = self.event("node", text, node, lasting=True)
+        self.traces.effects[self._down_events[node]] = (
+            node,
+            "killed" if state == CRASHED else "stopped",
+        )
         await end(node)
         self._end_faults_of(node)
 
@@ -122,9 +125,9 @@ class World(OpenLoads, Changes, Settling):
         text = f"restart {node}{'' if self.has_disks else ', empty'}"
         number = self.event("node", text, node, lasting=True)
         await self._restart(node)
-        self._is_up(node)
-        if node in self._down:
-            self.event_over(self._down.pop(node))
+        self._mark_up(node)
+        if node in self._down_events:
+            self.event_over(self._down_events.pop(node))
         self.event_over(number)
 
     async def power_cut(self, *nodes: str) -> list[str]:
@@ -183,11 +186,11 @@ class World(OpenLoads, Changes, Settling):
         self._to_state(node, STARTING)
         self._joined(node)
         await self._add_node(node)
-        self._is_up(node)
+        self._mark_up(node)
         self.event("node", f"add {node}", node)
         return node
 
-    def _is_up(self, node: str) -> None:
+    def _mark_up(self, node: str) -> None:
         if self.states[node] == STARTING:  # it may have failed during its start
             self._to_state(node, UP)
             if node in self._skews or self._skew_of(node):
@@ -292,6 +295,7 @@ class World(OpenLoads, Changes, Settling):
         self._check_transactions(is_undisturbed=True)
 
     def _check_bounds(self) -> None:
+        """Check the sampled gauges against their limits, and note once which were never sampled."""
         seen = {gauge for sample in self.samples for gauge in sample.gauges}
         limits = {gauge: limit for gauge, limit in LIMITS.items() if gauge in seen}
         baseline = {gauge: limit for gauge, limit in BASELINE.items() if gauge in seen}

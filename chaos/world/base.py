@@ -125,6 +125,7 @@ class WorldBase(abc.ABC):
         self.memory_samples: Final[list[MemorySample]] = []
         """The memory of each simulated node, once a second."""
         self.members: Final[list[tuple[float, str, str]]] = []
+        """Each change of a node's state: its time, the node, and the new state."""
         self.states: Final[dict[str, str]] = {}
         """All nodes so far, by name: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`.
         """
@@ -152,7 +153,7 @@ class WorldBase(abc.ABC):
         self.recorded: Final = self._recorder.transactions
         """The transactions of the clients of ordered databases."""
         self._nursery: Final = nursery
-        self._known: Final[set[tuple[str, str]]] = set()
+        self._reported: Final[set[tuple[str, str]]] = set()
         for name in nodes:
             self.states[name] = UP
             self.members.append((0.0, name, UP))
@@ -246,8 +247,8 @@ class WorldBase(abc.ABC):
         """Add violations, each property once for each key."""
         for each in violations:
             subject = (each.property, each.key or each.text)
-            if subject not in self._known:
-                self._known.add(subject)
+            if subject not in self._reported:
+                self._reported.add(subject)
                 self.violations.append(each)
 
     def node_failed(self, node: str, reason: str) -> None:

@@ -65,19 +65,22 @@ class Bursts(Faults):
             key, owners = await self._owned_key(name, away, rng.choice(nodes))
             nodes = [node for node in nodes if node in owners] or nodes
         rng.shuffle(nodes)
-        ports = nodes[:2] if apart_ms else nodes  # calls at a third would level the clocks
+        # Calls at a third node would bring the clocks together that `_set_apart` separates.
+        redis_nodes = nodes[:2] if apart_ms else nodes
         clients: list[AnyClient] = []
         async with trio.open_nursery() as nursery:
             for way in plan.ways:
                 if way == REDIS:
-                    for node in islice(cycle(ports), plan.callers + plan.readers + len(nodes)):
+                    for node in islice(
+                        cycle(redis_nodes), plan.callers + plan.readers + len(nodes)
+                    ):
                         redis = self._plain_redis_client(rng, plan.timeout_s, node)
                         nursery.start_soon(_lend, redis, clients)
                 else:
                     python = self.client(timeout_s=plan.timeout_s, direct=way == DIRECT)
                     nursery.start_soon(_lend, python, clients)
             await trio.sleep_until(begin_s)
-            if not clients:
+            if not clients:  # none has connected yet
                 await trio.sleep(plan.timeout_s)
             faults = self._set_apart([*nodes, away] if away else nodes, apart_ms, rng)
             await play_burst(plan, key, clients, rng)
@@ -101,17 +104,20 @@ class Bursts(Faults):
     def _set_apart(self, owners: Sequence[str], ms: int, rng: random.Random) -> list[FaultHandle]:
         """Let the second owner stamp writes below those that the first one has completed.
 
-        Every frame levels the clocks. So the first owner is ahead, and reaches the second one last.
+        A node's stamps catch up with each frame that it gets. So the first owner's clock is set
+        ahead, and its frames reach the second one last.
         """
         known = [node for node in owners if node in self.states]
-        if not ms or not known[1:]:
+        if not ms or len(known) <= 1:
             return []
         ahead, behind, *others = known
         links: list[tuple[str, str, float]] = [(ahead, behind, ms)]
         links += [(ahead, node, ms * rng.uniform(0.1, 0.5)) for node in others]
         links += [(behind, node, ms * rng.uniform(0.5, 3.0)) for node in others]
         lead_ms = max(self._skews.get(behind, 0) - self._skews.get(ahead, 0), 0) + 2 * ms
-        delays = [self.delay(source, target, late, late) for source, target, late in links]
+        delays = [
+            self.delay(source, target, delay_ms, delay_ms) for source, target, delay_ms in links
+        ]
         return [self.jump(ahead, min(lead_ms, LEAD_MS_MAX)), *delays]
 
     @asynccontextmanager

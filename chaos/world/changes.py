@@ -35,8 +35,8 @@ class Changes(WorldBase):
         """Start without any ring change; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._dropped_s: Final[list[float]] = []
-        """Times at which some nodes, but not all, or just all knew that a node was removed, and
-        times at which a member was void: replicas that only it had are lost then.
+        """Times at which records may be lost that only one node had: while the news of its removal
+        was spreading, or while it was void.
         """
 
     async def change(
@@ -143,10 +143,10 @@ class Changes(WorldBase):
 
         Between the two, a removed node may take writes that readers with the new ring never see.
         """
-        before_s = self.now_s()
+        previous_poll_s = self.now_s()
         while True:
             await trio.sleep(LOOK_S)
-            at_s = self.now_s()
+            poll_s = self.now_s()
             epochs: list[int] = []
             for node in self.living():
                 try:
@@ -154,12 +154,12 @@ class Changes(WorldBase):
                 except ClusterError:
                     epochs.append(0)  # it may still have replicas that it will drop
             if max(epochs, default=0) > epoch:
-                self._dropped_s.extend((before_s, self.now_s()))
+                self._dropped_s.extend((previous_poll_s, self.now_s()))
                 if min(epochs) > epoch:
                     return
-            before_s = at_s
+            previous_poll_s = poll_s
 
-    async def _follow(self, number: int, epoch: int) -> None:
+    async def _follow(self, event_number: int, epoch: int) -> None:
         """Record when a ring change has ended, and how."""
         while True:
             await trio.sleep(LOOK_S)
@@ -171,8 +171,8 @@ class Changes(WorldBase):
                 if ring.epoch > epoch:
                     members = ", ".join(ring.members)
                     is_result = ring.epoch == epoch + 1  # else the next change has already begun
-                    text = f"{self.events[number].text}: now {members}" if is_result else ""
-                    self.event_over(number, text)
+                    text = f"{self.events[event_number].text}: now {members}" if is_result else ""
+                    self.event_over(event_number, text)
                     return
 
 

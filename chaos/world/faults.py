@@ -34,7 +34,7 @@ class FaultHandle:
     text: str
     """The fault in words, for people."""
     node: str = ""
-    """The affected node; empty for network faults."""
+    """The affected node; empty for network faults, and for those that outlive a process."""
     _end: Stop | None = None
     _over: Callable[["FaultHandle"], None] | None = None
 
@@ -110,6 +110,7 @@ class Faults(WorldBase):
         """Start without faults; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._handles: Final[dict[FaultHandle, int]] = {}
+        """The active faults, each with the number of its event."""
         self._network_faults: Final[dict[FaultHandle, NetworkFault]] = {}
         self._skews: Final[dict[str, int]] = {}
         self._all_skews: Final = {0}
@@ -275,7 +276,10 @@ class Faults(WorldBase):
         return self._halting(f"slow {node}/{path} by {ms:g} ms", stop, node, path)
 
     def _halting(self, text: str, end: Stop, node: str, path: str) -> FaultHandle:
-        """Saving takes two actors: while one of them stalls, it is as in a `pause`."""
+        """Return the handle of a fault that holds up an actor.
+
+        If that is the replicator or the journal, the node cannot save meanwhile, as in a `pause`.
+        """
         saves = path.rpartition("/")[2] in {"replicator", "journal"}
         handle = self._stalling(text, end, node) if saves else self._handle(text, end, node)
         return self._traced(handle, f"/{node}/{path.removeprefix(f'/{node}/')}", "frozen")
@@ -314,6 +318,7 @@ class Faults(WorldBase):
         return self._traced(handle, node, "disk")
 
     def _traced(self, handle: FaultHandle, actor: str, verb: str) -> FaultHandle:
+        """Note for the traces which node or actor a fault affects, and how. Return its handle."""
         self.traces.effects[self._handles[handle]] = actor, verb
         return handle
 
@@ -420,6 +425,10 @@ class Faults(WorldBase):
     def _handle(
         self, text: str, end: Stop, node: str = "", *, outlives: bool = False
     ) -> FaultHandle:
+        """Record the event of a fault that has begun, and return its handle.
+
+        The fault ends with the process of `node`, unless it `outlives` it or no node is given.
+        """
         handle = FaultHandle(text, "" if outlives else node, end, self._ended)
         subjects = (node,) if node else ()
         self._handles[handle] = self.event("fault", text, *subjects, lasting=True)

@@ -48,7 +48,8 @@ class MajorityCrash:
     def from_s(self, away: Collection[str]) -> float:
         """Return since when a majority has forgotten the same writes, or stays away."""
         starts = (start for spans in self.forgotten.values() for start, _ in spans)
-        # Nodes do not go on without others on the word of a node that has lost its disk.
+        # A span from -inf is a lost disk. Nodes do not rely on such a node to go on without others,
+        # so `away` does not count then.
         lost = (at for at in starts if self._lack(at, away if math.isfinite(at) else ()))
         return min(lost, default=self.at_s)
 
@@ -91,11 +92,15 @@ class Forgetting:
             crash.recovering.remove(node)
             if len(crash.recovering) < crash.majority:
                 crash.over_s = min(crash.over_s, now_s)
-                if len(crash.forgotten) - len(crash.recovering) >= crash.majority:
+                recovered_count = len(crash.forgotten) - len(crash.recovering)
+                if recovered_count >= crash.majority:
                     self._leave_behind(crash)
 
     def _leave_behind(self, crash: MajorityCrash) -> None:
-        """Note that a majority has all that is left of the writes before a crash."""
+        """Drop the spans before a crash from the nodes that still recover from it.
+
+        A majority has recovered, and has all that is left of the writes of these spans.
+        """
         for node in crash.recovering.intersection(self._forgotten):
             spans = self._forgotten[node]
             spans[:] = [(start, end) for start, end in spans if end > crash.at_s]
@@ -120,6 +125,10 @@ class Forgetting:
         self._forget(node, -math.inf, now_s, majority)
 
     def _forget(self, node: str, from_s: float, now_s: float, majority: int) -> None:
+        """Note the span that a node has forgotten, and a crash if a majority is affected now.
+
+        Nodes that have recovered and saved since are no longer counted.
+        """
         for each, recovered_s in self._recovered_s.items():
             if self._saved_s(each, now_s) > recovered_s:
                 self._forgotten.pop(each, None)

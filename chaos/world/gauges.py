@@ -99,12 +99,12 @@ def work_of(counters: Mapping[str, float]) -> dict[str, float]:
     A node asks itself each question of a comparison that it asks the peer, so each answer stands
     for one frame. The report at the end of a comparison is one more.
     """
-    clean = counters.get("hypercache_dist_repair_clean_total", 0.0)
-    others = counters.get("hypercache_dist_repair_sessions_total", 0.0)
+    clean_comparisons = counters.get("hypercache_dist_repair_clean_total", 0.0)
+    other_comparisons = counters.get("hypercache_dist_repair_sessions_total", 0.0)
     return {
         **{name: counters[name] for name in REPAIR_COUNTERS},
         REPAIRED: counters.get(REPAIRED, 0.0),
-        COMPARING: counters["digests_answered"] + clean + others,
+        COMPARING: counters["digests_answered"] + clean_comparisons + other_comparisons,
         PURGED: counters["tombstones_purged"] + counters["gone_purged"],
     }
 

@@ -54,6 +54,7 @@ AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""
 AGAIN_S: Final = 0.2
 APART: Final = 3
+"""Most nodes that lose each other's messages in `demand_one_leader`."""
 IN_ORDER: Final = 4
 """The clients of step 3: one leaves, two wait, one pushes."""
 HEARD_S: Final = 5.0
@@ -101,7 +102,7 @@ class Transacting(Faults):
         super().__init__(seed, nodes, nursery)
         self.may_lose_commits = False
         self._used: Final[dict[int, _Used]] = {}
-        self._healthy = queues.NEVER
+        self._healthy_span = queues.NEVER
 
     @asynccontextmanager
     async def transactions(self, **options: Any) -> AsyncIterator[None]:
@@ -174,7 +175,11 @@ class Transacting(Faults):
     async def _take_backups(
         self, keys: OrderedKeys, every_s: float, stopping: trio.Event, ended: trio.Event
     ) -> None:
-        """Faults may let a backup fail, but not for lack of pages, unless it was held up."""
+        """Take backups until `stopping`, and report one that fails for a lost page.
+
+        That is excused if commits may be lost, or if the backup took longer than its pages are
+        kept. Faults explain all other failures.
+        """
         rng = random_stream(self.seed, f"backups/{keys.database}/{len(self.clients)}")
         while not stopping.is_set():
             began_s = self.now_s()
@@ -273,6 +278,10 @@ class Transacting(Faults):
         return [node for node in self.up() if node not in recovering]
 
     async def _refusal(self, client: OrderedClient, node: str, deadline_s: float) -> str:
+        """Try a watched write through a node until the deadline; return its error, or "".
+
+        Each attempt first deletes the ballast, or the whole database if commits may be lost.
+        """
         while True:
             try:
                 await at_rest.move_to(client, node)
@@ -302,7 +311,7 @@ class Transacting(Faults):
                 await step(used)
             except ClusterError as error:
                 self._does_not_work(used, f"at rest: {error}")
-        self._healthy = began_s, self.now_s()
+        self._healthy_span = began_s, self.now_s()
         for database, used in self._used.items():
             try:
                 await self._look_at_pages(database, until_idle=until_idle)
@@ -310,6 +319,7 @@ class Transacting(Faults):
                 self._does_not_work(used, f"for a reader of its pages: {error}")
 
     async def _try_at_rest(self, used: _Used) -> None:
+        """Wake the blocked clients, check the order in which pops are served, and read all keys."""
         async with AsyncExitStack() as stack:
             clients = []
             for _, node in zip(range(IN_ORDER), cycle(await self._ready())):
@@ -322,7 +332,7 @@ class Transacting(Faults):
             await at_rest.read_everything(clients[-1])
 
     async def _hear_events(self, used: _Used) -> None:
-        """Demand events at each node, by the setting from before the faults. Read the history."""
+        """Demand keyspace events at each node if a load has enabled them; end its subscribers."""
         try:
             if used.has_events.is_set() and not self.may_lose_commits:
                 async with self._ordered_client(used.keys) as client:
@@ -340,7 +350,8 @@ class Transacting(Faults):
                 for node, subscriber in deaf.items():
                     nursery.start_soon(subscriber.listen, used.is_settled, node)
                 for _ in range(HEARD_ATTEMPTS):
-                    deaf = await self._still_deaf(writer, deaf) if deaf else deaf
+                    if deaf:
+                        deaf = await self._still_deaf(writer, deaf)
                 nursery.cancel_scope.cancel()
         if deaf:
             text = f"a subscriber at {min(deaf)} does not hear that a key is set and expires."
@@ -368,6 +379,7 @@ class Transacting(Faults):
         return subscribers
 
     async def _back_up(self, used: _Used) -> None:
+        """Take a backup, then wait for the tasks of undone pops unless commits may be lost."""
         ready = await self._ready()
         await backups.take_backup(used.keys, self._recorder, partial(self.ask, ready[0]))
         if not self.may_lose_commits:
@@ -401,6 +413,7 @@ class Transacting(Faults):
             self.found([Violation(QUEUES, text, at_s=self.now_s())])
 
     async def _look_at_pages(self, database: int, *, until_idle: bool) -> None:
+        """Sweep until no unused page is left, and report pages that are lost or stay unused."""
         deadline_s = self.now_s() + SWEPT_S
         while True:
             self.hasten_sweeps(ends_waits=True)
@@ -423,7 +436,7 @@ class Transacting(Faults):
         transactions = self.recorded
         self.found(serializable.check(transactions, may_lose=self.may_lose_commits))
         if not self.may_lose_commits:
-            healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy
+            healthy = (0.0, self.now_s()) if is_undisturbed else self._healthy_span
             self.found(queues.check(transactions, healthy, self._clocks_s))
             for used in self._used.values():
                 self.found(events.check(used.stamps, is_undisturbed=is_undisturbed))

@@ -108,17 +108,17 @@ class Settling(Transacting):
             raise ScenarioError(f"settle: a timeout above 0 seconds, not {timeout!r:.80}")
         await self.confirmed()
         number = self.event("phase", SETTLE, lasting=True)
-        known = len(self.violations)
+        first_new = len(self.violations)
         own_keys = [] if self.history.keys() else self.traces.newest_keys(OWN_KEYS_MAX)
         if await self._comes_back(own_keys, self.now_s() + timeout):
             await self.hints_drained(timeout)
-            await self._agrees(own_keys, timeout)
-            await self._looks_at_shares()
+            await self._check_agreement(own_keys, timeout)
+            await self._record_shares()
             await self._ordered_settle(timeout, until_idle=bool(idle_s))
-            await self._redis_works()
+            await self._check_redis_ports()
             if idle_s:
                 await self._falls_silent(idle_s)
-        self.violations[known:] = map(self._with_lasting_faults, self.violations[known:])
+        self.violations[first_new:] = map(self._with_lasting_faults, self.violations[first_new:])
         await self.take_evictions()
         self.event_over(number)
 
@@ -142,32 +142,34 @@ class Settling(Transacting):
     # ------------------------------------------------------------------ coming back
 
     async def _comes_back(self, own_keys: list[str], deadline_s: float) -> bool:
-        missing = await self.why_unwell()
-        while missing and self.now_s() < deadline_s:
+        """Whether the cluster gets healthy and serves by the deadline; reports it if not."""
+        reasons = await self.why_unwell()
+        while reasons and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
-            missing = await self.why_unwell()
-        if not missing:
-            missing = await self._not_served([*self.history.keys(), *own_keys], deadline_s)
-        if missing:
-            shown = "; ".join(missing[:NAMED_MAX])
-            more = f"; and {len(missing) - NAMED_MAX} more" if len(missing) > NAMED_MAX else ""
+            reasons = await self.why_unwell()
+        if not reasons:
+            reasons = await self._not_served([*self.history.keys(), *own_keys], deadline_s)
+        if reasons:
+            shown = "; ".join(reasons[:NAMED_MAX])
+            more = f"; and {len(reasons) - NAMED_MAX} more" if len(reasons) > NAMED_MAX else ""
             self._not_live(f"the cluster did not come back: {shown}{more}")
-        return not missing
+        return not reasons
 
     async def why_unwell(self) -> list[str]:
         """Return why the cluster is not healthy yet; empty if it is."""
         living = self.living()
         if not living:
             return ["no node is left"]
-        missing = []
+        reasons = []
         rings: dict[str, SeenRing] = {}
         for node in living:
-            missing += await self._missing_at(node, living, rings)
-        return missing or differences(rings)
+            reasons += await self._why_unwell_at(node, living, rings)
+        return reasons or differences(rings)
 
-    async def _missing_at(
+    async def _why_unwell_at(
         self, node: str, living: list[str], rings: dict[str, SeenRing]
     ) -> list[str]:
+        """Return why one node is not healthy yet, and add its ring to `rings`."""
         if self.states[node] == PAUSED:
             return [f"{node} is paused"]
         try:
@@ -177,11 +179,11 @@ class Settling(Transacting):
         except ClusterError as error:
             return [f"{node} does not answer: {error}"]
         is_guest = bool(ring.members) and node not in ring.members
-        missing = []
+        reasons = []
         if not status["ready"] and not is_guest:  # a node without partitions never gets ready
-            missing = [f"{node} is not ready: {status['reason']}"]
+            reasons = [f"{node} is not ready: {status['reason']}"]
         states = {each["id"]: each["state"] for each in members}
-        return missing + [
+        return reasons + [
             f"{node} sees {other} as {states.get(other, 'unknown')}"
             for other in living
             if states.get(other) != "alive"
@@ -202,6 +204,7 @@ class Settling(Transacting):
             return [f"no client can work: {error}"]
 
     async def _refused(self, client: Client, key: str, deadline_s: float) -> str:
+        """Try to write and read a key until the deadline; return the error, empty on success."""
         while True:
             try:
                 await client.set(key, client.new_value())
@@ -288,14 +291,14 @@ class Settling(Transacting):
 
     # ------------------------------------------------------------------ agreeing
 
-    async def _agrees(self, own_keys: list[str], timeout_s: float) -> None:
+    async def _check_agreement(self, own_keys: list[str], timeout_s: float) -> None:
         """Check that replicas are equal, that keys can be read, and that replicas are still equal.
 
         The keys of the application are not read: no checker knows their values.
         """
         keys = [*self.history.keys(), *own_keys]
-        await self._converges(keys, CONVERGENCE, timeout_s)
-        await self._drops_strays(keys, timeout_s)
+        await self._check_convergence(keys, CONVERGENCE, timeout_s)
+        await self._check_owners_only(keys, timeout_s)
         try:
             readable = await self._with_owners_up(keys, _is_quorum)
             complete = await self._with_owners_up(keys, _is_all)
@@ -307,7 +310,7 @@ class Settling(Transacting):
         complete = [key for key in complete if key not in own_keys]
         if await self._can_be_read(readable, complete):
             repaired_s = min(timeout_s, REPAIR_S * self.slowness)
-            await self._converges(complete, CONVERGENCE_AFTER_READS, repaired_s)
+            await self._check_convergence(complete, CONVERGENCE_AFTER_READS, repaired_s)
 
     def _tell_gone(self, keys: list[str], readable: list[str], complete: list[str]) -> None:
         """Record the keys that are skipped because too many of their owners are down."""
@@ -325,12 +328,12 @@ class Settling(Transacting):
     def _not_looked_at(self, text: str) -> None:
         self.event("phase", NOT_LOOKED_AT + text)
 
-    async def _converges(self, keys: list[str], name: str, timeout_s: float) -> None:
+    async def _check_convergence(self, keys: list[str], name: str, timeout_s: float) -> None:
         deadline_s = self.now_s() + timeout_s
-        apart = await self._apart(keys)
+        apart = await self._differing_replicas(keys)
         while apart and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
-            apart = await self._apart(list(apart))
+            apart = await self._differing_replicas(list(apart))
         found = convergence.check(apart, name, self.now_s())
         self.found([self._with_writes(each, apart[each.key]) for each in found])
 
@@ -341,10 +344,8 @@ class Settling(Transacting):
         held = [each for each in writes if each.stamp in stamps]
         newest = next((each for each in held if each.stamp == max(stamps)), None)
         if newest is None:  # no client knows this version: show the writes with unknown outcomes
-            unknown = [each for each in writes if each.outcome is OperationOutcome.UNKNOWN][
-                -NAMED_MAX:
-            ]
-            shown = sorted([*held, *unknown], key=lambda each: each.number)
+            unknown = [each for each in writes if each.outcome is OperationOutcome.UNKNOWN]
+            shown = sorted([*held, *unknown[-NAMED_MAX:]], key=lambda each: each.number)
             return attrs.evolve(violation, operations=tuple(shown))
         text = (
             f"{violation.text} The newest version is of the {newest.action.value} by "
@@ -352,7 +353,7 @@ class Settling(Transacting):
         )
         return attrs.evolve(violation, text=text, at_s=newest.invoke_s, operations=tuple(held))
 
-    async def _apart(self, keys: list[str]) -> Replicas:
+    async def _differing_replicas(self, keys: list[str]) -> Replicas:
         """Return the keys whose living owners hold different replicas, with these."""
         apart: Replicas = {}
         living = self.up()
@@ -366,7 +367,7 @@ class Settling(Transacting):
             self._not_live(f"the replicas of {key} cannot be compared: {error}")
         return apart
 
-    async def _drops_strays(self, keys: list[str], timeout_s: float) -> None:
+    async def _check_owners_only(self, keys: list[str], timeout_s: float) -> None:
         """Check that only owners hold replicas of a key.
 
         Without ring changes there can be no others.
@@ -396,7 +397,7 @@ class Settling(Transacting):
                     strays.setdefault(node, {})[key] = replica
         return strays
 
-    async def _looks_at_shares(self) -> None:
+    async def _record_shares(self) -> None:
         """Record the replicas that each node owns and has dropped, if the ring was changed."""
         if not self.planned:
             return
@@ -423,9 +424,15 @@ class Settling(Transacting):
         order.
         """
         refused: dict[str, str] = {}
-        strict = {each.key for each in self.history.operations if each.level == LINEARIZABLE_LEVEL}
-        ordered = [key for key in readable if key in strict]
-        readings = ((ordered, LINEARIZABLE_LEVEL), (readable, "QUORUM"), (complete, "ALL"))
+        registers = {
+            each.key for each in self.history.operations if each.level == LINEARIZABLE_LEVEL
+        }
+        readable_registers = [key for key in readable if key in registers]
+        readings = (
+            (readable_registers, LINEARIZABLE_LEVEL),
+            (readable, "QUORUM"),
+            (complete, "ALL"),
+        )
         try:
             for keys, level in readings:
                 if keys:
@@ -447,7 +454,7 @@ class Settling(Transacting):
             except ClusterError as error:
                 refused.setdefault(key, f"{type(error).__name__}: {error}")
 
-    async def _redis_works(self) -> None:
+    async def _check_redis_ports(self) -> None:
         """Check that the Redis port of each node that is ready does all that clients were doing."""
         if not self.has_redis:
             return
@@ -472,7 +479,8 @@ class Settling(Transacting):
         await trio.sleep(CALM_S)
         calls = self.calls_so_far()
         try:
-            for _ in range(round(self.slowness)):
+            attempts = round(self.slowness)  # one in a simulation, more for real processes
+            for _ in range(attempts):
                 moved = await self._moved_at_rest(idle_s)
                 if not moved:
                     break
@@ -553,6 +561,7 @@ class Settling(Transacting):
     def _moved(
         self, before: Mapping[str, float], after: Mapping[str, float], frames_max: float
     ) -> list[Violation]:
+        """Return violations for counters that rose, except comparisons, purges and some frames."""
         allowed = {name: frames_max for name in after if name.endswith(FRAMES)}
         allowed |= {name: math.inf for name in after if name.endswith((COMPARING, PURGED))}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())

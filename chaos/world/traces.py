@@ -90,6 +90,7 @@ class RunTraces:
         for client in dict(self._calls):
             calls = (call for name, call in self._calls if name == client)
             yield trace_of_calls(client, calls, self.anchor_s)
+        # Each mark has its time, and a hit frame or the number of another fault's event.
         marks: list[tuple[float, FrameHit | int]] = [(hit.at, hit) for hit in self.hits]
         marks += [(self.start_s + events[number].at_s, number) for number in self.effects]
         at = 0.0

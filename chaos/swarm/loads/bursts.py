@@ -60,12 +60,14 @@ def uneven_steps(rng: random.Random) -> list[PlanStep]:
 
 def burst_steps(rng: random.Random, plan: Plan, moments: Sequence[float]) -> list[PlanStep]:
     """Draw the bursts of the first phase: two where owners change, and one among few faults."""
+    # An occasion is a time and the node that is away then; empty if none is.
     occasions = _occasions(plan) or [(at_s, "") for at_s in moments]
     chosen = [*rng.choices(occasions, k=2), (_calmest_s(plan), "")]
     # Redis answers no versions, and without them too many states could follow a power cut.
     has_redis = "resp" in plan.options and "data_dir" not in plan.options
     steps = []
-    for (moment_s, away), writers in zip(chosen, (rng.randint(6, 12), 3, 1), strict=True):
+    writer_counts = (rng.randint(6, 12), 3, 1)  # one dense burst, two sparse ones
+    for (moment_s, away), writers in zip(chosen, writer_counts, strict=True):
         at_s = moment_s - CONNECT_S + rng.choice((-0.05, -0.02, 0.02, 0.2, 1.0))
         at_s = round(min(max(at_s, EARLIEST_S), SAFETY_S - 1.0), 2)
         options = _calls(rng, writers) | {"away": away, "ways": _ways(rng, has_redis=has_redis)}
@@ -74,6 +76,7 @@ def burst_steps(rng: random.Random, plan: Plan, moments: Sequence[float]) -> lis
 
 
 def _calls(rng: random.Random, writers: int) -> dict[str, Any]:
+    """Draw the options of a burst: a dense one for many writers, else a sparse one."""
     mix = {"set": 8} | {kind: 1 for kind, share in SHARES.items() if rng.random() < share}
     options = {"callers": writers, "readers": 1, "mix": mix, "levels": rng.choice(LEVELS)}
     if writers > SPARSE_WRITERS_MAX:

@@ -168,7 +168,10 @@ class CountLoad:
             world.found(counts.check(counted, world.doubts(), may_evict=world.may_evict))
 
     async def _demand_elements(self, link: RedisLink) -> None:
-        """Add acknowledged elements again: in a count, one of unknown outcome may hide a loss."""
+        """Add the acknowledged elements again, and report it if one of them is new.
+
+        A count could miss that loss, since an addition of unknown outcome may make up for it.
+        """
         await self._select(link, 0)
         now_s = self._world.now_s()
         doubts = self._world.doubts()
@@ -196,7 +199,7 @@ class CountLoad:
         try:
             answer = await self._ask(link, command)
         except Unavailable:
-            write.sent_s = math.inf
+            write.sent_s = math.inf  # it had no effect, so it counts as never sent
             raise
         write.acknowledged_s = self._world.now_s()
         return answer
@@ -218,7 +221,7 @@ class CountLoad:
         if error := error_of(answer):
             raise error
         self._report(REDIS_ANSWERS, link, f"no fault explains the error {answer.text!r}")
-        raise Timeout(answer.text)
+        raise Timeout(answer.text)  # so that the outcome counts as unknown
 
     def _report(self, violated: str, link: RedisLink, what: str, key: str = "") -> None:
         text = f"at {link.node}, {what}"

@@ -118,11 +118,11 @@ class Deletes:
         world = self._world
         try:
             async with world.client(timeout_s=5.0) as client:
-                await self._read(client.cache, list(self._deleted))
+                await self._look_for_deleted(client.cache, list(self._deleted))
                 if world.up() == list(world.states) and not self._has_ring_changed:
                     await self._outlast_a_node(client.cache)
                     await self._demand_room(client.cache)
-                    await self._read(client.cache, list(self._deleted))
+                    await self._look_for_deleted(client.cache, list(self._deleted))
         except ClusterError as error:
             self._report(LIVENESS, "", f"a call fails after the deletes: {error}")
         for key, at_s in self._returned_s.items():
@@ -138,6 +138,7 @@ class Deletes:
         return any(step.method == "change" for step in self._plan.steps)
 
     def _may_be_lost(self, one: _Deleted) -> bool:
+        """Whether a power cut may have lost writes between this key's write and its delete."""
         doubts = self._world.doubts()
         return any(one.deleted_s > each.from_s and one.written_s < each.until_s for each in doubts)
 
@@ -166,7 +167,7 @@ class Deletes:
             await cache.delete(key)
             self._deleted[key] = _Deleted(written_s, self._world.now_s())
             await trio.sleep(rng.uniform(*LIFE_S))
-            await self._read(cache, [key])
+            await self._look_for_deleted(cache, [key])
 
     async def _flood(self, cache: Cache, batches: float) -> None:
         while batches > 0:
@@ -176,7 +177,7 @@ class Deletes:
                 await cache.delete_many(keys)
             await trio.sleep(FLOOD_PAUSE_S)
 
-    async def _read(self, cache: Cache, keys: list[str]) -> None:
+    async def _look_for_deleted(self, cache: Cache, keys: list[str]) -> None:
         began_s = self._world.now_s()
         for key in await cache.get_many(keys):
             self._returned_s.setdefault(str(key), began_s)
@@ -184,7 +185,11 @@ class Deletes:
     # ------------------------------------------------------------------ the last phase
 
     async def _outlast_a_node(self, cache: Cache) -> None:
-        """Delete keys while a node is away, and fill the others with tombstones."""
+        """Delete keys while a node is away, and fill the others with tombstones.
+
+        After its return, look for the deleted keys. If nodes do not evict, also demand the keys
+        that were written meanwhile.
+        """
         world = self._world
         rng = self._rng
         doomed = {f"doomed-{number}": VALUE for number in range(LAST_KEYS)}
@@ -208,7 +213,7 @@ class Deletes:
         if restarts:
             await world.restart(node)
         await world.sleep(BACK_S)
-        await self._insist(partial(self._read, cache, list(doomed)))
+        await self._insist(partial(self._look_for_deleted, cache, list(doomed)))
         if self._evicts:
             return
         found = await cache.get_many(kept)
@@ -236,6 +241,7 @@ class Deletes:
             await self._world.sleep(ROOM_PAUSE_S)
 
     async def _why_not_kept(self, cache: Cache, values: dict[str, str]) -> str:
+        """Write the values, and return what shows a lack of room; empty if nothing does."""
         try:
             await cache.set_many(values)
         except ClusterError as error:

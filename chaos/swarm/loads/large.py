@@ -50,17 +50,17 @@ def large_loads(rng: random.Random, *, has_redis: bool) -> list[dict[str, Any]]:
 
     Batches and bursts use the same keys. There are few enough of them that calls meet.
     """
-    ends = rng.choice((0, 1, 1))
-    batches = {"get_many": 5, "set_many": 3, "delete_many": ends}
-    singles = {"get": 4, "set": 4, "delete": ends}
+    delete_weight = rng.choice((0, 1, 1))
+    batches = {"get_many": 5, "set_many": 3, "delete_many": delete_weight}
+    singles = {"get": 4, "set": 4, "delete": delete_weight}
     ordinary = _keys(rng, "wide", (24, 36)) | {"levels": rng.choice(LEVELS), "mixed": True}
     atomic = _keys(rng, "wide", (12, 24)) | {"levels": ("LINEARIZABLE",)}
-    steps = {"get": 2, "replace": 2, "incr": 2}
+    atomic_singles = {"get": 2, "replace": 2, "incr": 2}
     loads = [
         ordinary | {"clients": 3, "tasks": 2, "rate": 7, "mix": batches, "batch": (6, 24)},
         ordinary | {"tasks": 10, "rate": 30, "mix": singles, "burst_s": 1.0},
         atomic | {"clients": 1, "tasks": 2, "rate": 1.5, "mix": batches, "batch": (4, 12)},
-        atomic | {"clients": 1, "tasks": 10, "rate": 12, "mix": steps, "burst_s": 1.0},
+        atomic | {"clients": 1, "tasks": 10, "rate": 12, "mix": atomic_singles, "burst_s": 1.0},
     ]
     if has_redis:
         redis = _keys(rng, "rwide", (24, 48)) | {"levels": ("QUORUM+LINEARIZABLE",), "mixed": True}

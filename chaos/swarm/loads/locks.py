@@ -95,7 +95,7 @@ class LockLoad:
     async def _demand_turns(self) -> None:
         """Let the other clients wait for the lock while one takes it again and again."""
         world = self.world
-        first = len(self.holds)
+        earlier_holds = len(self.holds)
         wait_s = (TURNS + self.clients) * (TURN_S + WAIT_S)
 
         async def take(client: Client) -> None:
@@ -113,6 +113,6 @@ class LockLoad:
                         nursery.start_soon(take, client)
                     await world.sleep(TURN_S)
                 for _ in range(TURNS - 1):
-                    if nursery.child_tasks:
+                    if nursery.child_tasks:  # another client has not had its turn yet
                         await take(greedy)
-        world.found(locks.check_turns(self.lock, self.holds[first:]))
+        world.found(locks.check_turns(self.lock, self.holds[earlier_holds:]))

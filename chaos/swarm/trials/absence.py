@@ -27,7 +27,8 @@ async def spare_node(world: World, rng: random.Random) -> str | None:
     members = SeenRing.of(await world.ask(world.someone(), "ring")).members
     replicas = len((await world.ask(world.someone(), "ring", key="any"))["owners"])
     running = [node for node in members if node in world.up()]
-    if len(members) - len(running) >= (replicas - 1) // 2:
+    absent_max = (replicas - 1) // 2
+    if len(members) - len(running) >= absent_max:
         world.event("phase", f"{NOT_LOOKED_AT}the absence of a node: none can be spared")
         return None
     return rng.choice(running)

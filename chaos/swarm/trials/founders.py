@@ -129,7 +129,7 @@ def _disks_without_founding() -> Iterator[None]:
 async def _start(
     cluster: SimulatedCluster, names: Sequence[str], seeds: tuple[str, ...], **options: Any
 ) -> None:
-    """Start these nodes, after all of them that run were killed."""
+    """Kill those of these nodes that run, start them all, and wait until that is noticed."""
     for name in [name for name in names if name in cluster.names]:
         cluster.kill(name)
     for name in names:

@@ -67,7 +67,8 @@ FLOOD_VALUES: Final = (
     ("0" * 36, LOCK_TTL_S),
 )
 """What the flood stores by `add`, in turn, with its ttl: sessions of anonymous visitors, and keys
-of deduplication that end before the held locks, or with them. The last are of their kind."""
+of deduplication that end before the held locks, or with them. The last ones have their ttl and
+about their length."""
 FLOOD_KEY_DIGITS: Final = 1_000
 """Its keys are long, so that few calls fill the memory."""
 FLOOD_OF_A_NODE: Final = LIMIT_BYTES // FLOOD_KEY_DIGITS
@@ -78,7 +79,7 @@ FLOOD_REFUSALS: Final = 2
 """It ends when so many of its batches were refused."""
 PURGED_S: Final = 600.0
 PURGE_LOOK_S: Final = 20.0
-"""After it, new registers have room again within the first time. They are tried at the second."""
+"""Seconds after the flood within which new registers have room again, and between two attempts."""
 
 
 def full_options(rng: random.Random) -> dict[str, Any]:
@@ -145,14 +146,14 @@ class FullCache:
         async with world.cache(timeout=TIMEOUT_S) as cache, trio.open_nursery() as nursery:
             for name in LOCKS:
                 await nursery.start(_hold, cache, name, released, lost_locks)
-            taken = await self._take_by_redis(redis_locks)
-            added = await self._take_by_add(cache, self._names(ADDED_LOCKS))
+            taken_by_redis = await self._take_by_redis(redis_locks)
+            taken_by_add = await self._take_by_add(cache, self._names(ADDED_LOCKS))
             await _make_sessions_popular(cache, level)
             await load(cache, level)
             sessions = await cache.get_many(SESSIONS)
             lost_locks.update([name for name in LOCKS if await _is_free(cache, name)])
-            lost_by_redis = await self._missing_in_redis(taken)
-            added_again = await self._take_by_add(cache, added)
+            lost_by_redis = await self._missing_in_redis(taken_by_redis)
+            lost_by_add = await self._take_by_add(cache, taken_by_add)
             unread = len([key for start in ("page:", FLOOD) async for key in cache.keys(start)])
             released.set()
         lost_sessions = tuple(key for key in SESSIONS if key not in sessions)
@@ -164,9 +165,13 @@ class FullCache:
             ),
             WantedKeys(kind="held locks", count=len(LOCKS), lost=tuple(sorted(lost_locks))),
             WantedKeys(
-                kind="held locks of Redis clients", count=len(taken), lost=tuple(lost_by_redis)
+                kind="held locks of Redis clients",
+                count=len(taken_by_redis),
+                lost=tuple(lost_by_redis),
             ),
-            WantedKeys(kind="held locks of `add`", count=len(added), lost=tuple(added_again)),
+            WantedKeys(
+                kind="held locks of `add`", count=len(taken_by_add), lost=tuple(lost_by_add)
+            ),
         ]
         world.found(popular_keys.check(wanted, unread, world.now_s()))
 

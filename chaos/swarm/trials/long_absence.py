@@ -99,21 +99,21 @@ class LongAbsence:
                 await compare_levels(world, reader, seen)
             await self._demand_return(node, client, doomed + kept)
 
-    async def _work_without(self, away: str, cache: Cache, kept_s: float) -> None:
+    async def _work_without(self, away: str, cache: Cache, tombstone_ttl_s: float) -> None:
         """Play the load until memory is level. Report it if a call fails or the time is up."""
         world = self._world
         since_s = self._world.now_s()
-        look_s = since_s + kept_s + FIRST_LOOK_S
+        next_look_s = since_s + tombstone_ttl_s + FIRST_LOOK_S
         number = 0
         while not self._failed:
             await self._play_round(away, cache, number)
             number += 1
             await world.sleep(ROUND_S)
-            if world.now_s() < look_s:
+            if world.now_s() < next_look_s:
                 continue
-            look_s += LOOK_EVERY_S
+            next_look_s += LOOK_EVERY_S
             growing = long_absence.check_memory(self._samples(away, since_s))
-            if not growing or world.now_s() >= since_s + kept_s + LAST_LOOK_S:
+            if not growing or world.now_s() >= since_s + tombstone_ttl_s + LAST_LOOK_S:
                 world.found(growing)
                 break
         world.found(long_absence.check_calls(away, since_s, self._failed))
@@ -139,7 +139,7 @@ class LongAbsence:
         try:
             await call
         except ClusterError as error:
-            self._failed.append(FailedCall(began_s, f"{what} has failed: {error}", 0))
+            self._failed.append(FailedCall(began_s, f"{what} has failed: {error}", chain=0))
 
     async def _write_row(self, away: str, number: int) -> None:
         world = self._world

@@ -48,7 +48,8 @@ def spare_options(
 
 def suits_trial(options: Mapping[str, Any]) -> bool:
     """Whether nodes with these options have few watermarks, and keep all hints of the trial."""
-    keeps_hints = options["hint_count_max"] > 3 * KEYS and options["hint_ttl_s"] > 2 * NOTICED_S
+    writes = 3 * KEYS  # pages, sessions, and pages again
+    keeps_hints = options["hint_count_max"] > writes and options["hint_ttl_s"] > 2 * NOTICED_S
     return bool(keeps_hints and options["memory_max_bytes"] == LIMIT_BYTES)
 
 
