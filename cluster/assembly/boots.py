@@ -128,12 +128,12 @@ class Boots:
             OSError: a port cannot be opened; `strerror` is a message for users.
         """
         boots = cls(config, budget, machine)
-        keep = boots._opened.enter_context
+        close_later = boots._opened.enter_context
         try:
             if config.http is not None:
-                boots._http = [keep(each) for each in await open_http(config.http)]
+                boots._http = [close_later(each) for each in await open_http(config.http)]
             for kind, address in config.resp_addresses.items():
-                boots._resp[kind] = [keep(each) for each in await open_resp(address, kind)]
+                boots._resp[kind] = [close_later(each) for each in await open_resp(address, kind)]
         except BaseException:
             boots.close()
             raise
@@ -169,7 +169,8 @@ class Boots:
             NodeFailed: see `Node.run`.
             ConfigError: the journal cannot be used.
         """
-        config, left = self._config, BOOTS_MAX
+        config = self._config
+        boots_left = BOOTS_MAX
         async with exported(config.otlp, config.node_id, config.cluster_name) as emit_span:
             while True:
                 node = await self._new_boot(emit_span)
@@ -177,11 +178,12 @@ class Boots:
                 if failure is None:
                     return node
                 self._above = above = node.outdated_by
-                left = await _prepare_restart(config, node, failure, left)
-                if not (left and 0 < above >> COUNTER_BITS < WALL_MS_MAX):
+                boots_left = await _prepare_restart(config, node, failure, boots_left)
+                above_ms = above >> COUNTER_BITS  # 0 if it has failed for another reason
+                if not (boots_left and 0 < above_ms < WALL_MS_MAX):
                     raise failure
                 logger.info("the node restarts itself, in a boot above {:016x}", above)
-                self._config = attrs.evolve(config, bind=node.address)  # which is known by now
+                self._config = attrs.evolve(config, bind=node.address)  # keep the same port
 
     async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
         config, certificates = self._config, self._certificates
@@ -248,14 +250,14 @@ def leaves_of(error: BaseException) -> Iterator[BaseException]:
         yield error
 
 
-async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, left: int) -> int:
+async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boots_left: int) -> int:
     """Set an outdated journal aside after a failed boot. Returns how many boots may follow."""
     if node.has_old_journal and node.journal is not None:
         await _set_aside(config, node.journal)
     if node.is_fenced:
         logger.warning("{}", failure)
-        return left
-    return 0 if node.serving.is_set() else left - 1
+        return boots_left
+    return 0 if node.serving.is_set() else boots_left - 1
 
 
 async def _load(config: Config, directory: Directory) -> LoadedJournal:
@@ -349,6 +351,7 @@ def _read_certificates(certificates: Certificates) -> Callable[[], None]:
 
 def _warn_of_exposure(files: TlsFiles) -> None:
     """Warn if other users of this machine can read the private key, or change one of the files."""
+    # Without `--tls-key`, the private key is in the file of the certificate.
     for option, path, is_secret in (
         ("--tls-key" if files.key else "--tls-cert", files.key or files.cert, True),
         ("--tls-cert", files.cert if files.key else "", False),
@@ -374,12 +377,13 @@ def _environment(
     if not config.chaos:
         return environment, None
     given = given or ProgramFaults()
-    table, names = given.table, dict[str, str]()
+    table = given.table
+    names_by_address = dict[str, str]()
     faulty = FaultyTransport(
         environment.transport,
         config.node_id,
         table,
-        lambda address: names.get(address, address),
+        lambda address: names_by_address.get(address, address),
         environment.random("faults"),
         limits=limits,
         dialled=given.dialled,
@@ -388,7 +392,7 @@ def _environment(
     logger.warning(
         "--chaos: anyone who can reach this node can inject faults; use it for tests only"
     )
-    return broken, NodeFaults(table, names, broken)
+    return broken, NodeFaults(table, names_by_address, broken)
 
 
 async def _watch_steps(node: Node) -> None:

@@ -23,7 +23,7 @@ class ClientBudget:
 
     Args:
         config: of the node.
-        machine: the memory of its process; None: the node is not alone in that.
+        machine: the memory of its process; None: it shares a process, or is simulated.
         now: its clock.
         held_bytes: returns what its records take.
         kept_bytes: returns what it keeps for clients.
@@ -46,7 +46,10 @@ class ClientBudget:
         self._measure_at = -inf
 
     def size_bytes(self) -> int:
-        """Return the present size."""
+        """Return the present size: that of the option, or else what the records leave free.
+
+        A node with a process of its own and no memory limit also measures the free memory.
+        """
         config, machine = self._config, self._machine
         if config.client_memory_max_bytes:
             return config.client_memory_max_bytes

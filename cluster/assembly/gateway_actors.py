@@ -56,6 +56,7 @@ from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
 TOPICS: Final = MailboxSpec(capacity=16_384)
 REQUEST_VALUES: Final = 256
+"""The limit of a Redis request has room for at least so many values of the largest size."""
 
 C = TypeVar("C", HttpDataClient, OwnDriver)
 
@@ -90,7 +91,10 @@ class GatewayParts:
 
 
 def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> SupervisorSpec:
-    """Return the specification of those of these actors that this node has."""
+    """Return the specification of the gateway actors that this node has.
+
+    `saved` has the known boots from its journal; it is empty without a disk.
+    """
     boots = KnownBoots()
     boots.restore(saved)
     tickets = LastTickets()
@@ -126,8 +130,8 @@ def _absence_tender(wiring: Wiring) -> AbsenceTender:
     config = wiring.config
     # Without comparisons nothing is purged, with or without an absent member.
     # Without a failure detector a void member could not tell a dead owner from a broken link.
-    voids = not config.no_anti_entropy and config.membership != "static"
-    marker_bytes_max = config.tombstone_max_bytes if voids else inf
+    may_void_members = not config.no_anti_entropy and config.membership != "static"
+    marker_bytes_max = config.tombstone_max_bytes if may_void_members else inf
     watch = AbsenceWatch(
         wiring.node.node_id,
         marker_bytes_max,
@@ -183,7 +187,8 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
 def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisActor:
     config, environment = wiring.config, wiring.environment
     client = _own_client(OwnDriver, wiring, gateway)
-    rng, began = environment.random("resp"), environment.now()
+    rng = environment.random("resp")
+    began = environment.now()
     replicator = wiring.node.refs.replicator
     local = LocalRequests(
         replicator,
@@ -195,8 +200,9 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         own=LocalReads(gateway.replica_reader(), wiring.registry, environment.wall_ms),
         registry=wiring.registry,
     )
-    # Where the own replica cannot answer, a read has to see the writes. The session of the client
-    # knows only those at ONE, since this node coordinates the others itself.
+    # A read at ONE that the own replica cannot answer goes through `client`, and has to see earlier
+    # writes. That client's session knows only writes at ONE, since this node coordinates the others
+    # itself. With any other level of writes, such a read therefore needs a quorum.
     reads_own = config.read_consistency is Level.ONE
     needs_quorum = reads_own and config.write_consistency is not Level.ONE
     store = RecordStore(
@@ -209,14 +215,14 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     )
     if reads_own:
         local.own.expect()
-    places = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
+    slots = ClientSlots(config.node_id, gateway.budget.resp, wiring.access_control.usages)
     publisher = Publisher(wiring.node, channels, store)
-    lua = ScriptLimits(
+    script_limits = ScriptLimits(
         config.script_steps_max,
         on_no_lua=lua_refusals(wiring),
         on_refusal=RefusalLog(wiring.node).note_in_script,
     )
-    scripts = Scripts(store, rng, lua)
+    scripts = Scripts(store, rng, script_limits)
     bound = {kind: port.address for kind, port in gateway.resp_ports.items()}
     services = Services(
         store=store,
@@ -250,7 +256,7 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
         client,
         gateway.resp_ports,
         registry=wiring.registry,
-        places=places,
+        places=slots,
         connections_max=gateway.budget.resp,
         certificates=gateway.certificates,
     )

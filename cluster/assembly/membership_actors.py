@@ -91,7 +91,11 @@ def detector_spec(wiring: Wiring) -> ChildSpec:
 
 
 def _place(config: Config) -> NodePlace:
-    """Return where a node runs, with its seeds only if these mean the same wherever a copy runs."""
+    """Return the address and seeds by which a node notices that its disk has moved.
+
+    The seeds are left out if they could lead to other machines from another host, as names, local
+    addresses and plug-ins can.
+    """
     address = advertised(config.advertise, config.bind)
     is_relative = any(map(is_local, config.seeds)) and not is_local(address)
     if is_relative or config.seed_source or config.transport or any(map(is_name, config.seeds)):

@@ -166,7 +166,7 @@ class Node:
         self.config: Final = config
         self.environment: Final = environment
         self.wall_ms: Final = self._wiring.environment.wall_ms
-        """Returns the time by which it goes: that of most members, if its own clock is off."""
+        """Returns the node's wall time: that of most members, if its own clock is off."""
         self.registry: Final = self._wiring.registry
         self.events: Final = self._wiring.events
         self.outdated_by: BootId = 0
@@ -262,7 +262,7 @@ class Node:
 
     @property
     def is_fenced(self) -> bool:
-        """Whether it has ended for a fence. Then it starts again, and keeps its journal."""
+        """Whether it has ended because peers voided this boot. It restarts with its journal."""
         return is_fence(self.outdated_by)
 
     @property
@@ -350,7 +350,7 @@ class Node:
         uses_dns = self._threads and self._plugins.transport is None
         look_up = addresses_of if uses_dns else None
         source = self._plugins.seed_source
-        on_failure = partial(self._on_outdated, 0)
+        on_failure = partial(self._on_outdated, 0)  # ends the node without a restart
         gateway = GatewayParts(
             control=lambda: self.control,
             replica_reader=lambda: self._replicator.replica_reader,
@@ -379,7 +379,10 @@ class Node:
     # ------------------------------------------------------------------ what the tree tells
 
     def _inherit(self) -> FlushAnswers:
-        """Pass on the replicator's ledger. A message would be missing if that has crashed."""
+        """Hand the ended replicator's ledger to the journal, for its last flush.
+
+        This is a call and no message, since a replicator that has crashed sends none.
+        """
         assert self._replicator.flush_answers is not None, "only the journal asks"
         assert self._replicator_cell.current is None, "it ends before the journal"
         return self._replicator.flush_answers
@@ -392,6 +395,7 @@ class Node:
         return advertised(self.config.advertise, self.address)
 
     def _client_environment(self) -> Environment:
+        """Return the environment of a client within this node, with the node's TLS and faults."""
         if isinstance(self.environment, SimulatedEnvironment):
             return self.environment.with_new_seed()
         own = self._certificates
@@ -410,8 +414,9 @@ class Node:
         """Exit, since peers no longer count answers of this boot; they may accept a later one.
 
         Args:
-            known: a later boot that they know, which says nothing about the journal; or an earlier
-                one, of which the journal lacks changes; or 0 if another node has this one's id.
+            known: a boot of this node that they know. If it is earlier than this boot, the journal
+                lacks changes of it. 0: no restart would help, since another node has this one's id
+                or the journal has failed.
             reason: the message for users.
         """
         if known:

@@ -32,7 +32,8 @@ ROUND_BYTES: Final = 1 << 20
 """Most bytes of one round, so that small requests do not wait behind a huge frame."""
 
 REPLY_BYTES: Final = USUAL_FRAME_BYTES // 2
-"""Most bytes of a reply to a node, which may still have that frame while limits are raised."""
+"""Most bytes of a reply to a node, which may still have the usual frame limit while that is
+raised node by node."""
 
 
 def journal_spec(

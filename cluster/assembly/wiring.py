@@ -81,11 +81,11 @@ class Wiring:
         self._has_http: Final = has_http
         self.registry: Final = Registry()
         self.events: Final = EventLog()
-        found = None if journal is None else journal.replay
+        replay = None if journal is None else journal.replay
         self._has_journal: Final = journal is not None
-        self.journal_boots: Final = () if found is None else tuple(found.boots)
-        self.has_saved_ring: Final = found is not None and bool(found.ring)
-        self.journal_ends_ms: Final = () if found is None else tuple(found.ends_ms)
+        self.journal_boots: Final = () if replay is None else tuple(replay.boots)
+        self.has_saved_ring: Final = replay is not None and bool(replay.ring)
+        self.journal_ends_ms: Final = () if replay is None else tuple(replay.ends_ms)
         self.trace: Final = trace
         self._find_actor: Final = find_actor
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
@@ -130,7 +130,7 @@ class Wiring:
         )
 
     def budget_access(self) -> BudgetAccess:
-        """Return the way of the ordered databases to the budget for clients."""
+        """Return the functions by which ordered databases use the budget for clients."""
         kept = self.access_control.kept
         return BudgetAccess(kept.budget, kept.note_ordered, self._budget.reserve_bytes)
 
@@ -196,17 +196,17 @@ class Wiring:
         Returns:
             Whether the line was logged; False: it was counted.
         """
-        more = self._lines.suffix(f"{level} {about or text}", self.environment.now())
-        if more is not None:
+        suffix = self._lines.suffix(f"{level} {about or text}", self.environment.now())
+        if suffix is not None:
             log = self.log.bind(peer=peer) if peer else self.log
-            log.log(level.upper(), "{}{}", text, more)
-        return more is not None
+            log.log(level.upper(), "{}{}", text, suffix)
+        return suffix is not None
 
     def say_held(self) -> None:
         """Log the counts of repeated lines that have not come again; called every minute."""
-        for line, more in self._lines.held(self.environment.now()):
+        for line, suffix in self._lines.held(self.environment.now()):
             level, _, text = line.partition(" ")
-            self.log.log(level.upper(), "{}{}", text, more)
+            self.log.log(level.upper(), "{}{}", text, suffix)
 
 
 def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortKind, str]:
@@ -216,7 +216,9 @@ def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortK
         named = config.resp_addresses.get(kind, address)
         if is_wildcard(named) or host_of(named) == host_of(config.bind):
             named = config.advertise or config.bind
-        addresses[kind] = format_address(parse_address(named)[0], parse_address(address)[1])
+        host, _ = parse_address(named)
+        _, port = parse_address(address)
+        addresses[kind] = format_address(host, port)
     return addresses
 
 
