@@ -86,7 +86,7 @@ class BareOutbox:
 
 
 def frame(parts: list[bytes]) -> bytes:
-    """One frame of packed messages."""
+    """Return one frame: the header, msgpack's prefix of a short or long array, and the messages."""
     count = len(parts)
     if count <= _SHORT_ARRAY_MAX:
         return b"%b%c%b" % (_HEADER, 0x90 | count, b"".join(parts))

@@ -13,6 +13,17 @@ optimisations gain, besides what the guarantees cost.
 The options and the two lines it prints are those of `python -m cluster.node` that matter here.
 Nodes find each other through the seed: it dials each node that sends `Tag.HELLO`, and sends it the
 addresses known so far.
+
+Messages are lists. Fields that are not named here are never read, and only add to the size:
+
+    [WRITE, request id, level, budget in ms, keys, bodies, ...]
+    [READ, request id, level, budget in ms, keys]
+    [REPLICA_WRITE, round id, budget in ms, keys, records, request ids]
+    [REPLICA_READ, round id, budget in ms, keys, versions, request ids]
+    [REPLICA_WRITTEN, round id, ...]
+    [REPLICA_VALUES, round id, boot, number of keys, indices that differ, their records]
+    [WRITTEN, request id, stamp, ...]
+    [VALUES, request id, records, ...]
 """
 
 import argparse
@@ -176,7 +187,7 @@ class BareServer:
             )
             ws = await request.accept()
             try:
-                [[_, address]] = await receive(ws)
+                [[_, address]] = await receive(ws)  # `Tag.HELLO`; a client has no address
                 await (self._serve_peer(ws, address) if address else self._serve_client(ws))
             except trio_websocket.ConnectionClosed:
                 nursery.cancel_scope.cancel()

@@ -66,7 +66,7 @@ def frames_max(nodes: int, *, is_direct: bool) -> int:
 
 
 def served(name: str, cpu_us: Mapping[int, float]) -> Curve:
-    """Return how many keys a cluster serves, given the CPU time of all its nodes for one."""
+    """Return the thousands of keys that a cluster serves a second, given its CPU time for one."""
     return Curve(SERVED, name, {nodes: nodes * BUSY_US / us / 1000 for nodes, us in cpu_us.items()})
 
 

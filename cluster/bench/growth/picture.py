@@ -62,20 +62,21 @@ class _Axes:
     def __init__(self, sizes: Sequence[int], ratios: Sequence[float]) -> None:
         self.sizes: Final = sizes
         self._growth: Final = sizes[-1] / sizes[0]
-        self._low: Final = min(-1, math.floor(math.log2(min(ratios))))
-        self._high: Final = math.ceil(math.log2(max(*ratios, self._growth)))
+        self._lowest_power: Final = min(-1, math.floor(math.log2(min(ratios))))
+        self._highest_power: Final = math.ceil(math.log2(max(*ratios, self._growth)))
 
     def _x(self, size: int) -> float:
         return round(LEFT + WIDTH * math.log(size / self.sizes[0], self._growth), 1)
 
     def _y(self, ratio: float) -> float:
-        return round(TOP + HEIGHT * (self._high - math.log2(ratio)) / (self._high - self._low), 1)
+        powers = self._highest_power - self._lowest_power
+        return round(TOP + HEIGHT * (self._highest_power - math.log2(ratio)) / powers, 1)
 
     def chart(self, title: str, lines: Mapping[str, Mapping[int, float]]) -> list[str]:
         """Return the elements of one chart."""
         right, bottom = LEFT + WIDTH, TOP + HEIGHT
         parts = [svg_text(LEFT, TOP - 16, title, TEXT, 'font-weight="bold"')]
-        for ratio in (2.0**power for power in range(self._low, self._high + 1)):
+        for ratio in (2.0**power for power in range(self._lowest_power, self._highest_power + 1)):
             y = self._y(ratio)
             parts.append(svg_line([(LEFT, y), (right, y)], f'stroke="{GRID}"'))
             parts.append(svg_text(LEFT - 8, y + 4, f"{ratio:g}\u00d7", FAINT, 'text-anchor="end"'))

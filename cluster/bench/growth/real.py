@@ -174,11 +174,12 @@ class _MeasuredCluster:
     async def slice(self, load: LoadKind, data: Data, seconds: float, sum_: _Sum) -> None:
         """Run a load after a pause that is at least as long, and add what it has cost."""
         await trio.sleep_until(self._read_s + seconds)
-        others, paused_s = await self.lap()
+        idle_frames, paused_s = await self.lap()
         store = self._redis if load.is_redis else self._cache
         calls = await _slice(store, self._cluster.pids, load, data, seconds, sum_)
         frames, took_s = await self.lap()
-        sum_.frames.append((frames - others / paused_s * took_s) / calls)
+        idle_frames_per_s = idle_frames / paused_s
+        sum_.frames.append((frames - idle_frames_per_s * took_s) / calls)
 
 
 @asynccontextmanager

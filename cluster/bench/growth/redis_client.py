@@ -1,6 +1,7 @@
 """Batches in the protocol of Redis, for one of our nodes or for all servers of a Redis Cluster."""
 
 import binascii
+import math
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import AsyncExitStack, asynccontextmanager
 from typing import Any, Final, TypeAlias
@@ -19,7 +20,7 @@ Command: TypeAlias = tuple[bytes | str | int, ...]
 
 def slots_of(server: int, servers: int) -> range:
     """Return the slots of a server in a Redis Cluster of this size."""
-    return range(-(-server * SLOTS // servers), -(-(server + 1) * SLOTS // servers))
+    return range(math.ceil(server * SLOTS / servers), math.ceil((server + 1) * SLOTS / servers))
 
 
 class RedisPipelines:
@@ -62,7 +63,8 @@ class RedisPipelines:
     async def _by_key(self, commands: Sequence[Command], keys: Sequence[bytes]) -> list[Any]:
         pipelines: dict[int, list[Command]] = {}
         for command, key in zip(commands, keys, strict=True):
-            server = binascii.crc_hqx(key, 0) % SLOTS * len(self._streams) // SLOTS
+            slot = binascii.crc_hqx(key, 0) % SLOTS
+            server = slot * len(self._streams) // SLOTS
             pipelines.setdefault(server, []).append(command)
         return await self.ask(pipelines)
 
@@ -91,7 +93,7 @@ class RedisPipelines:
             answer = reader.gets()
             if isinstance(answer, Exception):
                 raise LoadError(f"the Redis load failed with {answer}")
-            if answer is not False:
+            if answer is not False:  # False: the answer is not complete yet
                 answers.append(answer)
             elif received := await self._streams[server].receive_some(RECEIVE_BYTES):
                 reader.feed(received)

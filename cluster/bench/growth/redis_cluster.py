@@ -42,7 +42,7 @@ async def launch_redis_cluster(
 
 
 def _free_ports(count: int) -> list[int]:
-    """Redis cannot choose its ports itself."""
+    """Return ports that are free now, since Redis cannot choose its ports itself."""
     with ExitStack() as stack:
         bound = [stack.enter_context(socket.create_server((HOST, 0))) for _ in range(count)]
         return [each.getsockname()[1] for each in bound]

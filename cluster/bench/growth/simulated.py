@@ -190,6 +190,7 @@ class _Simulation:
         )
 
     async def _start(self, *, founders: int | None) -> Node:
+        """Start the next node as one of so many founders; with None it joins the ring."""
         name = f"n{len(self._nodes) + 1}"
         config = Config(
             node_id=name,

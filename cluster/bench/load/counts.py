@@ -4,6 +4,7 @@ A figure is measured in slices that alternate between the product and the yardst
 of the machine affects both alike; `SliceCounts.merge` combines the slices of one side.
 """
 
+import math
 from collections.abc import Sequence
 
 import attrs
@@ -22,7 +23,7 @@ def percentile(ordered: Sequence[float], share: float) -> float:
     assert ordered, "a percentile of nothing"
     assert 0 < share <= 1, f"share {share} is not within (0, 1]"
     # Rounded first: 0.95 * 100 is above 95 in floating point.
-    rank = -int(-round(share * len(ordered), 9) // 1)
+    rank = math.ceil(round(share * len(ordered), 9))
     return ordered[max(rank, 1) - 1]
 
 

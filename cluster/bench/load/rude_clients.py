@@ -170,14 +170,14 @@ class Crowd:
         self, address: str, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED
     ) -> None:
         """Run one client. It counts as started after its first attempt to dial."""
-        for turn in itertools.count():
+        for attempt in itertools.count():
             try:
                 async with AsyncExitStack() as stack:
                     try:
                         async with self._dialling:
                             misbehave = await self._enter(stack, address)
                     finally:
-                        if not turn:
+                        if attempt == 0:
                             task_status.started()
                     await misbehave()
             except* (ClusterError, OSError, trio.BrokenResourceError):

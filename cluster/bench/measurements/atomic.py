@@ -84,13 +84,13 @@ async def run_atomic(plan: AtomicPlan, begin: Begin) -> Findings:
     async with (
         launch_cluster(NODES, options=plan.node_options, log_dir=plan.log_dir) as cluster,
         connect(*cluster.addresses, timeout=TIMEOUT_S, direct=False) as cache,
-        connect(*cluster.addresses, timeout=TIMEOUT_S, direct=True) as asking,
+        connect(*cluster.addresses, timeout=TIMEOUT_S, direct=True) as direct,
     ):
         begin("one key after the other, at QUORUM and at LINEARIZABLE")
         findings.figures.extend(await _compare(cache, plan.seconds))
         nodes = [node.id for node in cluster.nodes]
         findings.figures.extend(
-            await compare_throughput(cache, asking, nodes, cluster.pids, plan.seconds, begin)
+            await compare_throughput(cache, direct, nodes, cluster.pids, plan.seconds, begin)
         )
         begin(f"{plan.clients} clients increment one counter")
         findings.figures.extend(await _count(cluster.addresses, plan))
@@ -136,13 +136,15 @@ async def _use(cache: Cache, key: str, level: Consistency, took: _Took) -> None:
 
 
 def _factor(what: str, quorum: list[float], linearizable: list[float], bound: float) -> Figure:
-    before, after = (percentile(sorted(each), P50) * MS_PER_S for each in (quorum, linearizable))
+    quorum_ms, linearizable_ms = (
+        percentile(sorted(each), P50) * MS_PER_S for each in (quorum, linearizable)
+    )
     return Figure(
         name=f"{what}: LINEARIZABLE by QUORUM, p50",
-        value=after / before,
+        value=linearizable_ms / quorum_ms,
         unit="times",
         bound=bound,
-        note=f"{after:.3f} ms by {before:.3f} ms, {len(linearizable):,} operations",
+        note=f"{linearizable_ms:.3f} ms by {quorum_ms:.3f} ms, {len(linearizable):,} operations",
     )
 
 
@@ -170,8 +172,10 @@ async def _count(addresses: Sequence[str], plan: AtomicPlan) -> list[Figure]:
                 nursery.start_soon(increment, cache, began + plan.seconds)
         took_s = trio.current_time() - began
         total = await clients[0].get(COUNTER, consistency=Consistency.LINEARIZABLE)
-    wrong = len(sums) - len(set(sums)) + max(0, len(sums) - total)
-    wrong += max(0, total - len(sums) - unknown)
+    repeated_answers = len(sums) - len(set(sums))
+    lost = max(0, len(sums) - total)
+    counted_twice = max(0, total - len(sums) - unknown)
+    wrong = repeated_answers + lost + counted_twice
     return [
         Figure(
             name=f"an increment of one counter by {plan.clients} clients",

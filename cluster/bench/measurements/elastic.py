@@ -84,7 +84,7 @@ class ElasticPlan:
     @property
     def steps(self) -> int:
         """Steps that a progress bar counts."""
-        return 3 + len(CHANGES) + len(EAGER_CHANGES)
+        return 3 + len(CHANGES) + len(EAGER_CHANGES)  # 3: the tables, and filling two clusters
 
 
 async def run_elastic(plan: ElasticPlan, begin: Begin) -> Findings:
@@ -148,7 +148,7 @@ def _steps_s(name: str, members: int, partitions: int) -> list[float]:
     is_over = False
     while not is_over:
         began_s = time.process_time()
-        is_over = next(steps, "over") is not None
+        is_over = next(steps, "over") is not None  # each slice yields None
         took_s.append(time.process_time() - began_s)
     return took_s
 
@@ -209,7 +209,7 @@ async def measure_change(
     """Measure a node that joins or leaves under load."""
     load, cache = stage.load, stage.cache
     async with load.running():
-        members = await until_stable(stage, 0)
+        members = await until_stable(stage, epoch=0)
         remaining = [each for each in stage.cluster.nodes if each.id in members and each.id != node]
         calm_start_s = trio.current_time()
         with trio.move_on_after(plan.calm_s):
@@ -295,8 +295,8 @@ async def _until_one_ring(cache: Cache, members: Sequence[str]) -> None:
     Raises:
         LoadError: it took too long.
     """
-    latest = trio.current_time() + CHANGE_S
-    while trio.current_time() < latest:
+    deadline_s = trio.current_time() + CHANGE_S
+    while trio.current_time() < deadline_s:
         rings = [await cache.control("ring", node=each) for each in members]
         if len({ring["epoch"] for ring in rings}) == 1:
             return
@@ -306,12 +306,12 @@ async def _until_one_ring(cache: Cache, members: Sequence[str]) -> None:
 
 async def begin_change(stage: Stage, kind: str, node: str) -> Any:
     """Request the change again and again until it can begin: a new node is not known at once."""
-    latest = trio.current_time() + DECIDE_S
+    deadline_s = trio.current_time() + DECIDE_S
     while True:
         try:
             return await stage.cache.control("change", timeout=DECIDE_S, **{kind: node})
         except Unavailable:
-            if trio.current_time() > latest:
+            if trio.current_time() > deadline_s:
                 raise
         await trio.sleep(LOOK_S)
 
@@ -322,8 +322,8 @@ async def until_stable(stage: Stage, epoch: int) -> list[str]:
     Raises:
         LoadError: it took too long.
     """
-    latest = trio.current_time() + CHANGE_S
-    while trio.current_time() < latest:
+    deadline_s = trio.current_time() + CHANGE_S
+    while trio.current_time() < deadline_s:
         try:
             ring = await stage.cache.control("ring", timeout=LOOK_TIMEOUT_S)
         except ClusterError:

@@ -72,7 +72,7 @@ class KpiPlan:
     @property
     def steps(self) -> int:
         """Steps that a progress bar counts."""
-        return LATENCY_STEPS + 7
+        return LATENCY_STEPS + 7  # the calls of `begin` in this module
 
 
 async def run_kpi(plan: KpiPlan, begin: Begin) -> Findings:

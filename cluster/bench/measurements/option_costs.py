@@ -108,7 +108,7 @@ async def run_tls(plan: TlsPlan, begin: Begin) -> Findings:
                 begin(f"{cell.title}, without TLS and with it")
                 name = f"{cell.title}: CPU time of the nodes, with TLS by without"
                 figure = await _compare(sides, data, cell, plan.seconds, name)
-                bound = None if step else TLS_CPU_FACTOR_MAX
+                bound = TLS_CPU_FACTOR_MAX if step == 0 else None
                 found.figures.append(attrs.evolve(figure, bound=bound))
             begin("connections")
             found.figures.extend([await _open_many(side) for side in sides])
@@ -126,10 +126,12 @@ async def run_compression(plan: CompressionPlan, begin: Begin) -> Findings:
     if not offered():
         raise ConfigError("zstandard is missing: pip install zstandard")
     found = plan.findings("Compression")
-    chance = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
-    text = attrs.evolve(chance, values=[_text(number, plan.value_bytes) for number in range(KEYS)])
+    random_data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
+    text_data = attrs.evolve(
+        random_data, values=[_text(number, plan.value_bytes) for number in range(KEYS)]
+    )
     async with open_pair(plan, ("--compression", "zstd")) as sides:
-        for kind, data in {"text": text, "random": chance}.items():
+        for kind, data in {"text": text_data, "random": random_data}.items():
             begin(f"{kind} values, without compression and with it")
             await _fill(sides, data)
             name = f"{kind} values: CPU time of the nodes"
@@ -198,13 +200,13 @@ async def _compare(
     sides: tuple[PairSide, PairSide], data: Data, cell: Measurement, seconds: float, name: str
 ) -> Figure:
     """Compare the nodes' CPU time per operation with that of the first cluster."""
-    before, after = await alternate(sides, data, cell, seconds)
-    value = (after.node_cpu_us or 0) / (before.node_cpu_us or 1)
+    without, with_option = await alternate(sides, data, cell, seconds)
+    value = (with_option.node_cpu_us or 0) / (without.node_cpu_us or 1)
     return Figure(
         name=name,
         value=value,
         unit="times",
-        note=f"{_figures_text(after)} by {_figures_text(before)}",
+        note=f"{_figures_text(with_option)} by {_figures_text(without)}",
     )
 
 
@@ -242,7 +244,6 @@ def _text(seed: int, size: int) -> bytes:
 
 def _size(kind: str, data: Data) -> Figure:
     packer = FrameCompressor(FRAME_MAX)
-    packed, whole = (
-        sum(map(len, each)) for each in (map(packer.compress, data.values), data.values)
-    )
+    packed = sum(len(packer.compress(value)) for value in data.values)
+    whole = sum(map(len, data.values))
     return Figure(name=f"{kind} values: size on the wire", value=packed / whole, unit="times")

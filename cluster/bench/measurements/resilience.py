@@ -171,7 +171,7 @@ async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
             paused_s = trio.current_time()
             stage.victim.pause()
             await trio.sleep(DETECTION_S + plan.paused_s)
-            written_s = trio.current_time()
+            writes_began_s = trio.current_time()
             begin(f"it misses {plan.hinted_writes:,} writes")
             written = await stage.write(missed, HINT_BATCH)
             hints = await stage.hints()
@@ -184,7 +184,7 @@ async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
             end_s = trio.current_time()
         check_calm(stage, paused_s - plan.calm_s, paused_s)
         calm_ms = p95_ms(stage.load.between(paused_s - plan.calm_s, paused_s))
-        during_pause = stage.load.between(paused_s + DETECTION_S, written_s)
+        during_pause = stage.load.between(paused_s + DETECTION_S, writes_began_s)
         figures = [
             factor("client p95 while a node stands still, against before", during_pause, calm_ms),
             failure_rate("QUORUM failures while a node stands still", during_pause),
@@ -316,6 +316,7 @@ async def _loaded_for(stage: Stage, seconds: float) -> list[Done]:
 
 
 def _dead(dead_s: float | None, has_detector: bool) -> list[Figure]:
+    """Return the time until a node was called dead; `dead_s` is None if it was not."""
     name = "a killed node is called dead after"
     if not has_detector:
         return left_out(NO_DETECTOR, name)
@@ -328,7 +329,7 @@ async def _repairs(stage: Stage) -> dict[str, float]:
     found: dict[str, float] = {}
     for node in stage.cluster.nodes:
         body = await stage.ask(node, "stats")
-        found |= {f"{node.id} {name}": at for name, at in repair_counters(body).items()}
+        found |= {f"{node.id} {name}": count for name, count in repair_counters(body).items()}
     return found
 
 

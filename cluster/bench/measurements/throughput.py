@@ -68,7 +68,7 @@ class _Side:
         """Operations per second."""
         return SliceCounts.merge(self.samples).figures().operations_per_s
 
-    def told(self) -> str:
+    def description(self) -> str:
         """Describe operations per second, frames and CPU time, for a note."""
         whole = SliceCounts.merge(self.samples)
         figures = whole.figures()
@@ -120,7 +120,7 @@ async def compare_throughput(
     return figures
 
 
-def _compared(title: str, quorum: _Side, linearizable: _Side, asked: _Side) -> list[Figure]:
+def _compared(title: str, quorum: _Side, linearizable: _Side, direct: _Side) -> list[Figure]:
     return [
         Figure(
             name=f"{title}: LINEARIZABLE by QUORUM, operations a second",
@@ -128,12 +128,12 @@ def _compared(title: str, quorum: _Side, linearizable: _Side, asked: _Side) -> l
             unit="times",
             bound=THROUGHPUT_MIN,
             is_least=True,
-            note=f"{linearizable.told()} by {quorum.told()}",
+            note=f"{linearizable.description()} by {quorum.description()}",
         ),
         Figure(
             name=f"{title}: the same by QUORUM where the client asks the owners",
-            value=linearizable.per_s / asked.per_s,
+            value=linearizable.per_s / direct.per_s,
             unit="times",
-            note=f"by {asked.told()}",
+            note=f"by {direct.description()}",
         ),
     ]
