@@ -109,11 +109,11 @@ def connect(
         if access.tls is not None and environment is not None:
             raise ConfigError("tls: the network of the given environment has its own")
         network = environment
-        name = ""
+        transport_name = ""
         if transport is not None:
             _check_transport(transport, environment)
             network = real_environment(access.tls, transport)
-            name = type(transport).__name__
+            transport_name = type(transport).__name__
         # trio's own clock stops while the machine sleeps.
         now = host.now if environment is None else environment.now
         async with opened(
@@ -123,10 +123,10 @@ def connect(
             settings.timeout_s,
             access,
             required=required,
-            transport_name=name,
+            transport_name=transport_name,
         ) as driver:
-            held = near_cache(settings, driver, now, rest_every=1)
-            yield Cache(driver, settings, held)
+            cached_nearby = near_cache(settings, driver, now, rest_every=1)
+            yield Cache(driver, settings, cached_nearby)
 
     return Connecting(connected)
 

@@ -140,6 +140,7 @@ def unpacked(data: bytes, convert: Callable[[str, Any], Any] = typed) -> Any:
 
 
 def _moment_in(kind: type[dt.datetime | dt.time], text: str) -> dt.datetime | dt.time:
+    """Parse a time as `text_of` writes it: ISO 8601, then perhaps `[zone]` and `[fold=1]`."""
     written, _, zone = text.removesuffix(_FOLD).removesuffix("]").partition("[")
     moment = kind.fromisoformat(written).replace(fold=int(text.endswith(_FOLD)))
     zoned = moment.replace(tzinfo=_zone_of(moment, zone)) if zone else moment

@@ -111,7 +111,7 @@ class Statistics:
         near: counters of the near cache; None: the client has none.
         direct: operations that were started on the direct path: the client asked the owners itself.
         unreported_calls: slow or failed calls that no node was told about, as there were too many.
-        handed_over: how often a coordinator had to continue one of these.
+        handed_over: how often a coordinator had to continue an operation of the direct path.
         failed_watch_reads: reads of `watch` that have failed, and were repeated.
         inquiries: how often a node was asked whether it has the requests that waited long.
         lost_requests: requests that were sent again after that, as they or their answers were lost.

@@ -34,7 +34,7 @@ def current_context() -> bytes:
 
 def start_span(name: str, context: bytes) -> tuple[Any, bytes]:
     """Start the span of a traced call; returns it, or None, and the context for its requests."""
-    if context is ASKED_IN.get():
+    if context is ASKED_IN.get():  # it is only forwarded: this program has no span
         return None, context
     trace: Any = sys.modules[TRACE]
     span = trace.get_tracer("hypercache").start_span(name, kind=trace.SpanKind.CLIENT)

@@ -146,20 +146,22 @@ def check_arguments(
             f"a serializer has the methods dumps and loads; {serializer!r:.80} has no "
             f"{' and no '.join(lacking)}"
         )
-    options = None if near is None else Near.of(near)
-    if options is not None and read_level not in (Consistency.QUORUM, Consistency.ALL):
+    near_options = None if near is None else Near.of(near)
+    if near_options is not None and read_level not in (Consistency.QUORUM, Consistency.ALL):
         name = "consistency" if read_consistency is None else "read_consistency"
         raise ConfigError(
             f"near keeps what is read at QUORUM or ALL; with {name}={read_level.name} it "
             "is of no use: leave one of the two, and give single calls another level"
         )
     try:
-        front = encode_prefix(prefix)
+        encoded_prefix = encode_prefix(prefix)
     except InvalidKey as error:
         raise ConfigError(str(error)) from None
-    if len(front) > PREFIX_BYTES_MAX:
-        raise ConfigError(f"a prefix has at most {PREFIX_BYTES_MAX} bytes, not {len(front)}")
-    return CacheSettings(level, timeout_s, serializer, options, front, read_level)
+    if len(encoded_prefix) > PREFIX_BYTES_MAX:
+        raise ConfigError(
+            f"a prefix has at most {PREFIX_BYTES_MAX} bytes, not {len(encoded_prefix)}"
+        )
+    return CacheSettings(level, timeout_s, serializer, near_options, encoded_prefix, read_level)
 
 
 def near_cache(

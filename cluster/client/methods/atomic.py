@@ -188,7 +188,7 @@ class AtomicCache(DataCache):
             ValueTooLarge: the new value is larger than the nodes allow.
         """
         waiting = Waiting(self._driver, self._timeout_s if timeout is None else timeout)
-        change = AtomicKind.UPDATE if keep_ttl else AtomicKind.REPLACE
+        kind_if_present = AtomicKind.UPDATE if keep_ttl else AtomicKind.REPLACE
         with one_call(self._driver, "update"):
             while True:
                 reading = self._read_operation(
@@ -197,7 +197,7 @@ class AtomicCache(DataCache):
                 await self._runner.run(reading, "update")
                 if has_value(record := single(reading.outcomes)):
                     value = function(self._values.decode(record))
-                    kind = change
+                    kind = kind_if_present
                     condition = has_stamp(stamp_of(record))
                 else:
                     value = function(None)

@@ -213,8 +213,11 @@ class Cache(AtomicCache):
             warn("watch: a read has failed, and is repeated", error)
 
         encoded = encode_key(key, self._prefix)
-        times = check_timeout(every, "every"), inf if timeout is None else check_timeout(timeout)
-        return KeyWatch(self._driver, self._near, encoded, read, self._entry_of, failed, *times)
+        every_s = check_timeout(every, "every")
+        timeout_s = inf if timeout is None else check_timeout(timeout)
+        return KeyWatch(
+            self._driver, self._near, encoded, read, self._entry_of, failed, every_s, timeout_s
+        )
 
     # ---------------------------------------------------------------- all keys with a prefix
 

@@ -156,7 +156,12 @@ class Calls:
         timeout: Duration | None = None,  # noqa: ASYNC109 - as in the methods of a cache
         is_retry: bool = False,
     ) -> tuple[bytes, bytes | None]:
-        """Run one atomic operation on one key; returns its outcome, see `AtomicOperation`."""
+        """Run one atomic operation on one key.
+
+        Returns:
+            The new stamp, which is empty if nothing was written, and a record of the key or None;
+            see `AtomicOperation`.
+        """
         level, deadline = self._level_and_deadline(Consistency.LINEARIZABLE, timeout)
         bodies = [body] if body else []
         conditions = [condition] if condition else []
@@ -214,9 +219,9 @@ def stamps_of(method: str, keys: list[K], outcomes: list[Any]) -> dict[K, Stamp]
 
     Nearly always the keys of one request share one stamp, so few `Stamp` objects are made.
     """
-    unlike = set(outcomes)
-    shared = {outcome: Stamp(outcome) for outcome in unlike if type(outcome) is bytes}
-    if len(shared) == len(unlike):
+    distinct = set(outcomes)
+    shared = {outcome: Stamp(outcome) for outcome in distinct if type(outcome) is bytes}
+    if len(shared) == len(distinct):
         return dict(zip(keys, map(shared.__getitem__, outcomes), strict=True))
     pairs = list(zip(keys, outcomes, strict=True))
     stamps = {key: shared[outcome] for key, outcome in pairs if outcome in shared}

@@ -311,7 +311,7 @@ class DataCache(Calls):
             if type(record) is not bytes:
                 if record is not None:
                     errors[key] = record
-            elif record[FLAGS_AT] & ENCODING_MASK:
+            elif record[FLAGS_AT] & ENCODING_MASK:  # `has_value`, without the call
                 try:
                     found[key] = decode(record)
                 except InvalidValue as error:
@@ -331,21 +331,21 @@ class DataCache(Calls):
             return await self._read_many(asked, encoded, consistency, timeout_s)
         if encoded and near.is_rest_due(encoded[0]):
             await self._driver.sleep(0)
-        held = list(map(near.get, encoded))
-        asked_for = {key for key, value in zip(encoded, held, strict=True) if value is MISSED}
-        missing = [at for at, key in enumerate(encoded) if key in asked_for]
-        for at in missing:  # "a" and b"a" are one key, and have one answer
-            held[at] = MISSED
-        if missing or not held:
+        cached = list(map(near.get, encoded))
+        missed_keys = {key for key, value in zip(encoded, cached, strict=True) if value is MISSED}
+        missed_positions = [at for at, key in enumerate(encoded) if key in missed_keys]
+        for at in missed_positions:  # "a" and b"a" are one key, and have one answer
+            cached[at] = MISSED
+        if missed_positions or not cached:  # an empty batch, too, lets other tasks run
             found, errors = await self._read_many(
-                [asked[at] for at in missing],
-                [encoded[at] for at in missing],
+                [asked[at] for at in missed_positions],
+                [encoded[at] for at in missed_positions],
                 consistency,
                 timeout_s,
             )
         else:
             found, errors = {}, {}
-        values = dict(zip(asked, held, strict=True)) | found
+        values = dict(zip(asked, cached, strict=True)) | found
         return {
             key: value
             for key, value in values.items()

@@ -148,7 +148,7 @@ class Lease:
         self._is_over = False
         """Whether the holder does not need the lease any more."""
         self._is_released = False
-        self._is_left = False
+        self._has_begun_release = False
         """Whether the release was started; a task of the client may still be working on it."""
         self._may_be_released = False
         """Whether an attempt to release the lease may have succeeded without an answer."""
@@ -242,11 +242,12 @@ class Lease:
         elif self.token is None:
             return
         elif self.lost:
-            if self._may_be_renewed and not self._is_left:
+            # An unanswered renewal may have kept the lease at the nodes.
+            if self._may_be_renewed and not self._has_begun_release:
                 self._ends_at = self._now() + self._ttl_s
                 self._release_later()
             return
-        if not self._is_left:
+        if not self._has_begun_release:
             await self._release()
 
     @asynccontextmanager
@@ -328,11 +329,12 @@ class Lease:
         return f"it could not be renewed in time: {why}"
 
     async def _renew(self, limit_s: float = inf) -> bool:
+        """Try once to renew the lease; returns False if this client no longer has it."""
         asked_at = self._now()
         was_in_doubt = self._may_be_renewed
         self._may_be_renewed = True
         try:
-            stamp = await self._if_unmarked(AtomicKind.REPLACE, self._body, limit_s)
+            stamp = await self._write_if_unmarked(AtomicKind.REPLACE, self._body, limit_s)
             if stamp is None:
                 stamp = await self._if_held(AtomicKind.REPLACE, self._body, limit_s)
         except ClusterError as error:
@@ -343,7 +345,9 @@ class Lease:
             self._ends_at = self._end_of(asked_at)
         return bool(stamp)
 
-    async def _if_unmarked(self, kind: AtomicKind, body: bytes, limit_s: float) -> bytes | None:
+    async def _write_if_unmarked(
+        self, kind: AtomicKind, body: bytes, limit_s: float
+    ) -> bytes | None:
         """Replace or delete the lease, if it is as this client has written it.
 
         Returns:
@@ -385,7 +389,7 @@ class Lease:
 
     def _release_later(self) -> "OneShotEvent | None":
         """Leave the release to a task of the client, unless it is done; returns the task's end."""
-        self._is_left = True
+        self._has_begun_release = True
         if self._is_released or self._driver.is_closed:
             return None
         ended = self._driver.new_event()
@@ -432,13 +436,13 @@ class Lease:
             # Also for the client's task, if this attempt is cancelled.
             self._release_answer_s = min(2 * answer_s, self._call_timeout_s)
             try:
-                stamp = await self._give_up(answer_s, waiting)
+                stamp = await self._delete_or_reserve(answer_s, waiting)
             except PASSING as error:
                 self._may_be_released |= error.effect is not Effect.NONE
                 why = error
             else:
-                is_late = self._in_doubt and self._now() < self._taking_until
-                self._is_released = bool(stamp) or not is_late
+                may_yet_be_taken = self._in_doubt and self._now() < self._taking_until
+                self._is_released = bool(stamp) or not may_yet_be_taken
                 if not stamp and self.token is not None and not self._may_be_released:
                     self.lost = _DELETED
                 return
@@ -446,9 +450,11 @@ class Lease:
             if not waiting.left_s:
                 raise why
 
-    async def _give_up(self, answer_s: float, waiting: Waiting) -> bytes:
+    async def _delete_or_reserve(self, answer_s: float, waiting: Waiting) -> bytes:
         """Delete the lease, or leave a reservation; returns as `_if_held`."""
-        stamp = await self._if_unmarked(AtomicKind.DELETE, _NO_BODY, min(answer_s, waiting.left_s))
+        stamp = await self._write_if_unmarked(
+            AtomicKind.DELETE, _NO_BODY, min(answer_s, waiting.left_s)
+        )
         if stamp is None:
             stamp = await self._reserve(answer_s, waiting)
         if stamp is None:
@@ -473,11 +479,13 @@ class Lease:
             return None
 
     def _end_of(self, asked_at: float) -> float:
+        """Return until when a lease may be used, given when its write was sent."""
         return asked_at + self._ttl_s - CLOCKS_APART_S
 
     async def _ask(
         self, kind: AtomicKind, *, body: bytes = b"", condition: bytes = b"", limit_s: float = inf
     ) -> tuple[bytes, bytes | None]:
+        """Run an operation on the lease, and note its latency and whether it has failed."""
         timeout_s = min(self._call_timeout_s, limit_s)
         if self.token is not None:
             timeout_s = min(timeout_s, self._ends_at - self._now())
@@ -492,7 +500,7 @@ class Lease:
                 condition=condition,
                 ttl=ttl_s,
                 timeout=timeout_s,
-                is_retry=self._is_left and self._has_failed,
+                is_retry=self._has_begun_release and self._has_failed,
             )
         except ClusterError:
             self._has_failed = True

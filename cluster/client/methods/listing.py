@@ -77,13 +77,16 @@ class KeyIterator(AsyncIterator[Any]):
         self._driver, self._timeout_s, self._front = driver, timeout_s, front
         self._as_text = isinstance(prefix, str)
         glob = encode_prefix(match, "a pattern")
-        glob = glob and re.sub(rb"[*?\[]", rb"[\g<0>]", front) + glob
+        if glob:
+            escaped_front = re.sub(rb"[*?\[]", rb"[\g<0>]", front)
+            glob = escaped_front + glob
         poll = InTurn(partial(_away, driver))
         asking = partial(control, timeout=timeout_s)
         self._listing = KeyListing(
             asking, poll, front + encode_prefix(prefix), glob, with_claims=with_claims
         )
         self._cursor: str | None = ""
+        """Where the next page begins; empty: at the start; None: the last page was read."""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}
         """Keys that further pages may list again: up to which place, and whether they are found."""
         self._found = deque[bytes]()
@@ -105,7 +108,7 @@ class KeyIterator(AsyncIterator[Any]):
         A key that enough owners list exists. Any other one may have been deleted, so it is read,
         but only when no further page can list it: the other owners may just not have reached it.
         """
-        page = await self._patiently(partial(self._listing.page, cursor))
+        page = await self._with_retries(partial(self._listing.page, cursor))
         ahead, found = dict(self._ahead), list[bytes]()
         counts = Counter(key for keys in page.lists for key in keys)
         for keys, end in zip(page.lists, page.ends, strict=True):
@@ -124,9 +127,9 @@ class KeyIterator(AsyncIterator[Any]):
                     doubtful.append(key)
         for at in range(0, len(doubtful), CHECKED_AT_ONCE):
             some = doubtful[at : at + CHECKED_AT_ONCE]
-            found += await self._patiently(partial(self._existing, some))
+            found += await self._with_retries(partial(self._existing, some))
         self._cursor, self._ahead = page.after, ahead
-        self._found.extend(self._own(found))
+        self._found.extend(self._without_prefix(found))
 
     async def _existing(self, keys: list[bytes]) -> list[bytes]:
         reading = ReadOperation(Consistency.QUORUM, self._driver.deadline(self._timeout_s), keys)
@@ -139,7 +142,7 @@ class KeyIterator(AsyncIterator[Any]):
                 existing.append(key)
         return existing
 
-    async def _patiently(self, step: Callable[[], Awaitable[Any]]) -> Any:
+    async def _with_retries(self, step: Callable[[], Awaitable[Any]]) -> Any:
         """Repeat a step that fails, so that a short fault does not end a long listing."""
         waiting = Waiting(self._driver, self._timeout_s)
         while True:
@@ -148,7 +151,7 @@ class KeyIterator(AsyncIterator[Any]):
             except PASSING as error:
                 await waiting.pause(error)
 
-    def _own(self, keys: list[bytes]) -> list[bytes]:
+    def _without_prefix(self, keys: list[bytes]) -> list[bytes]:
         """Remove the client's prefix from keys. The prefix alone is no key of the client."""
         return [key[len(self._front) :] for key in keys if key != self._front]
 
@@ -185,7 +188,9 @@ class KeyIterator(AsyncIterator[Any]):
             keys: list[bytes] = []
             try:
                 page = await self._listing.page(self._cursor, LONG_PAGE_KEYS_MAX, allows_gap=True)
-                self._cursor, failure, keys = page.after, failure or page.gap, self._own(page.keys)
+                self._cursor = page.after
+                failure = failure or page.gap
+                keys = self._without_prefix(page.keys)
                 await delete_many(keys)
             except PASSING as error:
                 failure = failure or str(error)
@@ -225,11 +230,14 @@ class InTurn:
     async def __call__(
         self, owners: Sequence[str], spared: int, ask: AskOwner
     ) -> tuple[list[str], dict[str, ClusterError]]:
-        """Return the owners that have answered, and why others that were asked have not."""
+        """Return the owners that have answered, and why others that were asked have not.
+
+        `spared` is the number of owners whose answers may be missing.
+        """
         answered, errors = list[str](), dict[str, ClusterError]()
-        last = self._failed | self._away()
-        for owner in sorted(owners, key=last.__contains__):
-            if owner in last and len(answered) >= len(owners) - spared:
+        doubtful = self._failed | self._away()
+        for owner in sorted(owners, key=doubtful.__contains__):
+            if owner in doubtful and len(answered) >= len(owners) - spared:
                 break
             try:
                 await ask(owner)

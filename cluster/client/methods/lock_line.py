@@ -210,6 +210,7 @@ class LockLine:
         self._place = _Place.UNKNOWN
         try:
             is_written, other = await self._write_place(expected)
+            # Take the place from a later waiter, which has a higher number.
             if other is not None and is_lease(other) and body_of(other) >= self._number:
                 is_written, other = await self._write_place(body_of(other))
         except Overloaded:
@@ -223,7 +224,7 @@ class LockLine:
             self.has_met_others = True
 
     async def _write_place(self, expected: bytes) -> tuple[bool, bytes | None]:
-        """Write this waiter's number in place of another one, or with empty bytes of none.
+        """Write this waiter's number if the place holds `expected`; empty: if it is free.
 
         Returns:
             Whether it was written, and otherwise the record that the place has.

@@ -91,8 +91,8 @@ class Waiting:
             delay_s: seconds to wait; None: longer after each attempt, see `AttemptDelays`.
         """
         left_s = self.left_s
-        is_vain = self._driver.is_closed or self._core.all_away
-        if not left_s or (isinstance(why, Unavailable) and is_vain):
+        is_cut_off = self._driver.is_closed or self._core.all_away
+        if not left_s or (isinstance(why, Unavailable) and is_cut_off):
             raise why
         if delay_s is None:
             delay_s = self._delays.after(why)

@@ -47,7 +47,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
     """The record of the last read if it had a value, which nodes then do not send again."""
     _marker: bytes = b""
     """The last record without a value."""
-    _began: float = -inf
+    _read_began_at: float = -inf
     _due_at: float = -inf
     _retry_s: float = PAUSE_S
 
@@ -59,7 +59,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
             await self._wait(deadline)
             if driver.now() >= deadline:
                 raise Timeout(f"watch: no new state was read within {self._timeout_s:g} s")
-            self._began = self._due_at = driver.now()
+            self._read_began_at = self._due_at = driver.now()
             watched = self._follow()
             try:
                 reading = await self._read(deadline, self._known)
@@ -96,7 +96,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
     def _plan(self, *, is_behind: bool) -> None:
         """Set the time of the next read, with growing pauses while reads are in vain."""
         self._retry_s = min(2 * self._retry_s, self._every_s) if is_behind else PAUSE_S
-        self._due_at = self._began + (self._retry_s if is_behind else self._every_s)
+        self._due_at = self._read_began_at + (self._retry_s if is_behind else self._every_s)
 
     def _version_of(self, record: bytes | None) -> bytes:
         """Return the version to show, empty if the key is absent; and plan a read at its expiry."""
@@ -118,7 +118,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
         event = self._watched.event
         until = min(self._due_at, deadline)
         catch_up = getattr(driver, "catch_up", None)  # without calls, no thread reads the sockets
-        await driver.sleep(max(0.0, min(self._began + PAUSE_S, deadline) - driver.now()))
+        await driver.sleep(max(0.0, min(self._read_began_at + PAUSE_S, deadline) - driver.now()))
         while not (event.is_set() or driver.is_closed) and (left_s := until - driver.now()) > 0:
             if catch_up is None:
                 await event.wait(left_s)

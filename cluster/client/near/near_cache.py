@@ -101,18 +101,21 @@ class NearCache:
         self._hits = self._misses = self._renewed = 0
         self._age_s = self._oldest_s = 0.0
         self._rules: Final[dict[type, Callable[[NearStore, Any, Asked], None]]] = {
-            ReadOperation: self._read,
-            WriteOperation: self._wrote,
-            DeleteOperation: self._deleted,
-            TouchOperation: self._touched,
-            ExpireOperation: self._expired,
-            AtomicOperation: self._decided,
+            ReadOperation: self._after_read,
+            WriteOperation: self._after_write,
+            DeleteOperation: self._after_delete,
+            TouchOperation: self._after_touch,
+            ExpireOperation: self._after_expire,
+            AtomicOperation: self._after_atomic,
         }
 
     # ---------------------------------------------------------------- reading
 
     def is_rest_due(self, key: bytes) -> bool:
-        """Whether other tasks should run before this key is served from the near cache."""
+        """Whether other tasks should run before this key is served from the near cache.
+
+        If so, the count of hits until the next rest begins again.
+        """
         every = self._rest_every
         if not every or self._hits < self._rest_at or key not in self._store.entries:
             return False
@@ -156,7 +159,7 @@ class NearCache:
         if age_s > self._oldest_s:  # noqa: PLR1730 - a call of max takes longer
             self._oldest_s = age_s
         record = entry.record
-        if record is None:
+        if record is None:  # an earlier hit has decoded it
             return entry.value
         if record is NOTHING:
             return ABSENT
@@ -238,6 +241,7 @@ class NearCache:
     # ---------------------------------------------------------------- what operations say
 
     def _change(self, what: Callable[..., R], *arguments: Any) -> R:
+        """Call `what(store, *arguments)` under the lock."""
         with self._lock:
             if self._is_changing:  # interrupted: the state is unknown
                 self._store = self._new_store(self._now())
@@ -252,18 +256,18 @@ class NearCache:
             near.lease, near.absent_s, near.entries, near.bytes, since=since, ended=self._ended
         )
 
-    def _read(self, store: NearStore, operation: ReadOperation, asked: Asked) -> None:
+    def _after_read(self, store: NearStore, operation: ReadOperation, asked: Asked) -> None:
         answers = zip(operation.keys, operation.outcomes, strict=True)
         # Absent keys come last, or they would keep other keys of the batch out of the store.
         for key, record in sorted(answers, key=lambda answer: answer[1] is None):
-            if record is not None and type(record) is not bytes:
+            if record is not None and type(record) is not bytes:  # an error
                 continue
             if operation.level is Level.ONE:
                 store.saw(key, b"" if record is None else record[:STAMP_BYTES])
             else:
                 self._keep(store, key, record, asked)
 
-    def _wrote(self, store: NearStore, operation: WriteOperation, asked: Asked) -> None:
+    def _after_write(self, store: NearStore, operation: WriteOperation, asked: Asked) -> None:
         for key, body, stamp in zip(
             operation.keys, operation.bodies, operation.outcomes, strict=True
         ):
@@ -274,7 +278,7 @@ class NearCache:
             else:
                 self._keep_own(store, key, stamp, body, operation.ttl_ms, asked)
 
-    def _deleted(self, store: NearStore, operation: DeleteOperation, asked: Asked) -> None:
+    def _after_delete(self, store: NearStore, operation: DeleteOperation, asked: Asked) -> None:
         for key, stamp in zip(operation.keys, operation.outcomes, strict=True):
             if type(stamp) is not bytes:
                 self._failed(store, key, stamp)
@@ -283,16 +287,17 @@ class NearCache:
             else:
                 self._keep(store, key, tombstone(stamp), asked)
 
-    def _touched(self, store: NearStore, operation: TouchOperation, _asked: Asked) -> None:
+    def _after_touch(self, store: NearStore, operation: TouchOperation, _asked: Asked) -> None:
         for key, stamp in zip(operation.keys, operation.outcomes, strict=True):
             if type(stamp) is bytes:
                 store.saw(key, stamp)
 
-    def _expired(self, store: NearStore, operation: ExpireOperation, _asked: Asked) -> None:
+    def _after_expire(self, store: NearStore, operation: ExpireOperation, _asked: Asked) -> None:
         for key, outcome in zip(operation.keys, operation.outcomes, strict=True):
             self._failed(store, key, outcome)  # the new expiry is unknown
 
-    def _decided(self, store: NearStore, operation: AtomicOperation, asked: Asked) -> None:
+    def _after_atomic(self, store: NearStore, operation: AtomicOperation, asked: Asked) -> None:
+        """Cache the state that each key has after an atomic operation."""
         for index, (key, outcome) in enumerate(
             zip(operation.keys, operation.outcomes, strict=True)
         ):
@@ -300,7 +305,7 @@ class NearCache:
                 self._failed(store, key, outcome)
                 continue
             stamp, record = outcome
-            if record is not None or not stamp:
+            if record is not None or not stamp:  # the answer has the state; None: absent
                 self._keep(store, key, record, asked)
             elif operation.kind is AtomicKind.DELETE:
                 self._keep(store, key, tombstone(stamp), asked)

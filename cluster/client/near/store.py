@@ -138,8 +138,8 @@ class NearStore:
         self._absent_s = absent_s
         self._entries_max = entries_max
         self._bytes_max = bytes_max
-        self._since = [since] * SLOTS
-        self._told = [(-inf, NO_STAMP)] * SLOTS
+        self._distrusted_until = [since] * SLOTS
+        self._invalidations = [(-inf, NO_STAMP)] * SLOTS
         """For each part of the hash space the time of the last invalidation, and the highest stamp
         in one.
         """
@@ -148,7 +148,7 @@ class NearStore:
         self._keys: dict[int, bytes] = {}
         """The cached keys by hash."""
         self._left_sequence = 0
-        """The `sequence` at which a record was last seen or cached that is not cached any more."""
+        """The `sequence` at which an entry was last removed, or a record seen but not cached."""
 
     def keep(
         self,
@@ -204,11 +204,11 @@ class NearStore:
 
     def _is_overtaken(self, slot: int, stamp: bytes, asked: Asked, *, has_forgotten: bool) -> bool:
         """Whether something has happened since a request that may have outdated its answer."""
-        if asked.at <= self._since[slot]:  # invalidations may have been missed
+        if asked.at <= self._distrusted_until[slot]:  # invalidations may have been missed
             return True
         if stamp and asked.sequence < self._absent_sequence[slot]:  # a key was found absent
             return True
-        invalidated_at, invalidated_below = self._told[slot]
+        invalidated_at, invalidated_below = self._invalidations[slot]
         if asked.at <= invalidated_at and stamp < invalidated_below:
             return True
         return has_forgotten and asked.sequence < self._left_sequence
@@ -240,7 +240,7 @@ class NearStore:
 
         Answers to requests sent until now are not cached.
         """
-        self._since[hash_of(key) >> _SLOT_SHIFT] = now
+        self._distrusted_until[hash_of(key) >> _SLOT_SHIFT] = now
         self.end((key,))
 
     def changed(self, changes: bytes, now: float) -> int:
@@ -255,8 +255,8 @@ class NearStore:
             hashed = int.from_bytes(changes[at : at + HASH_BYTES], "big")
             stamp = changes[at + HASH_BYTES : at + CHANGE_BYTES]
             slot = hashed >> _SLOT_SHIFT
-            _, highest = self._told[slot]
-            self._told[slot] = (now, max(stamp, highest))
+            _, highest = self._invalidations[slot]
+            self._invalidations[slot] = (now, max(stamp, highest))
             key = self._keys.get(hashed)
             if key is not None:
                 held += 1
@@ -275,7 +275,7 @@ class NearStore:
         for partition in partitions:
             first, after = partition * SLOTS // count, (partition + 1) * SLOTS // count
             for slot in range(first, max(after, first + 1)):
-                self._since[slot] = now
+                self._distrusted_until[slot] = now
         for hashed, key in list(self._keys.items()):
             if hashed >> shift in partitions:
                 self._end(key, self.entries[key])
@@ -310,7 +310,7 @@ class NearStore:
         entry = NearEntry(record, stamp, asked_at, asked_at + life_s, size)
         entry.ends_at = asked_at + lease_s
         entry.renew_at = entry.ends_at
-        if lease_s < life_s:
+        if lease_s < life_s:  # the key outlives the lease, so an early refresh is of use
             entry.renew_at -= lease_s * RENEWED_IN_LAST * chance
         self.entries[key] = entry
         self.bytes += size

@@ -60,6 +60,7 @@ class Expected:
         return all(expected.fits(parts) for expected, parts in self._parts_of(values))
 
     def _fit_alternatives(self, values: list[Any]) -> bool:
+        """Whether each value fits a member of this union; those of one type are tried together."""
         for sample in _one_of_each_type(values):
             alike = [value for value in values if type(value) is type(sample)]
             if any(each.fits(alike) for each in self.arguments):
@@ -76,7 +77,7 @@ class Expected:
         elif self.arguments and self.kind.__module__ in _COLLECTION_MODULES:
             collections = [each for each in values if isinstance(each, _COLLECTIONS)]
             yield self.arguments[0], list(chain.from_iterable(collections))
-            for expected in self.arguments[1:2]:
+            for expected in self.arguments[1:2]:  # the type of a mapping's values, if given
                 held = (each.values() for each in collections if isinstance(each, dict))
                 yield expected, list(chain.from_iterable(held))
 

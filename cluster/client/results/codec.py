@@ -145,6 +145,7 @@ class ResultCodec(LoadCodec):
 
 
 def _holder_of(form: Form) -> object:
+    """Return what the name of a form's class is bound to now; None if it names no class."""
     return None if form.kind is None else holder_of_class_name(form.kind)
 
 

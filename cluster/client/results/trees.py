@@ -28,7 +28,7 @@ from cluster.client.values import AMOUNT_LIMIT, check_lengths, type_name
 from cluster.core.storage import record as rec
 from cluster.errors import InvalidValue
 
-_HEAD: Final = b"\x81" + msgpack.packb([CACHED_RESULT])
+_HEAD: Final = b"\x81" + msgpack.packb([CACHED_RESULT])  # 0x81: a map with one key
 _LEAVES: Final = frozenset((type(None), bool, float, str, bytes))
 
 

@@ -53,7 +53,7 @@ def _first_difference(value: Any, copy: Any) -> str:
             if parts is None:
                 return f"a value of type {kind.__qualname__} would come back changed"
             pending.append(iter(parts))
-            break
+            break  # descend into the parts; the outer iterator resumes afterwards
         else:
             pending.pop()
     return ""
@@ -91,11 +91,11 @@ def _items(one: Any, other: Any) -> _Pairs:
     """Pair the items of two collections of one type and length."""
     if isinstance(one, list | tuple):
         return zip(one, other, strict=True)
-    own = {key: key for key in other}
-    has_equal_keys = all(key in own for key in one)
+    copied_keys = {key: key for key in other}
+    has_equal_keys = all(key in copied_keys for key in one)
     if not has_equal_keys and not isinstance(one, dict):  # nothing tells which copy is whose
         return [(Counter(map(type, one)), Counter(map(type, other)))]
-    keys = [own[key] for key in one] if has_equal_keys else list(other)
+    keys = [copied_keys[key] for key in one] if has_equal_keys else list(other)
     pairs = list(zip(one, keys, strict=True))
     if isinstance(one, dict):
         pairs += [(one[key], other[copied]) for key, copied in pairs]

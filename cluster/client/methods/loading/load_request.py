@@ -79,7 +79,7 @@ class Loading:
             raise InvalidValue(f"stale is seconds from 0 up, not {self.stale_s!r}")
         if self.stale_s and self.ttl_s is None:
             raise InvalidValue("what never expires is never stale: give a ttl, or leave stale")
-        ttl_to_ms(self.ttl_s)
+        ttl_to_ms(self.ttl_s)  # these two calls only check the times
         ttl_to_ms(self.stored_s)
 
     @property

@@ -93,7 +93,7 @@ class Loads:
                 if hit := await self._wait_for_flight(wanted, flight, waiting):
                     return hit.value
                 outcome = flight.outcome
-                if flight.ticket > ticket:
+                if flight.ticket > ticket:  # its loader began after this call: rule 3
                     if isinstance(outcome, Failed) and flight.vain_loads:
                         raise outcome.error.with_traceback(outcome.trace)
                     if isinstance(outcome, Loaded) and (copy := self._copy_of(wanted, outcome)):
@@ -102,7 +102,8 @@ class Loads:
                 if isinstance(found, StoredValue):
                     return found.value
                 fault = found
-                mine.vain_loads += outcome is not None
+                if outcome is not None:
+                    mine.vain_loads += 1
                 if self._must_load_alone(mine, flight, waiting):
                     return (await self._call(mine)).value
             if fault is not None:
@@ -137,7 +138,7 @@ class Loads:
             return awaited.has_no_copy
         if mine.vain_loads or awaited.vain_loads:
             return True
-        raise _others_load()
+        raise _contended_error()
 
     async def _load_with_lease(self, flight: Flight, waiting: Waiting) -> Any:
         """Wait for another process that is loading the value, or load it."""
@@ -167,13 +168,13 @@ class Loads:
             ClusterError: the cluster does not answer.
             Contended: other clients held the lease until the time limit.
         """
-        patient_until = self._driver.now() + self._calls._timeout_s
+        retry_errors_until = self._driver.now() + self._calls._timeout_s
         while True:
             awaited = lease.other
             try:
                 is_taken = await lease.try_take()
             except PASSING as error:
-                is_late = self._driver.now() >= patient_until or self._driver.core.all_away
+                is_late = self._driver.now() >= retry_errors_until or self._driver.core.all_away
                 if is_late and not flight.wanted.strict:
                     raise
                 await waiting.pause(error)
@@ -185,8 +186,8 @@ class Loads:
             has_waited_enough = flight.vain_loads >= (VAIN_LOADS_MAX if waiting.left_s else 1)
             if is_taken or has_waited_enough or self._stored.was_refused(flight.wanted):
                 return None
-            patient_until = self._driver.now() + self._calls._timeout_s
-            await waiting.pause(_others_load())
+            retry_errors_until = self._driver.now() + self._calls._timeout_s
+            await waiting.pause(_contended_error())
             found = await self._stored.read(flight.wanted)
             if isinstance(found, ClusterError):
                 raise found
@@ -227,7 +228,7 @@ class Loads:
         try:
             is_asked = self._refreshes.ask(flight)
         except RuntimeError as error:  # no more threads can be started, or the client is closing
-            self._not_refreshed(error)
+            self._count_failed_refresh(error)
             return old
         if not is_asked or not wanted.refresh_wait_s:
             return old
@@ -256,20 +257,20 @@ class Loads:
                 return
             miss = await begin_miss(self._calls, flight.wanted.encoded)
         except _BEARABLE as error:
-            self._not_refreshed(error)
+            self._count_failed_refresh(error)
         else:
             await self._load(flight, lease, miss)
         finally:
             await lease.leave()
 
-    def _not_refreshed(self, why: Exception) -> None:
+    def _count_failed_refresh(self, why: Exception) -> None:
         self._statistics.failed_refreshes += 1
         self._statistics.last_fault = str(why)
 
     # ---------------------------------------------------------------- the loader
 
     async def _load(self, flight: Flight, lease: Lease, miss: Miss) -> Any:
-        """Call the loader, and store its value."""
+        """Call the loader and store its value, unless the key has a fresh one by now."""
         wanted = flight.wanted
         if has_value(miss.record):
             await check_time(self._driver)
@@ -316,7 +317,7 @@ class Loads:
         return loaded
 
 
-def _others_load() -> Contended:
+def _contended_error() -> Contended:
     return Contended(
         "the value was being loaded by another caller all the time; wait longer (timeout) or try "
         "again"

@@ -56,7 +56,7 @@ class Refreshes:
         self._start_soon = start_soon
         self._now = now
         self._load = load
-        self._rest_until: dict[bytes, float] = {}
+        self._paused_until: dict[bytes, float] = {}
         self._waiting: dict[bytes, _Wanted] = {}
         self._running = set[bytes]()
         """Keys that have a place, so that a loader that hangs takes no further ones."""
@@ -79,8 +79,10 @@ class Refreshes:
                 process has reached its limit of threads.
         """
         loading = flight.wanted
-        rests = self._now() < self._rest_until.get(loading.encoded, 0.0) and not loading.strict
-        if rests or loading.encoded in self._running or len(self._waiting) >= WAITING_MAX:
+        is_paused = (
+            self._now() < self._paused_until.get(loading.encoded, 0.0) and not loading.strict
+        )
+        if is_paused or loading.encoded in self._running or len(self._waiting) >= WAITING_MAX:
             return False
         wanted = _Wanted(flight)
         if self._waiting.setdefault(loading.encoded, wanted) is not wanted:
@@ -94,7 +96,7 @@ class Refreshes:
         Raises:
             RuntimeError: a reload cannot be started, and is dropped.
         """
-        while self._waiting and self._takes_place():
+        while self._waiting and self._reserve_place():
             wanted = self._next()
             if wanted is None:  # another thread was faster
                 self._places.append(None)
@@ -105,7 +107,7 @@ class Refreshes:
                 self._places.append(None)
                 raise
 
-    def _takes_place(self) -> bool:
+    def _reserve_place(self) -> bool:
         """Reserve a place for one more task; returns whether there was one."""
         try:
             self._places.pop()
@@ -121,20 +123,21 @@ class Refreshes:
             return None
         return newest
 
-    def _let_rest(self, key: bytes, pause_s: float) -> None:
+    def _pause_reloads(self, key: bytes, pause_s: float) -> None:
+        """Pause the reloads of a key for some seconds; 0 ends its pause."""
         if pause_s:
-            if len(self._rest_until) >= WAITING_MAX:
-                self._rest_until.clear()
-            self._rest_until[key] = self._now() + pause_s
+            if len(self._paused_until) >= WAITING_MAX:
+                self._paused_until.clear()
+            self._paused_until[key] = self._now() + pause_s
         else:
-            self._rest_until.pop(key, None)
+            self._paused_until.pop(key, None)
 
     async def _reload(self, flight: Flight) -> None:
         """Reload one value, and pass the place on."""
         self._running.add(flight.wanted.encoded)
         try:
             await self._load(flight)
-            self._let_rest(flight.wanted.encoded, 0.0 if flight.is_stored else PAUSE_S)
+            self._pause_reloads(flight.wanted.encoded, 0.0 if flight.is_stored else PAUSE_S)
         finally:
             self._running.discard(flight.wanted.encoded)
             self._places.append(None)

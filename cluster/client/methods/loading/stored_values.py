@@ -77,8 +77,8 @@ class StoredValues:
         now = self._driver.now()
         probe_at = self._probe_at
         timeout_s = min(self._calls._timeout_s, wanted.wait_s)
-        is_spared = probe_at is not None and now < probe_at and not wanted.strict
-        if is_spared:
+        waits_briefly = probe_at is not None and now < probe_at and not wanted.strict
+        if waits_briefly:
             timeout_s = min(timeout_s, MUTE_READ_S)
         elif probe_at is not None:
             self._probe_at = now + timeout_s + PROBE_PAUSE_S
@@ -88,7 +88,7 @@ class StoredValues:
             self.bear(wanted, error)
             if not isinstance(error, Timeout):
                 self._probe_at = None
-            elif not is_spared:
+            elif not waits_briefly:
                 self._probe_at = self._driver.now() + PROBE_PAUSE_S
             return error
         self._probe_at = None
@@ -156,6 +156,7 @@ class StoredValues:
         return wanted.encoded in self._refused
 
     def _note_refusal(self, wanted: Loading, why: str) -> None:
+        """Remember that the result for a key was not kept, and warn once for each loader."""
         _remember(self._refused, wanted.encoded)
         if wanted.name not in self._warned:
             _remember(self._warned, wanted.name)
