@@ -165,12 +165,12 @@ class Config(
     def doubt(self) -> str:
         """Return a warning about an allowed setting that is probably a mistake; empty: none."""
         own = self.advertise or self.bind
-        others = [seed for seed in self.seeds if not is_local(seed)]
-        if not (is_local(own) and others):
+        remote = [seed for seed in self.seeds if not is_local(seed)]
+        if not (is_local(own) and remote):
             return ""
         option = "--advertise" if self.advertise else "--bind"
         return (
-            f"{option} {own} leads other machines to themselves, and {others[0]} seems to be one; "
+            f"{option} {own} leads other machines to themselves, and {remote[0]} seems to be one; "
             f"write {option} with the address at which it can reach this node"
         )
 
@@ -276,7 +276,7 @@ def load(
 
 
 def _with_memory_defaults(config: Config, given: Collection[str], container_bytes: int) -> Config:
-    """Derive the limits for records and hints, unless these keys of options include them."""
+    """Derive the limits for records and hints, unless their TOML keys are in `given`."""
     wants_eviction = "eviction" in given and config.eviction != "none"
     if wants_eviction and container_bytes and "memory_max" not in given:
         config = attrs.evolve(config, is_memory_max_derived=True)
@@ -300,8 +300,10 @@ def refuse_unknown_variables(environment: Mapping[str, str]) -> None:
             continue
         meant = option_meant(each.removeprefix(ENVIRONMENT_PREFIX), options)
         names = [*(option.variable for option in options), *sorted(others)]
-        near = similar(meant.variable if meant else each, names)
-        raise ConfigError(f"{each}: no option has this name{near or '; unset it'} (see --help)")
+        suggestion = similar(meant.variable if meant else each, names)
+        raise ConfigError(
+            f"{each}: no option has this name{suggestion or '; unset it'} (see --help)"
+        )
 
 
 def _default_node_id(bind: str, host_name: str) -> str:

@@ -88,9 +88,9 @@ class EncryptionOptions:
             given["--tls-client-auth"] = self.tls_client_auth
         if self.tls_mode != "require":
             given["--tls-mode"] = self.tls_mode
-        alone = next((name for name, value in given.items() if value), "")
-        if alone and not self.tls_cert:
-            raise ConfigError(f"{alone}: needs --tls-cert, the certificate of this node")
+        first_given = next((name for name, value in given.items() if value), "")
+        if first_given and not self.tls_cert:
+            raise ConfigError(f"{first_given}: needs --tls-cert, the certificate of this node")
         if self.tls_client_auth != "none" and not self.tls_ca:
             raise ConfigError(
                 "--tls-client-auth: needs --tls-ca, the authorities that sign the certificates of "

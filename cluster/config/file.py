@@ -82,7 +82,10 @@ def _flat(
 
 
 def _beside(path: str, text: str) -> str:
-    """Resolve a path in the file `path` from that file's folder, unless it only exists as it is."""
+    """Resolve the path `text` from the folder of the TOML file `path`.
+
+    It stays as it is if it begins with a home folder, or exists only from the working directory.
+    """
     name = unquoted(text)
     exists = os.path.exists  # which takes any text, even one that is too long
     beside = str(Path(path).parent / name)

@@ -58,15 +58,16 @@ class MemoryOptions:
 
     def misfit(self, name: str, limit_bytes: int, *, is_machine: bool) -> str:
         """Return a warning if `--memory-max` does not suit a system limit; empty: it does."""
-        fitting = memory_max_within(limit_bytes) // MIB
+        fitting_mib = memory_max_within(limit_bytes) // MIB
         limit = f"{name} is {limit_bytes // MIB} MiB"
-        remedy = f"set --memory-max {fitting}MiB, or give" if fitting else "give"
+        remedy = f"set --memory-max {fitting_mib}MiB, or give" if fitting_mib else "give"
         if not self.memory_max_bytes:
             text = f"{limit}, and there is no --memory-max: writes are refused when that is nearly "
             return "" if is_machine else f"{text}used up; {remedy} the node more memory"
         if (planned := planned_bytes(self.memory_max_bytes)) <= limit_bytes:
             return ""
+        planned_mib = (planned + MIB - 1) // MIB
         return (
-            f"--memory-max needs {-(-planned // MIB)} MiB, and {limit}: the node may be killed "
+            f"--memory-max needs {planned_mib} MiB, and {limit}: the node may be killed "
             f"when it fills up; {remedy} it more memory"
         )

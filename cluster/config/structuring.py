@@ -53,6 +53,7 @@ def _mistakes(error: ClassValidationError, written: Mapping[str, Written]) -> It
 
 
 def _read(option: Option) -> Any:
+    """Return the rule by which cattrs finds an option under its key, and parses it."""
     return override(rename=option.key, struct_hook=lambda written, _: option.value(*written))
 
 
@@ -61,6 +62,7 @@ _CONVERTER: Final = strict_converter()
 
 @_CONVERTER.register_structure_hook_factory(attrs.has)
 def _by_option(kind: type, converter: Converter) -> Any:
+    """Make the function that builds a class from its options; other fields keep their defaults."""
     fields: dict[str, Any] = {each.name: override(omit=True) for each in attrs.fields(kind)}
     fields |= {each.field: _read(each) for each in options_of(kind)}
     return make_dict_structure_fn(kind, converter, **fields)
