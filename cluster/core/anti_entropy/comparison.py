@@ -14,8 +14,10 @@ node still lacks what was there the first time (`differences`): records that are
 are fetched and merged, and records that are newer here are pushed. Everything is limited; the next
 session continues with the rest.
 
-The generator yields lists of parts and gets them back answered, or it yields a number of seconds to
-pause. Pauses of 0 s divide the work on answers into slices, so that other tasks can run. Between
+The generator yields lists of parts (`DigestQuery`) and gets them back answered, or it yields a
+number of seconds to pause.
+
+Pauses of 0 s divide the work on answers into slices, so that other tasks can run. Between
 two yields it looks at `PAIRS_AT_ONCE` pairs, and those of one more leaf, or at the sums of
 `PARTS_AT_ONCE` answers. `repair_session` sends and repeats the parts, and checks the answers.
 """
@@ -173,7 +175,7 @@ class Comparison:
         """Whether some differences are left to the next session."""
         self.full_here = self.full_there = False
         """Whether this node, or the peer, has no memory for the records that it lacks."""
-        self._apart = False
+        self._has_found_differences = False
         self._looked = 0
         """Pairs looked at since the last pause of 0 s."""
 
@@ -186,7 +188,7 @@ class Comparison:
             return "partial"
         if self._result.divergent:
             return "repaired"
-        return "settled" if self._apart else "clean"
+        return "settled" if self._has_found_differences else "clean"
 
     def run(self) -> _Flow:
         """Yield the steps of the comparison; see the module."""
@@ -194,21 +196,21 @@ class Comparison:
         result = self._result
         excluded = frozenset(dirty[self._limits.partitions :])
         dirty = dirty[: self._limits.partitions]
-        inners, left = yield from self._below(INNER_LEVEL, dirty)
-        excluded |= frozenset(left)
-        leaves, left = yield from self._below(LEAF_LEVEL, inners)
-        excluded |= {inner // FAN_OUT for inner in left}
-        first = DifferencesFound(self._limits.keys)
-        left = yield from self._differences(leaves, first)
-        excluded |= {leaf // LEAVES for leaf in left}
+        inners, unexamined = yield from self._compare_sums(INNER_LEVEL, dirty)
+        excluded |= frozenset(unexamined)
+        leaves, unexamined = yield from self._compare_sums(LEAF_LEVEL, inners)
+        excluded |= {inner // FAN_OUT for inner in unexamined}
+        first_look = DifferencesFound(self._limits.keys)
+        unexamined = yield from self._differences(leaves, first_look)
+        excluded |= {leaf // LEAVES for leaf in unexamined}
         self.left_out = bool(excluded)
         result.equal = [each for each in looked_at if each not in excluded]
-        result.except_leaves = sorted(first.leaves)
-        result.lacking_leaves = sorted(first.lacking)
-        if first.apart:
-            self._apart = True
+        result.except_leaves = sorted(first_look.leaves)
+        result.lacking_leaves = sorted(first_look.lacking)
+        if first_look.apart:
+            self._has_found_differences = True
             yield SECOND_LOOK_S
-            yield from self._repair(first)
+            yield from self._repair(first_look)
 
     def _roots(self) -> Generator[Step, _Answered, tuple[list[int], list[int]]]:
         """Compare the roots of all shared partitions.
@@ -224,6 +226,7 @@ class Comparison:
         own = mine.own.sums or bytes(DIGEST_BYTES * len(shared))
         recovering = set(_bits_of(mine.own.warming))
         roots = unpacked(own)
+        # The sum leaves out the roots of recovering partitions.
         root = root_sum([*roots, *(-roots[at] for at in recovering)])
         request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[], root=root)
         (asked,) = yield [self._question(request, own=False)]
@@ -250,7 +253,7 @@ class Comparison:
         turned = [*dirty[start:], *dirty[:start]]
         return sorted(turned, key=lambda each: each not in self._first), looked_at
 
-    def _below(
+    def _compare_sums(
         self, level: int, items: Sequence[int]
     ) -> Generator[Step, _Answered, tuple[list[int], list[int]]]:
         """Compare the sums of some items.
@@ -287,7 +290,9 @@ class Comparison:
             rests: list[list[int]] = []
             for part in (yield self._portion(KEY_LEVEL, todo)):
                 own, theirs, answered, rest = _both(part)
-                pairs_of_both = zip(answered, _runs(own), _runs(theirs), strict=False)
+                pairs_of_both = zip(
+                    answered, _pairs_by_item(own), _pairs_by_item(theirs), strict=False
+                )
                 for leaf, mine, others in pairs_of_both:
                     if self._is_pause_due(len(mine) + len(others)):
                         yield _END_OF_SLICE
@@ -299,7 +304,7 @@ class Comparison:
         return [leaf for chunk in todo for leaf in chunk]
 
     def _is_pause_due(self, pairs: int) -> bool:
-        """Whether to pause before looking at this many more pairs."""
+        """Count pairs that are about to be looked at; returns whether to pause before them."""
         self._looked += pairs
         if self._looked <= PAIRS_AT_ONCE:
             return False
@@ -338,7 +343,7 @@ class Comparison:
             if self._result.bytes_in - before > self._limits.bytes:
                 self.left_out = True
                 return
-            answered = yield [self._records(each, apart, own=False) for each in some]
+            answered = yield [self._records_question(each, apart, own=False) for each in some]
             for part in answered:
                 keys, records = self._covered(part, part.theirs, todo)
                 if keys:
@@ -354,7 +359,7 @@ class Comparison:
             if self._result.bytes_out - before > self._limits.bytes:
                 self.left_out = True
                 return
-            answered = yield [self._records(each, apart, peer=False) for each in some]
+            answered = yield [self._records_question(each, apart, peer=False) for each in some]
             pushes = [self._covered(part, part.own, todo) for part in answered]
             repairs = [PushThere(self._new_id(), keys) for keys, _ in pushes if keys]
             if repairs:
@@ -365,7 +370,7 @@ class Comparison:
         todo.extend(islice(chunks, max(0, AT_ONCE - len(todo))))
         return [todo.popleft() for _ in range(min(AT_ONCE, len(todo)))]
 
-    def _records(
+    def _records_question(
         self,
         some: list[int],
         apart: dict[int, DifferingKey],
@@ -401,7 +406,7 @@ def _both(part: DigestQuery) -> tuple[DigestReply, DigestReply, list[int], list[
     return own, theirs, request.items[:covered], request.items[covered:]
 
 
-def _runs(answer: DigestReply) -> list[Pairs]:
+def _pairs_by_item(answer: DigestReply) -> list[Pairs]:
     """Split the pairs of an answer by item."""
     runs: list[Pairs] = []
     at = 0

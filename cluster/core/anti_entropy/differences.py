@@ -33,8 +33,8 @@ EARLY_REPAIR_MS: Final = EARLY_AGE_MS + MESSAGE_LIFETIME_MS - 5_000
 """Age up to which owners that purge early send each other missing tombstones: until shortly before
 the first of them can have its proof."""
 
-_FLAGGED: Final = STAMP_BYTES + 1
-_EXPIRING: Final = _FLAGGED + EXPIRY_BYTES
+_TOMBSTONE_VERSION_BYTES: Final = STAMP_BYTES + 1
+_EXPIRING_VERSION_BYTES: Final = _TOMBSTONE_VERSION_BYTES + EXPIRY_BYTES
 
 Pairs: TypeAlias = Sequence[tuple[int, bytes]]
 
@@ -59,11 +59,11 @@ class PurgeAges:
 
     def is_purgeable(self, version: bytes, wall_ms: int) -> bool:
         """Whether a node that lacks the record with this version may have purged it."""
-        if len(version) == _FLAGGED and version[STAMP_BYTES] & TOMBSTONE:
+        if len(version) == _TOMBSTONE_VERSION_BYTES and version[STAMP_BYTES] & TOMBSTONE:
             written_ms = wall_ms_of(version)
             return written_ms + self.tombstone_ms < wall_ms
-        if len(version) == _EXPIRING and version[STAMP_BYTES] & EXPIRES:
-            expiry_ms = int.from_bytes(version[_FLAGGED:], "big")
+        if len(version) == _EXPIRING_VERSION_BYTES and version[STAMP_BYTES] & EXPIRES:
+            expiry_ms = int.from_bytes(version[-EXPIRY_BYTES:], "big")
             return expiry_ms + self.offset_ms < wall_ms
         return False
 
@@ -87,9 +87,9 @@ def is_version(version: bytes) -> bool:
     size = len(version)
     if size == STAMP_BYTES:
         return True
-    if size == _FLAGGED:
+    if size == _TOMBSTONE_VERSION_BYTES:
         return version[STAMP_BYTES] == TOMBSTONE
-    return size == _EXPIRING and version[STAMP_BYTES] == EXPIRES
+    return size == _EXPIRING_VERSION_BYTES and version[STAMP_BYTES] == EXPIRES
 
 
 def differing(own: bytes, theirs: bytes) -> list[int]:

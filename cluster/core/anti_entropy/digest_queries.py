@@ -143,6 +143,7 @@ def hash_chunks(
 def _portions(
     items: Iterable[int], partition_of: Callable[[int], int], most: int
 ) -> Iterator[list[int]]:
+    """Yield runs of at most `most` items, in at most `LEAF_PARTITIONS_MAX` partitions each."""
     portion: list[int] = []
     partitions: set[int] = set()
     for item in items:

@@ -81,10 +81,10 @@ class RepairSession:
         self._geometry: Final = geometry
         self._began: Final = now
         self._now = now
-        self._course: Final = Comparison(
+        self._comparison: Final = Comparison(
             self.result, geometry, new_id, ages, first, limits or Limits()
         )
-        self._flow: Final = self._course.run()
+        self._flow: Final = self._comparison.run()
         self._step: list[DigestQuery] = []
         self._waiting: deque[DigestQuery] = deque()
         self._open: dict[int, DigestQuery] = {}
@@ -125,7 +125,7 @@ class RepairSession:
         for part in self._open.values():
             if part.ask_peer and part.theirs is None and now >= part.sent_at + RESEND_S:
                 part.sent_at = now
-                actions += part.actions()[:1]
+                actions += part.actions()[:1]  # only the question to the peer
         return actions
 
     def on_own(self, answer: Answer) -> list[Action]:
@@ -153,7 +153,7 @@ class RepairSession:
         if not self.has_ended and exchange_id in self._open:
             self.result.bytes_out += bytes_out
             if reason:
-                self._course.left_out = True
+                self._comparison.left_out = True
                 self.result.reason = reason
             else:
                 self.result.pushed += keys
@@ -162,8 +162,8 @@ class RepairSession:
     def on_full(self, exchange_id: int, reason: str, *, here: bool) -> list[Action]:
         """Stop sending records to this node (`here`), or to the peer: it has no memory left."""
         if not self.has_ended and exchange_id in self._open:
-            self._course.full_here |= here
-            self._course.full_there |= not here
+            self._comparison.full_here |= here
+            self._comparison.full_there |= not here
             self.result.reason = reason
         return self._action_done(exchange_id)
 
@@ -219,6 +219,7 @@ class RepairSession:
         return self._advance(self._step)
 
     def _send(self) -> list[Action]:
+        """Open waiting parts until `WINDOW` are under way; returns their actions."""
         actions: list[Action] = []
         while self._waiting and len(self._open) < WINDOW:
             part = self._waiting.popleft()
@@ -228,11 +229,11 @@ class RepairSession:
         return actions
 
     def _advance(self, done: list[DigestQuery] | None) -> list[Action]:
-        """Continue the comparison with its next step."""
+        """Give the comparison its answered parts (None at the start), and begin its next step."""
         try:
             step = next(self._flow) if done is None else self._flow.send(done)
         except StopIteration:
-            self.end(self._course.outcome, self.result.reason)
+            self.end(self._comparison.outcome, self.result.reason)
             return []
         if isinstance(step, float):
             self._rest_until = self._now + step

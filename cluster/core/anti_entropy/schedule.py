@@ -122,7 +122,7 @@ class RepairSchedule:
         """Whether all sessions were in use after the last `begin`, so that others had to wait."""
         self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
-        self._away: dict[NodeId, dict[int, None]] = {}
+        self._marks_of_unreachable: dict[NodeId, dict[int, None]] = {}
         """Marks of unreachable peers."""
         self.in_burst = False
         self.marks = 0
@@ -131,7 +131,7 @@ class RepairSchedule:
 
     def peer_up(self, node: NodeId, boot: BootId, now: float) -> None:
         """Note that a peer is reachable. Compare with it soon, as it may have missed writes."""
-        marked = self._away.pop(node, {})
+        marked = self._marks_of_unreachable.pop(node, {})
         soon_s = self._shortest_s if marked else self._first_pause_s(node)
         self._peers[node] = _ComparedPeer(boot, soon_s, now + soon_s, now, now, marked=marked)
 
@@ -139,14 +139,14 @@ class RepairSchedule:
         """Note that a peer is unreachable; its marks are kept."""
         peer = self._peers.pop(node, None)
         if peer is not None and peer.marked:
-            self._away[node] = peer.marked
+            self._marks_of_unreachable[node] = peer.marked
 
     def keep(self, members: Iterable[NodeId]) -> None:
         """Note a new ring. Unreachable nodes that are not in `members` lose their marks."""
         for peer in self._peers.values():
             peer.root = None  # the two may share other partitions now
-        for node in self._away.keys() - set(members):
-            del self._away[node]
+        for node in self._marks_of_unreachable.keys() - set(members):
+            del self._marks_of_unreachable[node]
 
     def reset(self) -> None:
         """Treat all peers as unreachable until `peer_up` is called for them."""
@@ -167,7 +167,7 @@ class RepairSchedule:
     def mark(self, node: NodeId, partitions: Iterable[int], now: float) -> None:
         """Note that a peer lacks writes in these partitions."""
         peer = self._peers.get(node)
-        marked = self._away.setdefault(node, {}) if peer is None else peer.marked
+        marked = self._marks_of_unreachable.setdefault(node, {}) if peer is None else peer.marked
         before = len(marked)
         marked.update(dict.fromkeys(partitions))
         self.marks += len(marked) - before
@@ -191,7 +191,7 @@ class RepairSchedule:
         due = [
             (peer.due_at, node)
             for node, peer in self._peers.items()
-            if peer.due_at <= now and not peer.in_session and not self._waits(node, peer, now)
+            if peer.due_at <= now and not peer.in_session and not self._postpone(node, peer, now)
         ]
         begun: list[tuple[NodeId, list[int]]] = []
         for _, node in sorted(due)[: max(0, SESSIONS_MAX - under_way)]:
@@ -220,7 +220,7 @@ class RepairSchedule:
         compared = outcome in COMPARED
         if peer is None:
             if not compared:
-                self._away.setdefault(node, {}).update(dict.fromkeys(marked))
+                self._marks_of_unreachable.setdefault(node, {}).update(dict.fromkeys(marked))
             return
         peer.in_session = False
         peer.root = root
@@ -305,8 +305,8 @@ class RepairSchedule:
                 if not peer.forced:
                     peer.compared_at, peer.due_at = now, now + self._longest_s(node)
 
-    def _waits(self, node: NodeId, peer: _ComparedPeer, now: float) -> bool:
-        """Whether to postpone a comparison because of hints or a burst; if so, set when it is due.
+    def _postpone(self, node: NodeId, peer: _ComparedPeer, now: float) -> bool:
+        """Postpone a comparison if hints or a burst call for it; returns whether it was.
 
         Replayed hints, or most writes of a burst, make the comparison unnecessary.
         """
@@ -330,6 +330,7 @@ class RepairSchedule:
         return self._shortest_s if starts else self._longest_s(node)
 
     def _set_due(self, node: NodeId, peer: _ComparedPeer, now: float) -> None:
+        """Set when the next comparison with a peer is due; the lower id of a pair comes first."""
         if peer.marked:
             peer.due_at = now + self._shortest_s
             return

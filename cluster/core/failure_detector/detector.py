@@ -115,6 +115,7 @@ class Swim:
         self._next_gossip = now
         self._quiet_until = now
         self._farewells: dict[int, float] | None = None
+        """The deadlines of unanswered farewell pings, by number; None until this node leaves."""
         self._reactions: Final[dict[type, Callable[[KnownMember, Any, float, int], None]]] = {
             Ping: self._on_ping,
             Ack: self._on_ack,
@@ -238,6 +239,7 @@ class Swim:
     # ------------------------------------------------------------------ messages
 
     def _on_ping(self, sender: KnownMember, ping: Ping, own_now: float, _wall_ms: int) -> None:
+        """Answer a ping, and begin this node's next interval now if it is nearly due."""
         news = self._sender.news_for(sender)
         self._sender.send(sender.node_id, Ack(ping.seq, self.members.counter, news))
         early_s = EARLY * self._settings.probe_interval_s
@@ -245,6 +247,7 @@ class Swim:
             self._begin_interval(own_now)
 
     def _on_ack(self, member: KnownMember, ack: Ack, own_now: float, _wall_ms: int) -> None:
+        """Take the answer to a farewell, to this node's probe, or to one for another member."""
         if self._farewells is not None:
             self._farewells.pop(ack.seq, None)
             return
@@ -252,8 +255,8 @@ class Swim:
         if indirect is None:
             self._prober.on_ack(member, ack, own_now)
         else:
-            word = IndirectAck(indirect.their_seq, member.node_id, member.boot, ack.counter)
-            self._sender.send(indirect.requester, word)
+            relayed_ack = IndirectAck(indirect.their_seq, member.node_id, member.boot, ack.counter)
+            self._sender.send(indirect.requester, relayed_ack)
 
     def _on_request(
         self, requester: KnownMember, request: PingRequest, own_now: float, _wall_ms: int
@@ -264,17 +267,19 @@ class Swim:
             self._sender.send(requester.node_id, Nack(request.seq))
             return
         seq = self._sender.next_seq()
-        who, timeout_s = requester.node_id, self._settings.probe_timeout_s
-        if self._indirect_probes.take(seq, who, request.seq, request.target, own_now, timeout_s):
+        requester_id, timeout_s = requester.node_id, self._settings.probe_timeout_s
+        if self._indirect_probes.take(
+            seq, requester_id, request.seq, request.target, own_now, timeout_s
+        ):
             self._sender.ping(target, seq)
         else:
             self.counters.news_refused += 1
 
-    def _on_nack(self, helper: KnownMember, nack: Nack, _t: float, _wall_ms: int) -> None:
+    def _on_nack(self, helper: KnownMember, nack: Nack, _own_now: float, _wall_ms: int) -> None:
         self._prober.on_nack(helper, nack.seq)
 
     def _on_digest(
-        self, sender: KnownMember, message: StateDigest, _t: float, _wall_ms: int
+        self, sender: KnownMember, message: StateDigest, _own_now: float, _wall_ms: int
     ) -> None:
         if message.digest != self.members.digest():
             states = StateList(self.members.all_news(), answer=True)
@@ -284,7 +289,7 @@ class Swim:
         self, sender: KnownMember, message: StateList, own_now: float, wall_ms: int
     ) -> None:
         """Merge the whole view of a member, and send back what it lacks if it asks for that."""
-        if len(message.members) > self._settings.members_max + 1:
+        if len(message.members) > self._settings.members_max + 1:  # with the sender itself
             self.counters.news_refused += 1
             return
         theirs = {}

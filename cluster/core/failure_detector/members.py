@@ -16,8 +16,8 @@ accusation. No other node ever raises that count.
 so that older updates about it never count again. Only the member itself can end that state, by a
 higher refutation count or a later boot.
 
-This module sends nothing. Updates to spread go to `Rumours`, and changes that other parts of this
-node must know go to `verdicts`.
+This module sends nothing. Updates to spread go to `gossip_queue`, and changes that other parts of
+this node must know go to `verdicts`.
 """
 
 import enum
@@ -130,6 +130,7 @@ class KnownMember:
     spoken: BootId = NO_BOOT
     """The latest boot in which this node has received a message of this protocol from it."""
     told: tuple[BootId, ObservedState] | None = None
+    """The boot and state in the last verdict about it; None before the first."""
 
     @property
     def gone(self) -> bool:
@@ -329,15 +330,16 @@ class Members:
     def _credible(
         self, news: SwimUpdate, member: KnownMember, sender: NodeId, wall_ms: int
     ) -> bool:
+        """Whether an update about another member is plausible, by the rules of the module."""
         ahead_ms = (news.boot >> COUNTER_BITS) - wall_ms
         if ahead_ms > self.settings.clock_offset_max_ms + BOOT_SLACK_MS:
             return False
         if news.boot > member.boot and member.in_touch:
             return False  # this node is in touch with the known boot, and will notice its end
-        known = member.counter if news.boot == member.boot else 0
+        known_count = member.counter if news.boot == member.boot else 0
         if news.counter > COUNTER_MAX:
             return False
-        if sender != news.node_id and news.counter > known + COUNTER_LEAP_MAX:
+        if sender != news.node_id and news.counter > known_count + COUNTER_LEAP_MAX:
             return False
         return not news.by or (news.by != news.node_id and self._is_member(news.by))
 
@@ -345,6 +347,7 @@ class Members:
         return node_id == self.node_id or node_id in self.known
 
     def _hear_of_myself(self, news: SwimUpdate) -> None:
+        """Take an update about this node, and refute it if it is a current accusation."""
         if news.boot > self.boot or news.counter >= COUNTER_MAX:
             self.counters.news_refused += 1  # a boot or count that this node never had
             return
@@ -374,11 +377,13 @@ class Members:
         self.gossip_queue.add(member.news())
 
     def _confirm(self, member: KnownMember, news: SwimUpdate) -> None:
+        """Add the accuser in an update to a suspicion, and gossip it if that is new."""
         suspicion = member.suspicion
         if suspicion is not None and suspicion.confirm(news.by):
             self.gossip_queue.add(member.news())
 
     def _set(self, member: KnownMember, boot: BootId, counter: int, state: MemberState) -> None:
+        """Set a member's state, end its suspicion, and report it; `ALIVE` is also gossiped."""
         if boot != member.boot:
             member.answers = True
         member.boot, member.counter, member.state = boot, counter, state

@@ -163,6 +163,7 @@ class Prober:
                 self._continue(probe, own_now)
 
     def _continue(self, probe: MemberProbe, own_now: float) -> None:
+        """Ping the member, and ask helpers, as far as each is due."""
         member = self._members.known[probe.target]
         if probe.next_ping <= own_now:
             probe.pinged(own_now)
@@ -192,7 +193,7 @@ class Prober:
             self.probe(member, own_now)
             return
         members.counters.probes_failed += 1
-        if not all(probe.helpers.values()):
+        if not all(probe.helpers.values()):  # a helper was silent, too
             members.health.worsen()
         if probe.seen_by_others:
             members.counters.probes_indirect += 1
@@ -218,6 +219,7 @@ class Prober:
         self._members.answered(member)
 
     def _note_late(self, member: KnownMember, own_now: float) -> None:
+        """Note a late answer. Late answers of a majority make this node degraded."""
         self.late.append(member.node_id)
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
             return  # The probe has waited for the end of an outage, or for new connections.

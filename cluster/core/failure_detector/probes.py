@@ -78,7 +78,9 @@ class Probes:
         self, seq: int, target: NodeId, boot: BootId, now: float, timeout_s: float
     ) -> MemberProbe:
         """Register a new probe; this sends nothing yet."""
-        probe = MemberProbe(seq, target, boot, now, timeout_s, now, now + timeout_s)
+        probe = MemberProbe(
+            seq, target, boot, now, timeout_s, next_ping=now, ask_at=now + timeout_s
+        )
         self._by_seq[seq] = self._by_target[target] = probe
         return probe
 

@@ -172,7 +172,7 @@ class HintedHandoff:
         for node in nodes:
             self._mark(node, range(self._partitions))
         if count:
-            self._dropped(_ALL_PEERS, CRASHED, count)
+            self._count_dropped(_ALL_PEERS, CRASHED, count)
 
     def set_view(self, view: RingView) -> None:
         """Use a new ring, and drop the hints that can no longer be replayed.
@@ -232,7 +232,7 @@ class HintedHandoff:
             partition = partition_of(key, self._shift)
             owners = self._owners(partition)
             if owners and node not in owners:  # no longer, or not yet in the known ring
-                self._dropped(node, MOVED, count=1)
+                self._count_dropped(node, MOVED, count=1)
                 self._mark(node, (partition,))
                 continue
             if owners and self._node_id not in owners:
@@ -240,7 +240,7 @@ class HintedHandoff:
                 continue
             limit = self._store.add(node, partition, key, record, now)
             if limit:
-                self._dropped(node, limit, count=1)
+                self._count_dropped(node, limit, count=1)
                 self._mark(node, (partition,))
         if self._store.count > before:
             self._output.counts.queued[node] += self._store.count - before
@@ -249,16 +249,17 @@ class HintedHandoff:
         self._ledger.in_hand = None
 
     def _hand_over(self, node: NodeId, owners: Sequence[NodeId], keys: list[bytes]) -> None:
+        """Have other owners keep the hints for `node`; they are dropped if none can."""
         keepers = tuple(each for each in owners if each in self._keepers and each != node)
         if keepers:
             self._output.handed_over.append((keepers, node, keys))
         else:
-            self._dropped(node, NO_OWNER, len(keys))
+            self._count_dropped(node, NO_OWNER, len(keys))
 
     def refuse(self, node: NodeId, keys: Sequence[bytes]) -> None:
         """Mark the partitions of missed writes that did not fit into the mailbox."""
         self._mark(node, [partition_of(key, self._shift) for key in keys])
-        self._dropped(node, MAILBOX, len(keys))
+        self._count_dropped(node, MAILBOX, len(keys))
 
     def on_delivered(
         self, token: int, *, failure: int, took_s: float, keys: int, now: float
@@ -283,7 +284,7 @@ class HintedHandoff:
         if failure:
             self._output.counts.failed[node] += 1
             if failure in _FOR_GOOD:
-                self._dropped(node, REFUSED, self._store.done(node, taken))
+                self._count_dropped(node, REFUSED, self._store.done(node, taken))
                 self._mark(node, taken.hints)
             if pace is not None:
                 pace.failed(now)
@@ -295,11 +296,12 @@ class HintedHandoff:
         return node
 
     def _on_acked(self, node: NodeId, taken: HintBatch, keys: int) -> None:
+        """Remove the hints of an acknowledged batch, of which `keys` many were sent."""
         gone = max(0, taken.count - keys)  # hints whose records the table no longer holds
         done = self._store.done(node, taken)
         if gone:
             gone = min(gone, done)
-            self._dropped(node, GONE, gone)
+            self._count_dropped(node, GONE, gone)
             self._mark(node, taken.hints)
         if done > gone:
             self._output.counts.replayed[node] += done - gone
@@ -313,7 +315,7 @@ class HintedHandoff:
     def tick(self, now: float) -> None:
         """Drop hints that are too old, and continue the replay."""
         self._expire(now)
-        self._give_up(now)
+        self._fail_overdue_batches(now)
         self._replay(now)
 
     @property
@@ -343,7 +345,7 @@ class HintedHandoff:
                 break
             expired += self._drop(node, partition, EXPIRED, marks=True)
 
-    def _give_up(self, now: float) -> None:
+    def _fail_overdue_batches(self, now: float) -> None:
         for node, batch in list(self._batches.items()):
             if batch.deadline <= now:
                 del self._batches[node]
@@ -380,19 +382,20 @@ class HintedHandoff:
 
     def _drop(self, node: NodeId, partition: int, reason: str, *, marks: bool) -> int:
         count = self._store.drop(node, partition)
-        self._dropped(node, reason, count)
+        self._count_dropped(node, reason, count)
         if marks:
             self._mark(node, (partition,))
         self._look_if_drained(node)
         return count
 
     def _mark(self, node: NodeId, partitions: Iterable[int]) -> None:
+        """Mark partitions for a comparison of replicas with a peer."""
         marks = dict.fromkeys(partitions)
         if marks:
             self._output.marks.setdefault(node, {}).update(marks)
             self._output.counts.marked += len(marks)
 
-    def _dropped(self, node: NodeId, reason: str, count: int) -> None:
+    def _count_dropped(self, node: NodeId, reason: str, count: int) -> None:
         self._output.counts.dropped_for[node, reason] += count
 
     def _look_if_drained(self, node: NodeId) -> None:

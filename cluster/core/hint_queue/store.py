@@ -169,8 +169,10 @@ class HintStore:
         held = None if bucket is None else bucket.hints.get(key)
         if held is not None and hint < held:
             return WITHIN_LIMITS
-        more = len(hint) - len(held) if held is not None else HINT_BYTES + len(key) + len(hint)
-        limit = self._exceeded_limit(target, more, is_new=held is None)
+        added_bytes = (
+            len(hint) - len(held) if held is not None else HINT_BYTES + len(key) + len(hint)
+        )
+        limit = self._exceeded_limit(target, added_bytes, is_new=held is None)
         if limit:
             return limit
         if target is None:
@@ -182,9 +184,9 @@ class HintStore:
             target.count += 1
             self._ledger.held += 1
         bucket.hints[key] = hint
-        bucket.size_bytes += more
-        target.size_bytes += more
-        self.size_bytes += more
+        bucket.size_bytes += added_bytes
+        target.size_bytes += added_bytes
+        self.size_bytes += added_bytes
         return WITHIN_LIMITS
 
     def take(self, node: NodeId, count_max: int, bytes_max: int) -> HintBatch:
@@ -225,10 +227,10 @@ class HintStore:
             for key, hint in hints.items():
                 if bucket.hints.get(key) is hint:
                     del bucket.hints[key]
-                    less = HINT_BYTES + len(key) + len(hint)
-                    bucket.size_bytes -= less
-                    target.size_bytes -= less
-                    self.size_bytes -= less
+                    freed_bytes = HINT_BYTES + len(key) + len(hint)
+                    bucket.size_bytes -= freed_bytes
+                    target.size_bytes -= freed_bytes
+                    self.size_bytes -= freed_bytes
                     target.count -= 1
             if not bucket.hints:
                 self._close(node, target, partition)
@@ -256,6 +258,7 @@ class HintStore:
             del self._targets[node]
 
     def _exceeded_limit(self, target: _Target | None, more: int, *, is_new: bool) -> str:
+        """Return the limit that a hint would exceed by adding `more` bytes, or `WITHIN_LIMITS`."""
         limits = self._limits
         if is_new and target is not None and target.count >= limits.node_count_max:
             return NODE_COUNT

@@ -37,13 +37,16 @@ class FailedAttempts:
     def pause_s(self, remote: str, now: float) -> float:
         """Return for how many seconds an address gets less attention; 0 if it does not."""
         known = self._places.get(place_of(remote))
-        return 0.0 if known is None else max(0.0, _left(known, now) - FREE_ATTEMPTS + 1) * ATTEMPT_S
+        if known is None:
+            return 0.0
+        excess_with_next = _counted_failures(known, now) - FREE_ATTEMPTS + 1
+        return max(0.0, excess_with_next) * ATTEMPT_S
 
     def add(self, remote: str, now: float) -> None:
         """Count a failed attempt."""
         place = place_of(remote)
         known = self._places.pop(place, None)
-        failed = 0.0 if known is None else _left(known, now)
+        failed = 0.0 if known is None else _counted_failures(known, now)
         self._places[place] = _Place(min(failed + 1, FREE_ATTEMPTS), now)
         if len(self._places) > PLACES_MAX:
             del self._places[next(iter(self._places))]
@@ -67,5 +70,5 @@ def place_of(remote: str) -> str:
     return host
 
 
-def _left(place: _Place, now: float) -> float:
+def _counted_failures(place: _Place, now: float) -> float:
     return max(0.0, place.failed - (now - place.at) / ATTEMPT_S)

@@ -102,6 +102,8 @@ class FairLine(Generic[T]):
         self._finished_in_s = 0.0
         """How long the node took to finish the last cycle."""
         self._waiting: Final[list[tuple[int, int, int, int, float, FairAccount, T]]] = []
+        """A heap. Each entry has the start of the turn, the start that was due to the connection,
+        the number of the entry, the expected work, the time of entry, account and waiter."""
         self._first_waits: Final[dict[int, float]] = {}
         """When the connections that wait for their first turn have entered, by their numbers."""
         self._entered = 0
@@ -163,6 +165,7 @@ class FairLine(Generic[T]):
             now: a monotonic clock, in seconds.
         """
         self._finished_in_s = finished_in_s
+        # Shrink at once to half of what would have ended in time; grow again in small steps.
         if finished_in_s > FINISHING_S:
             in_time_work = int(self._cycle_work * FINISHING_S / finished_in_s)
             self._cycle_work = max(in_time_work // 2, TURN_WORK)
@@ -187,16 +190,16 @@ class FairLine(Generic[T]):
         expected_work = 0
         if self.longest_first_wait_s(now) < OUT_OF_ORDER_S:
             return called, expected_work
-        entries = {entry[2]: entry for entry in self._waiting}
+        by_number = {entry[2]: entry for entry in self._waiting}
         for number, entered_at in [*self._first_waits.items()]:
             if now - entered_at < OUT_OF_ORDER_S or expected_work >= OUT_OF_ORDER_SHARE * self.room:
                 break
             del self._first_waits[number]
-            _, _, _, work, _, account, waiter = entries.pop(number)
+            _, _, _, work, _, account, waiter = by_number.pop(number)
             account.in_line -= 1
             called.append(waiter)
             expected_work += work
-        self._waiting[:] = entries.values()
+        self._waiting[:] = by_number.values()
         heapq.heapify(self._waiting)
         return called, expected_work
 

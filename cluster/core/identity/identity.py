@@ -86,7 +86,9 @@ class Identity:
                 "the cluster can give it"
             )
         prefixes = self.key_prefixes
-        for key in keys if prefixes else ():
+        if not prefixes:  # it may use all keys
+            return
+        for key in keys:
             if not key.startswith(prefixes):
                 raise ForbiddenError(
                     f"{self.name} may only use keys that begin with {shown(prefixes)}"

@@ -46,6 +46,7 @@ WRONG_MEMBERSHIP: Final = (
     "the secret of this node is none that the cluster accepts: [peer] secret_file must hold one "
     "that the others have, too"
 )
+_LONG_AGO_MS: Final = 1
 _NO_EXPIRY: Final = 0
 """In place of a time: an identity is valid until the rules change."""
 
@@ -194,7 +195,7 @@ class IdentityResolver:
         """Let verified tokens expire, so that the verifier is asked again: some may be revoked."""
         if self._verified:
             for hint, rule in self._verified.items():
-                self._verified[hint] = attrs.evolve(rule, expires_ms=1)
+                self._verified[hint] = attrs.evolve(rule, expires_ms=_LONG_AGO_MS)
             self._changed()
 
     # ------------------------------------------------------------------ who it is

@@ -121,6 +121,7 @@ def is_same(one: bytes, other: bytes) -> bool:
 
 
 def _pad(digest: bytes, transcript: Transcript, size: int) -> bytes:
+    """Return at least `size` bytes to mask a token with; only its hash can produce them."""
     key = hmac.digest(digest, b"pad" + transcript.encoded(), "sha256")
     blocks = range(-(-size // _DIGEST_BYTES))
     return b"".join(hmac.digest(key, each.to_bytes(4, "big"), "sha256") for each in blocks)

@@ -57,7 +57,7 @@ class Rules:
         certificates: identities by the name in a client's certificate.
         keys: derived from the secrets that the nodes share. A node uses the first one and accepts
             all.
-        strangers: the identity of anonymous requests; None if they are refused.
+        anonymous: the identity of anonymous requests; None if they are refused.
         admits_old_peers: whether nodes without the secret are accepted, while a cluster is being
             switched to secrets.
         verifier: the verifier to ask about other tokens; None if there is none.

@@ -59,7 +59,7 @@ class SharedCapacity(Generic[T]):
     def enter(self, tenant: str, holder: T, now: float, amount: int = 1) -> bool:
         """Give a newcomer room; returns False if there is none for it.
 
-        An empty room has room for anything.
+        Other holders may be ended for it. The only holder may exceed `size`, unless that is 0.
         """
         while self.taken + amount > self.size and (self.taken or not self.size):
             held = sum(self._tenants.get(tenant, {}).values())

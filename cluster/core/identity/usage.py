@@ -119,7 +119,7 @@ class InFlight:
     def caught_up(self) -> None:
         """Note that the client has taken all large answers."""
         self.is_behind = False
-        self.answered(0)
+        self.answered(0)  # calls `on_room` if there is room now
 
     def end(self) -> None:
         """Remove all requests from the count."""
@@ -147,7 +147,7 @@ class Usages:
         """Count one connection less."""
         usage = self._by_name[name]
         usage.connections -= 1
-        self._let_go(name, usage)
+        self._forget_if_unused(name, usage)
 
     def renew(self, name: str, quota: Quota) -> None:
         """Change the limits of a name from now on."""
@@ -165,15 +165,16 @@ class Usages:
         """Note that a name has stopped sending HTTP requests."""
         usage = self._by_name[name]
         usage.by_http = 0
-        self._let_go(name, usage)
+        self._forget_if_unused(name, usage)
 
     def _of(self, name: str, quota: Quota) -> Usage:
+        """Return the usage of a name, a new one if need be, and set its quota."""
         usage = self._by_name.get(name)
         if usage is None:
             usage = self._by_name[name] = Usage(quota)
         usage.quota = quota
         return usage
 
-    def _let_go(self, name: str, usage: Usage) -> None:
+    def _forget_if_unused(self, name: str, usage: Usage) -> None:
         if not usage.connections and not usage.by_http:
             del self._by_name[name]

@@ -193,7 +193,7 @@ class JournalLedger:
             unsaved.note_partitions(range(table.partitions))
         is_busy = bool(held.reserved) and self.flush < self._awaited_flush + BUSY_FLUSHES
         journal_bytes = asked.journal_bytes - (self.found.size_bytes if self.trimmed else 0)
-        if unsaved.partitions == table.partitions:
+        if unsaved.partitions == table.partitions:  # all are noted, so none is left to add
             begins_again, first = True, table.partitions
         elif asked.again_from is not None:
             begins_again, first = False, asked.again_from

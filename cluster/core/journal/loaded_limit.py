@@ -56,6 +56,7 @@ def _is_marker(record: bytes) -> bool:
 
 
 def _may_go(key: bytes, record: bytes) -> bool:
+    """Whether a record may be evicted: it is no register, and its key is not reserved."""
     return record < LOWEST_BALLOT and not key.startswith(PREFIX)
 
 
@@ -84,7 +85,7 @@ class LoadedLimit:
         self._evicted: Final = Counter[int]()
         self._final: Final[list[dict[bytes, bytes]]] = []
         """The records of the first partitions, which earlier passes have loaded."""
-        self._last = b""
+        self._evicted_up_to = b""
         """The clock reading up to which values go, as far as their final states have shown."""
         self._room_bytes = self._room_for_pass()
         self._unchecked_max = self._room_bytes
@@ -132,13 +133,13 @@ class LoadedLimit:
         """Take the final states of `loading`, and evict; returns all partitions loaded so far."""
         final = self._final
         final += [held[partition] for partition in self.loading]
-        if self._last:
+        if self._evicted_up_to:
             self._drop(final, self._is_old)
         if self._needs_room(final):
             self._drop(final, _is_marker)
             if (value_bytes := sum(map(_value_bytes, final))) > self._hard_max:
                 excess_bytes = value_bytes - self._bytes_max * KEPT_PERMILLE // PERMILLE
-                self._last = _last_reading(final, excess_bytes)
+                self._evicted_up_to = _last_reading(final, excess_bytes)
                 self._drop(final, self._is_old)
         self.loading = range(len(final), self._partitions)
         self._room_bytes = self._unchecked_max = self._room_for_pass()
@@ -159,7 +160,7 @@ class LoadedLimit:
         return left_bytes + self._bytes_max // PASS_SHARE + PASS_BYTES
 
     def _is_old(self, record: bytes) -> bool:
-        return record[:READING_BYTES] <= self._last
+        return record[:READING_BYTES] <= self._evicted_up_to
 
     def forget(self, partition: int) -> None:
         """Note that all earlier states of a partition are void."""
@@ -196,14 +197,14 @@ def _last_reading(held: Sequence[dict[bytes, bytes]], excess_bytes: int) -> byte
 
     Partitions are random samples of the keys, so some of them are enough to find it.
     """
-    every = min(sum(map(len, held)) // SAMPLED_RECORDS + 1, len(held))
+    stride = min(sum(map(len, held)) // SAMPLED_RECORDS + 1, len(held))
     sample = sorted(
         (record[:READING_BYTES], RECORD_OVERHEAD_BYTES + len(key) + len(record))
-        for records in held[::every]
+        for records in held[::stride]
         for key, record in records.items()
         if _may_go(key, record)
     )
-    totals = accumulate(size_bytes * every for _, size_bytes in sample)
+    totals = accumulate(size_bytes * stride for _, size_bytes in sample)
     for (reading, _), total in zip(sample, totals, strict=True):
         if total >= excess_bytes:
             return reading

@@ -165,6 +165,7 @@ class Replay:
     def begin(self, head: SegmentHead) -> None:
         """Begin a segment; the node has run since it was closed. An incomplete flush is void."""
         self._flush = []
+        # Keep the first boot and the latest ones, `JOURNAL_BOOTS_MAX` in all.
         first, *others = sorted({*self.boots, *head.boots, head.boot})
         self.boots = [first, *others[1 - JOURNAL_BOOTS_MAX :]]
         self._ends_ms.update(zip(head.boots, head.ends_ms, strict=False))
@@ -223,6 +224,7 @@ class Replay:
                 self._take(each)
 
     def _take(self, portion: Portion) -> None:
+        """Apply the states of one frame. An empty record removes its key."""
         for partition in portion.dropped:
             self._drop(partition)
         records, shift = self._records, self._shift

@@ -84,6 +84,7 @@ def is_due(
         return True
     if journal_bytes <= SMALL_BYTES:
         return False
+    # The changes that come while the table is saved again, as a share of the table.
     meanwhile = changed / saved_at_once(records, table_bytes, changed)
     to_write = table_bytes * (1 + meanwhile + changed / max(1, records))
     spare_bytes = min(SPARE * table_bytes, SPARE_BYTES_MAX) if is_busy and not is_full else 0

@@ -196,11 +196,11 @@ class AgreedTime:
             return
         self._is_compared = True
         own_ms = self._own_ms()
-        if self._alone <= self._members:
+        if self._alone <= self._members:  # this node is a ring member
             bases_ms.append(own_ms)
-        most = _together(sorted(bases_ms), self._offset_max_ms)
-        if 2 * len(most) > len(self._members):
-            self._base_ms = most[(len(most) - 1) // 2]
+        agreeing = _together(sorted(bases_ms), self._offset_max_ms)
+        if 2 * len(agreeing) > len(self._members):
+            self._base_ms = agreeing[(len(agreeing) - 1) // 2]  # the median
             self._learned_at = self._agreed_at = now
         elif not self.has_majority():
             self._base_ms, self._learned_at = min(own_ms, *bases_ms), now

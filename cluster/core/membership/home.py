@@ -42,7 +42,8 @@ class Home:
     def leading_seeds(self, seeds: Sequence[str]) -> Sequence[str]:
         """Return the seeds that may lead to a new cluster.
 
-        Any node may get an address that a member has left. Such seeds count only if all are such.
+        Any node may get an address that a member has left. So seeds with such addresses are left
+        out, unless no other seed remains.
         """
         left = self.known_seeds.difference(member.address for member in self.ring.everyone())
         return [seed for seed in seeds if seed not in left] or seeds

@@ -170,12 +170,14 @@ class PeerDirectory:
     ) -> None:
         self._own = own
         self._boot_ahead_max_ms: Final = clock_offset_max_ms + BOOT_SLACK_MS
-        self._behind: Final[dict[str, tuple[str, ...]]] = {seed: (seed,) for seed in seeds}
+        self._addresses_by_seed: Final[dict[str, tuple[str, ...]]] = {
+            seed: (seed,) for seed in seeds
+        }
         """By seed: the addresses that it resolves to, which are dialled."""
         self._found_seeds: Sequence[str] = ()
         """The last answer of the seed source."""
         self._peers: dict[NodeId, _Peer] = {}
-        self._seed_of: dict[str, NodeId] = {}
+        self._node_at_seed: dict[str, NodeId] = {}
         self._left_seeds: set[str] = set()
         """Seeds whose member has moved away, so that any node may have that address by now."""
         self._own_addresses: set[str] = {own.address}
@@ -213,6 +215,7 @@ class PeerDirectory:
         return self._output(news=news)
 
     def _introduce(self, entry: MemberEntry, *, first_hand: bool) -> bool:
+        """Add or update a member, if the entry counts; returns whether its entry has changed."""
         if entry.id == self._own.id:
             return False
         peer = self._peers.get(entry.id)
@@ -247,9 +250,11 @@ class PeerDirectory:
     def linked(self, address: str, node: NodeId, boot: BootId) -> MembershipOutput:
         """Note that the link to an address is up, and which node and boot is at its other end."""
         if address in self.seeds:
-            self._seed_of[address] = node
+            self._node_at_seed[address] = node
         self._forgotten.pop(node, None)
-        news = self._introduce(MemberEntry(node, address, boot, "", 1.0), first_hand=False)
+        news = self._introduce(
+            MemberEntry(node, address, boot, zone="", weight=1.0), first_hand=False
+        )
         self._drop_links(address)
         self._answering[address] = node, boot
         peer = self._peers.get(node)
@@ -276,9 +281,9 @@ class PeerDirectory:
         If the seed stands only for itself, it may have led to this node by chance, and is tried
         again.
         """
-        if seed in self._behind:
-            self._behind[seed] = tuple(addresses[:MEMBERS_MAX])
-            if self._behind[seed] == (seed,) and seed != self._own.address:
+        if seed in self._addresses_by_seed:
+            self._addresses_by_seed[seed] = tuple(addresses[:MEMBERS_MAX])
+            if self._addresses_by_seed[seed] == (seed,) and seed != self._own.address:
                 self._own_addresses.discard(seed)
         return self._output()
 
@@ -286,12 +291,14 @@ class PeerDirectory:
         """Replace the seeds that the seed source has named before. Known members stay."""
         self._found_seeds = addresses
         seeds = self.seeds
-        self._seed_of = {seed: node for seed, node in self._seed_of.items() if seed in seeds}
+        self._node_at_seed = {
+            seed: node for seed, node in self._node_at_seed.items() if seed in seeds
+        }
         return self._output()
 
     def dial_seeds_again(self) -> MembershipOutput:
         """Forget where the seeds have led: a load balancer may lead to another node next time."""
-        self._seed_of.clear()
+        self._node_at_seed.clear()
         self._own_addresses -= self.seeds.keys() - {self._own.address}
         return self._output()
 
@@ -303,7 +310,7 @@ class PeerDirectory:
     def accepted(self, node: NodeId, boot: BootId, address: str) -> MembershipOutput:
         """Note that a connection from a peer is up."""
         known = self._peers.get(node)
-        entry = MemberEntry(node, address, boot, "", 1.0)
+        entry = MemberEntry(node, address, boot, zone="", weight=1.0)
         if known is not None:
             entry = attrs.evolve(known.entry, address=address, boot=boot)
         news = self._introduce(entry, first_hand=True)
@@ -328,9 +335,9 @@ class PeerDirectory:
             node, address, boot = peer.entry.id, peer.entry.address, peer.session
             if boot is None or (peer.link is not None and peer.link.boot >= boot):
                 continue
-            there, its_boot = self._answering.get(address, (node, boot))
+            node_there, boot_there = self._answering.get(address, (node, boot))
             is_own = address in self._own_addresses and address != self._own.address
-            if there != node or its_boot < boot or is_own:
+            if node_there != node or boot_there < boot or is_own:
                 found.append(address)
         return found
 
@@ -383,13 +390,15 @@ class PeerDirectory:
     @property
     def seeds(self) -> dict[str, None]:
         """The addresses of all seeds."""
-        return dict.fromkeys(chain(*self._behind.values(), self._found_seeds))
+        return dict.fromkeys(chain(*self._addresses_by_seed.values(), self._found_seeds))
 
     @property
     def own_seeds(self) -> list[str]:
         """Seeds that lead only to this node itself."""
         return [
-            seed for seed, behind in self._behind.items() if self._own_addresses.issuperset(behind)
+            seed
+            for seed, addresses in self._addresses_by_seed.items()
+            if self._own_addresses.issuperset(addresses)
         ]
 
     def introduction(self, address: str, cluster_ids: ClusterIds) -> Introduction:
@@ -451,7 +460,7 @@ class PeerDirectory:
         """Return the addresses to link to: every member's, and seeds whose node is not linked."""
         wanted = {peer.entry.address: None for peer in self._peers.values()}
         for seed in self.seeds:
-            peer = self._peers.get(self._seed_of.get(seed, ""))
+            peer = self._peers.get(self._node_at_seed.get(seed, ""))
             if peer is None or peer.link is None or peer.link.address == seed:
                 wanted[seed] = None
         for address in (UNKNOWN_ADDRESS, *sorted(self._own_addresses)):
@@ -474,14 +483,14 @@ class PeerDirectory:
         down: list[tuple[NodeId, BootId]] = []
         up: list[tuple[NodeId, BootId, str]] = []
         for node, peer in self._peers.items():
-            way = peer.usable_link
-            if way == peer.told:
+            link = peer.usable_link
+            if link == peer.told:
                 continue
             if peer.told is not None:
                 down.append((node, peer.told.boot))
-            if way is not None:
-                up.append((node, way.boot, way.address))
-            peer.told = way
+            if link is not None:
+                up.append((node, link.boot, link.address))
+            peer.told = link
         return MembershipOutput(hang_up, dial, tuple(down), tuple(up), news)
 
 

@@ -41,7 +41,7 @@ class LastTickets:
         return self._tickets.get(session_id, NO_TICKET)
 
     def replace(self, session_id: int, before: int, ticket: int) -> bool:
-        """Keep the ticket of a frame; False if the last one is another than the one `before` it."""
+        """Replace a session's ticket `before` by a new one; False if it has another by now."""
         tickets = self._tickets
         if tickets.get(session_id, before) != before:
             return False

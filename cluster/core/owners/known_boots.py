@@ -73,7 +73,7 @@ class KnownBoots:
         """Note a boot that the current journal of a node has, unless that journal began later."""
         if self._boots.get(node, {}).get(boot, _UNPROVEN) == _UNPROVEN:
             self.note(node, boot)
-            self.note_comparison(node, boot, 0)
+            self.note_comparison(node, boot, at_ms=0)  # proven, but never compared
 
     def latest(self, node: NodeId) -> BootId:
         """Return the latest boot in which a node is known to have run; 0: none."""
@@ -119,7 +119,7 @@ class KnownBoots:
         return self._rows
 
     def restore(self, rows: Iterable[Sequence[Any]]) -> None:
-        """Add what these rows tell."""
+        """Add the rows of `as_rows`: a node, followed by pairs of boot and time of comparison."""
         for node, *numbers in rows:
             for boot, compared_ms in zip(numbers[::2], numbers[1::2], strict=True):
                 self.note(node, boot)

@@ -55,7 +55,9 @@ class Replicas:
     @property
     def incomplete(self) -> int:
         """Partitions whose replica may lack writes from before it began."""
-        return self.held & ~(self.current & ~self.recovering) & ~(self.target & ~self.unsynced)
+        voting = self.current & ~self.recovering
+        synced = self.target & ~self.unsynced
+        return self.held & ~voting & ~synced
 
 
 def bitmap(partitions: Iterable[int], size: int) -> int:
@@ -74,7 +76,9 @@ def begin(node: NodeId, view: RingView) -> Replicas:
         rows = view.target_table.rows
         target = bitmap((p for p, row in enumerate(rows) if node in row), size)
     moves = [current_set != target_set for current_set, target_set in view.owner_sets]
-    moving = target and target & bitmap((p for p, g in enumerate(view.groups) if moves[g]), size)
+    moving = 0
+    if target:
+        moving = target & bitmap((p for p, g in enumerate(view.groups) if moves[g]), size)
     return Replicas(current, target, moving, recovering=current, unpulled=moving)
 
 

@@ -72,8 +72,8 @@ class Turns:
     def next(self, now: float) -> int:
         """The turn of a new read."""
         if now >= self._period_end:
-            goes_on = self._reads > STREAM_READS and now < self._period_end + PERIOD_S
-            self._turns_max = 1 if goes_on else STREAM_READS
+            stream_goes_on = self._reads > STREAM_READS and now < self._period_end + PERIOD_S
+            self._turns_max = 1 if stream_goes_on else STREAM_READS
             self._period_end, self._reads = now + PERIOD_S, 0
         self._reads += 1
         if self._reads <= self._turns_max:
@@ -183,7 +183,7 @@ class PeerLatency:
         return [*quick[first:], *quick[:first], *slower]
 
     def to_try(self, nodes: Sequence[NodeId], now: float) -> NodeId | None:
-        """One of these peers that is slow and due to be timed again; None: there is none."""
+        """Pick a slow peer that is due to be timed again, and note it as tried; None: none is."""
         for node in nodes:
             peer = self._slow.get(node)
             if peer is not None and now - peer.tried_at >= TRY_S:
@@ -192,6 +192,7 @@ class PeerLatency:
         return None
 
     def _judge(self, node: NodeId, peer: _PeerTimes) -> None:
+        """Mark a peer as slow, or as quick again, by comparing it with the quickest."""
         quickest_s = min(each.round_trip_s for each in self._peers.values())
         limit_s = max(SLOW_FROM_S, SLOW_RATIO * quickest_s)
         if node not in self._slow:

@@ -38,7 +38,7 @@ class QuickestOwners:
         self._last_round_at = -inf
 
     def choose(self, round_id: int, owners: tuple[NodeId, ...], now: float) -> tuple[NodeId, ...]:
-        """The owners that are to get a small round at once; empty if all are."""
+        """Return the owners that get a small round at once; empty: all. This may begin a race."""
         race = self._race
         is_stream = now <= self._last_round_at + self._gap_max_s
         self._last_round_at = now

@@ -41,6 +41,7 @@ class OldPeers:
         self._own_until: dict[int, float] = {}
         """Until when this node is left out, by partition."""
         self._last_until = 0.0
+        """The time from which no node is left out any more."""
         self._changed_at = 0
         """The clock reading at which this node last learned of a restart or of other owners."""
 
@@ -91,13 +92,13 @@ class OldPeers:
 class LeftOut(dict[NodeId, int]):
     """The owners that were reported to one read, each with the milliseconds left."""
 
-    _young_ms = 0
+    _young_from_ms = 0
 
     def note(self, owners: Iterable[tuple[NodeId, int]], wall_ms: int) -> None:
         """Take the report of an owner."""
         for node, left_ms in owners:
             self[node] = max(left_ms, self.get(node, 0))
-        self._young_ms = wall_ms - YOUNG_MS
+        self._young_from_ms = wall_ms - YOUNG_MS
 
     @property
     def lasts_s(self) -> float:
@@ -105,7 +106,11 @@ class LeftOut(dict[NodeId, int]):
         return max(self.values()) / 1000
 
     def counted(self, holders: tuple[NodeId, ...], record: bytes) -> tuple[NodeId, ...]:
-        """The holders of a record whose replicas count."""
-        if is_ballot(record) or is_final(record) or hlc_of(record) >> COUNTER_BITS < self._young_ms:
+        """The holders of a record that count: for a young guess, not those that are left out."""
+        if (
+            is_ballot(record)
+            or is_final(record)
+            or hlc_of(record) >> COUNTER_BITS < self._young_from_ms
+        ):
             return holders
         return tuple(node for node in holders if node not in self)

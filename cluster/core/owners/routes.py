@@ -94,7 +94,7 @@ class Routes:
         self._refined: list[tuple[int, tuple[NodeId, ...]]] = []
         """Groups beyond those of the ring: for each the ring's group, and the owners that are
         recovering."""
-        self._numbers: dict[tuple[int, tuple[NodeId, ...]], int] = {}
+        self._refined_numbers: dict[tuple[int, tuple[NodeId, ...]], int] = {}
         self.recovering_changes = 0
         """How often a node began or finished recovering partitions."""
         self.boots_learned = 0
@@ -115,12 +115,12 @@ class Routes:
     def peer_up(self, node: NodeId, boot: BootId) -> None:
         """Add a peer that can be reached, in this boot."""
         self._reachable[node] = boot
-        self._forget()
+        self._forget_routes()
 
     def peer_down(self, node: NodeId) -> None:
         """Remove a peer that can no longer be reached."""
         self._reachable.pop(node, None)
-        self._forget()
+        self._forget_routes()
 
     @property
     def confirmed(self) -> bool:
@@ -134,7 +134,7 @@ class Routes:
     def confirmed(self, confirmed: bool) -> None:
         if confirmed != self._confirmed:
             self._confirmed = confirmed
-            self._forget()
+            self._forget_routes()
 
     def learn_boot(self, node: NodeId, boot: BootId) -> bool:
         """Learn a boot of a node.
@@ -233,14 +233,14 @@ class Routes:
     def _regroup(self) -> None:
         """Begin again with the groups of the ring, and refine them if an owner is recovering."""
         self._refined = []
-        self._numbers = {}
+        self._refined_numbers = {}
         view = self.view
         if view is not None:
             self.groups = view.groups
             self.group_count = len(view.owner_sets)
             if self._recovering:
                 self._refine(range(len(view.groups)))
-        self._forget()
+        self._forget_routes()
 
     def _refine(self, partitions: Iterable[int]) -> None:
         """Put each of these partitions into the group with its owners and recovering owners."""
@@ -255,10 +255,10 @@ class Routes:
             owners, _ = view.owner_sets[base]
             byte, bit = divmod(partition, 8)
             recovering = tuple(n for n in owners if n in bitmaps and bitmaps[n][byte] >> bit & 1)
-            if recovering and (base, recovering) not in self._numbers:
-                self._numbers[base, recovering] = len(view.owner_sets) + len(self._refined)
+            if recovering and (base, recovering) not in self._refined_numbers:
+                self._refined_numbers[base, recovering] = len(view.owner_sets) + len(self._refined)
                 self._refined.append((base, recovering))
-            groups[partition] = self._numbers[base, recovering] if recovering else base
+            groups[partition] = self._refined_numbers[base, recovering] if recovering else base
         self.groups = groups
         self.group_count = len(view.owner_sets) + len(self._refined)
 
@@ -347,7 +347,7 @@ class Routes:
         reachable = len([node for node in others if node not in recovering])
         if local and votes:
             reachable += 1
-        needed = (0, *(level.needed(len(owners)) for level in Level))
+        needed = (0, *(level.needed(len(owners)) for level in Level))  # levels begin at 1
         return Route(
             owners=owners,
             local=local,
@@ -371,12 +371,12 @@ class Routes:
         """Compute the route to the owners of both tables, while the ring is changing."""
         own = self.node_id
         current_only = self._make(current, recovering)
-        every = self._make((*current, *(node for node in target if node not in current)))
+        to_all = self._make((*current, *(node for node in target if node not in current)))
         votes = self._confirmed and (own in target or own not in recovering)
         joints = [JointQuorum.of(current, target, level) for level in Level]
-        able = (*every.others, own) if every.local and votes else every.others
+        able = (*to_all.others, own) if to_all.local and votes else to_all.others
         return attrs.evolve(
-            every,
+            to_all,
             quorum=current_only.quorum,
             reachable=current_only.reachable,
             needed=current_only.needed,
@@ -393,7 +393,7 @@ class Routes:
         self._boots = None
         self._boots_sum = None
 
-    def _forget(self) -> None:
+    def _forget_routes(self) -> None:
         """Drop the routes that were computed."""
         self._cache.clear()
         self._by_owners.clear()

@@ -301,11 +301,11 @@ class VotingReplicas:
         row = self._view.holders[partition]
         others = [node for node in row if node != self._node_id]
         valid = {n: heard[n] for n in others if n in heard and is_current(n, heard[n].boot)}
-        how = self._complete_replica(partition, others, valid)
+        rule = self._complete_replica(partition, others, valid)
         if self._replicas.unpulled >> partition & 1:
-            how = self._sync(partition, len(row), valid) or how
-        self.lost += how is VotingRule.LOSS
-        return how
+            rule = self._sync(partition, len(row), valid) or rule
+        self.lost += rule is VotingRule.LOSS
+        return rule
 
     def set_votes(self, partitions: int, *, votes: bool) -> None:
         """Let the replicas in a bitmap vote, or keep them recovering."""
@@ -322,6 +322,7 @@ class VotingReplicas:
     def _complete_replica(
         self, partition: int, others: list[NodeId], valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
+        """Give a recovering replica its vote if rule A or B allows it; returns the rule or None."""
         if not self._replicas.recovering >> partition & 1:
             return None
         gone = self.lost_sources.intersection(others) - valid.keys()
@@ -339,6 +340,7 @@ class VotingReplicas:
         }
         if not self.remembered >> partition & 1:
             forgetful[self._node_id] = self._boot
+        # An owner that is still in the boot of the bootstrap has had nothing to forget.
         forgot = len(gone) + sum(
             self._founding.get(node) != boot for node, boot in forgetful.items()
         )
@@ -347,11 +349,13 @@ class VotingReplicas:
     def _sync(
         self, partition: int, owners: int, valid: Mapping[NodeId, PulledFrom]
     ) -> VotingRule | None:
+        """Mark a replica as synced if all its sources have a vote; returns the rule or None."""
         assert self._view is not None, "there is a target"
         replicas, sources = self._replicas, self._sources(partition)
         if not all(node in valid and not valid[node].recovering for node in sources):
             return None
-        votes = len(sources) + ((replicas.current & ~replicas.recovering) >> partition & 1)
+        own_vote = (replicas.current & ~replicas.recovering) >> partition & 1
+        votes = len(sources) + own_vote
         is_lost = votes <= owners - self._view.quorum_size  # then a majority may be among the rest
         if is_lost and not self._view.loss:
             return None

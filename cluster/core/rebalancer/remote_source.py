@@ -218,7 +218,7 @@ class RemoteSource:
         self.bytes_max = min(2 * self.bytes_max, self._page_bytes)
         self.partitions_max = partitions_after(page)
         if page.keys:
-            known = sum(root != 0 for root in self.state.request.roots[: page.done])
+            known = sum(root != 0 for root in self.state.request.roots[: page.done])  # 0: unknown
             # A page may also cover a part of a partition at each of its two ends.
             self._new_per_page = len(self.state.request.partitions[: page.done]) - known + 2
         self._failures = 0

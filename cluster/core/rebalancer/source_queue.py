@@ -138,7 +138,7 @@ class SourceQueue:
     # ------------------------------------------------------------------ asking again
 
     def ask_again_later(self, partitions: Sequence[int], now: float) -> None:
-        """Queue partitions again, once every call for `ASK_AGAIN_S` has named some.
+        """Queue partitions again after a wait of `ASK_AGAIN_S`, which the first call begins.
 
         A call without partitions cancels the wait.
         """

@@ -162,8 +162,8 @@ class DigestResponder:
         self.work += len(items)
         if items:
             shared = frozenset(self.shared(asker))
-            per = _PER_PARTITION[level]
-            if any(item // per not in shared for item in items):
+            items_per_partition = _PER_PARTITION[level]
+            if any(item // items_per_partition not in shared for item in items):
                 return FailureCode.NOT_OWNER
         return NOT_REFUSED
 
@@ -173,8 +173,8 @@ class DigestResponder:
             return ()  # these read the records themselves
         if question.level == ROOT_LEVEL:
             return self.shared(asker)
-        per = _PER_PARTITION[question.level]
-        return sorted({item // per for item in question.items})
+        items_per_partition = _PER_PARTITION[question.level]
+        return sorted({item // items_per_partition for item in question.items})
 
     def answer(self, asker: NodeId, question: Question, refused: int) -> Answer:
         """Answer a question, given the result of `judge` under the current ring."""
@@ -214,6 +214,7 @@ class DigestResponder:
         return self._reply(question, items=answered, sums=packed(sums))
 
     def _records(self, question: RecordsRequest) -> RecordsReply:
+        """Answer with the records of the wanted key hashes, as far as they are held and fit."""
         leaves, hashes = question.leaves, question.key_hashes
         covered = size = 0
         keys: list[bytes] = []
@@ -233,6 +234,7 @@ class DigestResponder:
         return RecordsReply(question.exchange_id, self._boot, covered, keys, records)
 
     def _roots(self, asker: NodeId, question: DigestRequest) -> DigestReply:
+        """Answer with the roots of the shared partitions, unless their sum is the asker's."""
         shared = self.shared(asker)
         self.work += len(shared) * _ITEM_WORK[ROOT_LEVEL]
         roots = self._table.digests.roots(shared)
@@ -249,6 +251,7 @@ class DigestResponder:
         )
 
     def _recovering(self, shared: Sequence[int]) -> bytes:
+        """Return a bitmap of the positions in `shared` that are recovering; empty if none is."""
         recovering = self._which_are_recovering()
         if not recovering:
             return b""
@@ -256,6 +259,7 @@ class DigestResponder:
         return bits.to_bytes(bytes_for_bits(len(shared)), "little") if bits else b""
 
     def _pairs(self, question: DigestRequest) -> DigestReply:
+        """Answer with key hash and version of each record, for as many leaves as fit."""
         counts: list[int] = []
         pairs: list[tuple[int, bytes]] = []
         for held in self._leaves(question.items):

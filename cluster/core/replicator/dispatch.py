@@ -97,6 +97,7 @@ class Dispatcher:
         return True
 
     def _weigh_clock(self, sender: NodeId, reading: int, *, is_refused: bool) -> None:
+        """Tell the clock whether a peer's reading was refused, if the peer is a ring member."""
         view = self.coordinator.view
         if view is not None and view.member(sender) is not None:
             # While this node recovers replicas, it has no vote about clocks either, and does not

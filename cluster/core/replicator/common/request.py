@@ -194,7 +194,7 @@ class PendingRequest:
                 keys fail as `OVERLOADED`.
         """
         if self.op in (GET, ATOMIC):
-            self._leave_out(reply_bytes_max)
+            self._trim_records(reply_bytes_max)
         failures = list(self.failures.values()) if self.failures else []
         if len(failures) == len(self.keys) and len({each.code for each in failures}) == 1:
             first = failures[0]
@@ -252,7 +252,7 @@ class PendingRequest:
             return rec.value_stamp_of(record)
         return written
 
-    def _leave_out(self, reply_bytes_max: int) -> None:
+    def _trim_records(self, reply_bytes_max: int) -> None:
         """Keep the reply smaller than a frame; the client asks again for the rest."""
         if self.known:
             self.records = rec.without_known(self.records, self.known)
@@ -261,7 +261,7 @@ class PendingRequest:
         written = self.restamped or {}
         for index, record in enumerate(records):
             if index in written:
-                continue  # it was written, and must not be again; its part of the reply is short
+                continue  # a failure would make the client write it again; its record is short
             more = REPLY_ITEM_BYTES + (0 if record is None else len(record))
             if size + more > reply_bytes_max and index > 0:  # the first record always fits
                 text = "the reply is full: ask again for this key, and for fewer keys at once"

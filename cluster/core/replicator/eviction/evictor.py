@@ -179,6 +179,7 @@ class Evictor:
         """The reachable peers and `Routes.recovering_changes` at the last look at the ring."""
         self._own: list[int] = []
         self._others: list[int] = []
+        """The partitions that this node decides for, and the others that it holds."""
 
     def _follow_limit(self) -> None:
         """Derive the levels of eviction from the limit, which follows a resized container."""
@@ -255,24 +256,25 @@ class Evictor:
             memory_limit.begins_max // WANTED_SHARE,
         )
         self._expire_kept_room(wall_ms)
-        dropped = self.forgotten
-        if self.free_markers():
-            if not found and self.forgotten == dropped:
+        forgotten_before = self.forgotten
+        if self.free_markers():  # dropping markers will make room, so no value goes
+            if not found and self.forgotten == forgotten_before:
                 self._rest_until_ms = wall_ms + PAUSE_MS
             memory_limit.can_make_room = True
             return found
         held = memory_limit.held_bytes
-        taken = held + self._registers.to_keep_free
-        wanted_max = memory_limit.begins_max
-        if memory_limit.wanted and held + wanted <= wanted_max:
-            wanted_max = self._start_at  # only writes of registers still wait: they begin below it
-        if wanted and held + wanted > wanted_max:
-            has_own = self._share_left() >= WAITING_SHARE
-            partitions = self._own if has_own else self._all_partitions()
-            evicted, _ = self._evict(partitions, held + wanted - wanted_max)
+        held_with_reserve = held + self._registers.to_keep_free
+        writes_begin_below = memory_limit.begins_max
+        if memory_limit.wanted and held + wanted <= writes_begin_below:
+            # Only writes of registers still wait, and they have a limit of their own.
+            writes_begin_below = self._start_at
+        if wanted and held + wanted > writes_begin_below:
+            has_enough_own = self._share_left() >= WAITING_SHARE
+            partitions = self._own if has_enough_own else self._all_partitions()
+            evicted, _ = self._evict(partitions, held + wanted - writes_begin_below)
             found += evicted
-        elif taken > self._low:
-            found += self._make_room(taken)
+        elif held_with_reserve > self._low:
+            found += self._make_room(held_with_reserve)
         else:
             self._quota = 0
         if held > memory_limit.bytes_max:
@@ -303,7 +305,7 @@ class Evictor:
             partitions = self._all_partitions() if has_waited_in_vain else self._own
             found, freed = self._evict(partitions, self._quota)
             self._quota = max(self._quota - freed, 0) if found else 0
-        if not found and self._is_left_to_it(held):
+        if not found and self._stays_far_above_limit(held):
             found, _ = self._evict(self._others, held - self._high)
         return found
 
@@ -371,7 +373,10 @@ class Evictor:
         return own / (own + others) / self._fair_share if own else 0.0
 
     def _is_its_turn(self) -> bool:
-        """Whether this node has its share of the values, or others have had time to begin."""
+        """Whether this node has its share of the values, or others have had time to begin.
+
+        The first call without that share starts this time.
+        """
         wall_ms = self._time.wall_ms
         if not self._own:
             return False
@@ -382,7 +387,7 @@ class Evictor:
             self._waits_since_ms = wall_ms
         return wall_ms - self._waits_since_ms >= PATIENCE_MS
 
-    def _is_left_to_it(self, held: int) -> bool:
+    def _stays_far_above_limit(self, held: int) -> bool:
         """Whether the memory use has been above `HIGH_PERMILLE` for `PATIENCE_MS`.
 
         Then the other owners make no room, and this node evicts records in their partitions.

@@ -128,23 +128,24 @@ class RegisterEvictions:
     def sample_registers(self) -> None:
         """Estimate the share of registers, once in `SAMPLE_MS`."""
         wall_ms = self._time.wall_ms
-        if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:
+        if wall_ms < self._sample_at_ms <= wall_ms + SAMPLE_MS:  # not due, nor the clock set back
             return
         self._sample_at_ms = wall_ms + SAMPLE_MS
         table = self._table
-        live = list[bool]()
+        are_registers = list[bool]()
         looked = 0
         for _ in range(table.partitions):
             records = list(islice(table.partition(self._next_partition).values(), SAMPLED))
             looked += len(records)
             self._next_partition = (self._next_partition + 1) % table.partitions
-            live += [is_ballot(each) for each in records if rec.has_value(each)]
-            if len(live) >= SAMPLED or looked >= LOOKED_MAX:
+            are_registers += [is_ballot(each) for each in records if rec.has_value(each)]
+            if len(are_registers) >= SAMPLED or looked >= LOOKED_MAX:
                 break
-        self._share = sum(live) / max(len(live), 1)
+        self._share = sum(are_registers) / max(len(are_registers), 1)
 
     def may_evict(self, partition: int, record: bytes) -> bool:
         """Whether a register of a partition may be evicted, once fewer evictions are under way."""
+        # A small register frees little more than its marker takes, so that needs room.
         if len(record) < 2 * MARKER_BYTES and not self._has_room:
             return False
         routes = self._routes

@@ -145,10 +145,11 @@ class VictimSampler:
             return rank_of(key, record), reading_of(record), record
 
         worst = sorted(found.items(), key=order_of)
-        if len(self._under_way) >= UNDER_WAY_MAX:
+        if len(self._under_way) >= UNDER_WAY_MAX:  # no further register may go for now
             worst = [(key, record) for key, record in worst if record < LOWEST_BALLOT]
             popular_bytes_max = 0
-        del worst[min(most, ceil(len(found) / DRAWN_PER_VICTIM)) :]
+        victims_max = min(most, ceil(len(found) / DRAWN_PER_VICTIM))
+        del worst[victims_max:]
         if popular_bytes_max is None or not worst:
             return worst
         median = self._median_rank(partitions, rank_of)
@@ -225,7 +226,7 @@ class VictimSampler:
             found.update(
                 (key, record)
                 for key, record in self._some_of(partition, may_go)
-                if record < LOWEST_BALLOT
+                if record < LOWEST_BALLOT  # it is no register
                 or (key not in self._under_way and self._may_evict(partition, record))
             )
             if len(found) >= wanted:
@@ -250,7 +251,7 @@ class VictimSampler:
     def _some_of(
         self, partition: int, may_go: Callable[[bytes, bytes], bool]
     ) -> list[tuple[bytes, bytes]]:
-        """Draw records of a partition; it is searched if most of a first draw have to stay."""
+        """Draw records that may go. If few of a sample may, filter the whole partition first."""
         records = self._table.partition(partition)
         keys = self._sample(list(records))
         found = [key for key in keys if may_go(key, records[key])]

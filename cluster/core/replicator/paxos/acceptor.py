@@ -99,6 +99,7 @@ class Acceptor:
         self._table: Final = table
         self._shift: Final = partition_shift(table.partitions)
         self._all: Final = promises
+        """Makes and drops promises; `_promises` is its dict of the open ones, by key."""
         self._promises: Final = promises.open
         self._retired: Final = table.retired_registers
         """The last ballots of registers whose records were purged."""

@@ -62,7 +62,7 @@ _ROOM: Final = 251
 UNKNOWN: Final = b""
 """In place of a stamp: the ancestry cannot tell whether a write was done."""
 
-_NOTHING: Final = bytes(STAMP_BYTES)
+_NO_HORIZON: Final = bytes(STAMP_BYTES)
 
 
 def ancestry_after(stamp: Stamp, ancestry: bytes) -> bytes:
@@ -73,7 +73,7 @@ def ancestry_after(stamp: Stamp, ancestry: bytes) -> bytes:
         ancestry: of that record; empty if it is unknown, or if the record is an ordinary one.
     """
     if not stamp or not is_ballot(stamp):
-        return _NOTHING + stamp
+        return _NO_HORIZON + stamp
     boot = stamp[READING_BYTES:]
     # Usually one coordinator writes the key alone: the only ancestor is a ballot (top bit set) of
     # the same boot, and the new one takes its place.

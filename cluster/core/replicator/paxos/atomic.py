@@ -339,7 +339,7 @@ def _with_end(step: AtomicStep, held: bytes, stamp: Stamp) -> bytes:
 
 
 def _put(step: AtomicStep, held: bytes | None, stamp: Stamp) -> bytes | None:
-    """The record of a step that writes whatever is held.
+    """The record after a set or delete, which overwrites any held record.
 
     Only `ADOPT` changes nothing if the held record is newer, since its write comes late from
     another level.
@@ -374,7 +374,7 @@ def _kind_of(held: bytes | None) -> str:
 
 
 def _meets(held: bytes, condition: bytes) -> bool:
-    """Whether a held value is the expected one, or any is."""
+    """Whether a held value has the stamp or body in a condition; an empty one is always met."""
     if not condition:
         return True
     if condition.startswith(STAMP_FOLLOWS):

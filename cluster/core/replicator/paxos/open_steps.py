@@ -124,4 +124,4 @@ def _written_by(upkeep: PendingRequest) -> Stamp | None:
     """Return the stamp that an upkeep step wrote, as `OnWritten` takes it."""
     if upkeep.outcome == FailureCode.TIMEOUT.name.lower():
         return None
-    return (upkeep.restamped or {}).get(0, b"")
+    return (upkeep.restamped or {}).get(0, b"")  # its only key has the index 0
