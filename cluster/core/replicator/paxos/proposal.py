@@ -350,11 +350,13 @@ class Proposal:
         answers = self.held
         is_given_up = any(told.given_up >= rec.stamp_of(newest) for told in answers.values())
         # The version for which an owner without a record votes.
-        nothing = rec.version(newest) if newest and is_ballot(newest) and is_given_up else NOTHING
+        absent_version = (
+            rec.version(newest) if newest and is_ballot(newest) and is_given_up else NOTHING
+        )
         votes: dict[bytes, dict[NodeId, bytes]] = {}
         for node, told in answers.items():
             if not told.promised:
-                version = rec.version(told.record) if told.record else nothing
+                version = rec.version(told.record) if told.record else absent_version
                 votes.setdefault(version, {})[node] = told.record
         for records_by_voter in votes.values():
             if self._is_enough(records_by_voter):
@@ -435,11 +437,11 @@ class Proposal:
             As `atomic.execute_steps`.
         """
         steps = self.steps = [step for step in self.steps if step.open]
-        known: Results = ()  # of steps that must not be executed a second time
+        earlier_results: Results = ()  # of steps that must not be executed a second time
         if self._has_ordinary_attempts and ancestry is not None:
-            known = _done_before(steps, rec.stamp_of(held), ancestry)
-            before = {step for step, _ in known}
-            steps = [step for step in steps if step not in before]
+            earlier_results = _done_before(steps, rec.stamp_of(held), ancestry)
+            not_to_repeat = {step for step, _ in earlier_results}
+            steps = [step for step in steps if step not in not_to_repeat]
         record, results = execute_steps(steps, held or None, ballot, wall_ms)
         # If the last step only reads and finds the value expired, a seal is written instead. That
         # also holds for a value that an earlier step has just written with an expiry in the past.
@@ -450,7 +452,7 @@ class Proposal:
         if is_read_last and self._must_seal(record or held, wall_ms):
             record = seal(ballot, rec.expiry_of(record or held))
             _show_seal(results, record)
-        return record, [*known, *results] if known else results
+        return record, [*earlier_results, *results] if earlier_results else results
 
     def _must_seal(self, held: bytes, wall_ms: int) -> bool:
         """Whether the steps rely on an expiry that a prolongation under way could still undo."""

@@ -139,7 +139,7 @@ class PaxosRound(Round):
         return not self.answered.has_vote(node)
 
     def message(self, node: NodeId = "") -> RegisterRequest:
-        """The message with the keys that an owner gets."""
+        """The message with the keys that an owner gets; only a mixed round needs `node`."""
         steps = [step for each in self.share(node, self.proposals) for step in each.steps]
         chains = [request.chain for request in dict.fromkeys([step.request for step in steps])]
         keys = self.share(node, self.keys)
@@ -339,7 +339,7 @@ class PaxosRounds(RoundHandler[PaxosRound]):
     def _count(
         self, round_: PaxosRound, answer: QuorumAnswer[None], against: Mapping[int, Stamp]
     ) -> None:
-        """Register that an owner has accepted all records but these."""
+        """Count an owner's answer to an accept; `against` has the blocking ballots by position."""
         round_.was_refused |= bool(against)
         node = answer.node
         for at in round_.current(node):

@@ -89,10 +89,11 @@ class _Partition:
             self.apart.setdefault(other, {}).update(since)
 
     def read(self) -> None:
-        """Process the waiting comparisons."""
+        """Update `equal`, `apart` and `last` from the unread comparisons."""
         for each in self.unread:
             apart = self.apart.setdefault(each.node, {})
             boot, last_ms = self.last.get(each.node, _NEVER_COMPARED)
+            # After a restart of the other owner, every leaf has to be found equal again.
             if boot != each.boot:
                 apart.update(dict.fromkeys(self.equal.keys() - apart.keys(), _LONG_AGO_MS))
                 last_ms = _LONG_AGO_MS
@@ -155,14 +156,14 @@ class RetiredRegisterGc:
         apart: dict[int, set[Leaf]] = {}
         for leaf in differed:
             apart.setdefault(leaf // LEAVES, set()).add(leaf % LEAVES)
-        equal = _Comparison(other, boot, began_ms, ended_ms, ())
+        all_equal = _Comparison(other, boot, began_ms, ended_ms, ())
         known = self._known
         for partition in (
             known.keys() & self._table.retired_registers.partitions & frozenset(partitions)
         ):
             leaves = apart.get(partition)
-            this = attrs.evolve(equal, differed=leaves) if leaves else equal
-            known[partition].unread.append(this)
+            comparison = attrs.evolve(all_equal, differed=leaves) if leaves else all_equal
+            known[partition].unread.append(comparison)
 
     def work(self, partition: int, others: Sequence[NodeId], wall_ms: int) -> int:
         """Remove the retired registers of a partition for which that is safe.

@@ -279,13 +279,15 @@ class TombstoneGc:
         for partition in filter(self._due_ms.__contains__, partitions if is_proof else ()):
             if began_ms < self._due_ms[partition]:
                 continue
-            but = frozenset(differed[partition]) if partition in differed else _NONE
+            unequal_leaves = frozenset(differed[partition]) if partition in differed else _NONE
             if began_ms > self._not_before_ms.get(partition, -1):
-                this = _Comparison(began_ms, wall_ms, but)
+                comparison = _Comparison(began_ms, wall_ms, unequal_leaves)
                 proofs = self._proofs.setdefault(partition, {})
                 proof = proofs.get(node_id)
                 proofs[node_id] = (
-                    _Proof(this, this, but) if proof is None else proof.extended_by(this)
+                    _Proof(comparison, comparison, unequal_leaves)
+                    if proof is None
+                    else proof.extended_by(comparison)
                 )
 
     def work(self, wall_ms: int, limit: int) -> bool:
@@ -315,6 +317,10 @@ class TombstoneGc:
         return bool(self._rest or self._given_up_rest)
 
     def _note(self, overs: Iterable[tuple[int, int]]) -> None:
+        """Schedule purges for new records: pairs of partition and time of the age limit.
+
+        A record that is past its age limit already voids the comparisons of its partition.
+        """
         for partition, over_ms in overs:
             due_ms = self._end_of_batch_ms(partition, over_ms)
             self._due_ms[partition] = min(due_ms, self._due_ms.get(partition, due_ms))
@@ -324,6 +330,7 @@ class TombstoneGc:
                     self.counters.purge_proofs_void += 1
 
     def _end_of_batch_ms(self, partition: int, at_ms: int) -> int:
+        """Round a time up to a multiple of `BATCH_MS` if the partition is busy."""
         return at_ms + -at_ms % BATCH_MS if partition in self._busy else at_ms
 
     def _try(self, partition: int, wall_ms: int, limit: int) -> int:
@@ -346,11 +353,13 @@ class TombstoneGc:
         began_ms = min(each.first.began_ms for each in proofs)
         if began_ms < due_ms:
             return 0
-        but = _NONE.union(*(each.except_leaves for each in proofs))
-        return self._scan(partition, began_ms, but, limit)
+        unequal_leaves = _NONE.union(*(each.except_leaves for each in proofs))
+        return self._scan(partition, began_ms, unequal_leaves, limit)
 
     def _scan(self, partition: int, began_ms: int, but: frozenset[int], limit: int) -> int:
         """Purge the records of a partition that were past their age limit at `began_ms`.
+
+        The leaves in `but` have differed in a comparison, and are left alone.
 
         Returns:
             The work, in records looked at; it stays near `limit`.
@@ -358,24 +367,24 @@ class TombstoneGc:
         if partition in self._busy:
             began_ms -= began_ms % BATCH_MS
         records = self._table.partition(partition)
-        is_agreed = self._early_peers.issuperset(self._others(partition) or ())
-        age_ms = self._least_age_ms if is_agreed else self._ttl_ms
-        latest = (max(0, began_ms - age_ms) << COUNTER_BITS | _COUNTERS).to_bytes(
+        all_purge_early = self._early_peers.issuperset(self._others(partition) or ())
+        age_ms = self._least_age_ms if all_purge_early else self._ttl_ms
+        reading_cutoff = (max(0, began_ms - age_ms) << COUNTER_BITS | _COUNTERS).to_bytes(
             READING_BYTES, "big"
         )
-        expiry = max(0, began_ms - self._offset_ms).to_bytes(EXPIRY_BYTES, "big")
-        self._table.purge_cutoffs.note(partition, latest, expiry, but)
-        most = min(PURGED_MAX, limit // PURGE_COST + 1)
+        expiry_cutoff = max(0, began_ms - self._offset_ms).to_bytes(EXPIRY_BYTES, "big")
+        self._table.purge_cutoffs.note(partition, reading_cutoff, expiry_cutoff, but)
+        purged_max = min(PURGED_MAX, limit // PURGE_COST + 1)
         leaf_of = self._table.digests.leaf_of
-        over: list[tuple[bytes, bytes]] = []
+        purgeable: list[tuple[bytes, bytes]] = []
         kept: list[bytes] = []
         looked = 0
         for key, record in records.items():
             looked += 1
             if record[FLAGS_AT] >= TOMBSTONE:
-                is_over = reading_of(record) <= latest
+                is_over = reading_of(record) <= reading_cutoff
             elif record[FLAGS_AT] >= EXPIRES:
-                is_over = record[HEADER_BYTES:_EXPIRY_END] <= expiry
+                is_over = record[HEADER_BYTES:_EXPIRY_END] <= expiry_cutoff
                 is_over = is_over and self._purgeable_at_ms(record) <= began_ms
             else:
                 continue
@@ -383,19 +392,21 @@ class TombstoneGc:
             if not is_over or is_apart or self._promises.open_promise(key):
                 kept.append(record)
                 continue
-            over.append((key, record))
-            if len(over) == most:
+            purgeable.append((key, record))
+            if len(purgeable) == purged_max:
                 break
         self.counters.purge_records_scanned += looked
-        self._purge(partition, over)
-        if len(over) == most:
+        self._purge(partition, purgeable)
+        if len(purgeable) == purged_max:
             self._rest.append(partition)
         else:
-            kept += self._purge_watermarks(partition, latest, but)
+            kept += self._purge_watermarks(partition, reading_cutoff, but)
             self._on_scanned(partition, kept)
-        return looked + PURGE_COST * len(over)
+        return looked + PURGE_COST * len(purgeable)
 
-    def _purge_watermarks(self, partition: int, latest: bytes, but: frozenset[int]) -> list[bytes]:
+    def _purge_watermarks(
+        self, partition: int, reading_cutoff: bytes, unequal_leaves: frozenset[int]
+    ) -> list[bytes]:
         """Purge the watermarks of a node that no longer evicts, as one tombstone in every leaf.
 
         Returns:
@@ -405,7 +416,7 @@ class TombstoneGc:
         if not isinstance(table, FormerlyEvictingTable):
             return []
         record = table.tombstone_for_watermarks(partition)
-        if record and (but or reading_of(record) > latest):
+        if record and (unequal_leaves or reading_of(record) > reading_cutoff):
             return [record]
         table.watermarks.drop(partition)
         return []
@@ -425,28 +436,30 @@ class TombstoneGc:
         first_ms = min(map(self._purgeable_at_ms, kept))
         self._due_ms[partition] = due_ms = self._end_of_batch_ms(partition, first_ms)
         lasts = ((node, proof.last) for node, proof in proofs.items())
-        rolled = {
-            node: _Proof(at, at, at.except_leaves) for node, at in lasts if at.began_ms >= due_ms
+        next_proofs = {
+            node: _Proof(last, last, last.except_leaves)
+            for node, last in lasts
+            if last.began_ms >= due_ms
         }
-        if rolled:
-            self._proofs[partition] = rolled
+        if next_proofs:
+            self._proofs[partition] = next_proofs
 
-    def _purge(self, partition: int, over: Sequence[tuple[bytes, bytes]]) -> None:
+    def _purge(self, partition: int, purgeable: Sequence[tuple[bytes, bytes]]) -> None:
         """Remove records of a partition; registers that have other owners are retired instead."""
         others = self._others(partition) or []
-        given_up: list[bytes] = []
-        for key, record in over:
+        retired: list[bytes] = []
+        for key, record in purgeable:
             if record[FLAGS_AT] >= TOMBSTONE:
                 self.counters.tombstones_purged += 1
             else:
                 self.counters.gone_purged += 1
             if others and is_ballot(record):
                 self._promises.retire_register(key)
-                given_up.append(key)
+                retired.append(key)
             else:
                 self._table.remove(key)
-        if given_up:
-            self._retired_gc.note_retired(partition, given_up, others, self._wall_ms)
+        if retired:
+            self._retired_gc.note_retired(partition, retired, others, self._wall_ms)
 
     def _others(self, partition: int) -> list[NodeId] | None:
         """Return the other owners of a partition, without the placeholders of void members.

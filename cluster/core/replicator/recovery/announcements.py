@@ -34,8 +34,11 @@ class _ToldPeer:
     boot: BootId
     is_up: bool = True
     heard: int = 0
+    """The highest version that the peer has confirmed; 0: none."""
     told: int = 0
+    """The version that was sent last; 0: none."""
     told_at: float = -AGAIN.max_s
+    """When it was sent. The default is so long ago that the next message is due at once."""
     repeats: int = 0
     """How often the same version was sent again."""
     due_at: float = 0.0
@@ -146,6 +149,10 @@ class Announcements:
         return found
 
     def _message(self, node: NodeId, heard: int) -> WarmBits:
+        """Make the announcement for a peer that has confirmed version `heard`.
+
+        It names the boots that were learned since, and the peer's own boot.
+        """
         boots = [each for each, since in self._since.items() if since > heard or each[0] == node]
         bits, unsynced = bitmap_of(self.bits), bitmap_of(self._unsynced)
         disk = [] if self._disk is None else [self._disk]
@@ -166,6 +173,7 @@ class Announcements:
         return min(map(attrgetter("due_at"), self.behind.values())) if self.behind else None
 
     def _plan(self, peer: _ToldPeer) -> None:
+        """Set when the next message to a peer is due: a new version, or a resend."""
         is_new = peer.told < self._version
         pause_s = self._pace_for(peer) if is_new else AGAIN.pause_s(peer.repeats)
         peer.due_at = peer.told_at + pause_s

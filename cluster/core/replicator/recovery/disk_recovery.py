@@ -139,6 +139,7 @@ class DiskRecovery:
             saved = SavedReplicas(
                 ((ReplicaState(found.boot, is_whole=True), self._voting.replicas.current),)
             )
+        # After a crash, writes since the last save may be missing. 0 would mean "no doubt".
         doubt_ms = saved.doubt_ms or (0 if found.is_closed else max(1, found.saved_ms))
         self.replicas.load(saved, doubt_ms)
         self._ceiling = found.ceiling
@@ -156,11 +157,11 @@ class DiskRecovery:
             # A finished change has brought the replicas to the new owners' disks, if this node
             # was a source. If it has missed the change, it cannot know that.
             was_source = before.is_changing and not (before.loss and self._own in before.removed)
-            is_known = view.table_number == before.table_number or (
+            is_safe_to_drop = view.table_number == before.table_number or (
                 was_source and view.table_number == before.epoch
             )
             is_void = self._own in view.void
-            self.note_dropped(dropped, sets_aside=not is_known and not is_void)
+            self.note_dropped(dropped, sets_aside=not is_safe_to_drop and not is_void)
             if is_void and dropped:
                 self._ledger.note_void()
                 self._may_have_lost = any(self._reports_loss.values())
@@ -194,6 +195,7 @@ class DiskRecovery:
         return DiskReport(doubt_ms, self._ceiling if doubt_ms else 0, absent)
 
     def _is_present(self, node: NodeId) -> bool:
+        """Whether a peer is reachable and not fenced."""
         return self._routes.is_reachable(node) and node not in self._routes.fences
 
     def may_give(self, partitions: Sequence[int]) -> bool:
@@ -301,6 +303,7 @@ class DiskRecovery:
         doubtful = [each for each in present.values() if may_have_forgotten(each)]
         if len(doubtful) + owners - len(present) < quorum(owners):
             return True
+        # A majority is absent or may have forgotten writes: wait until the ceilings have passed.
         ceiling = max((each.disk.ceiling for each in doubtful), default=0)
         ahead_ms = (ceiling >> COUNTER_BITS) - self._time.wall_ms
         return owners == 1 or not 0 <= ahead_ms <= CEILING_WAIT_MS
@@ -316,9 +319,13 @@ class DiskRecovery:
         assert self._routes.view is not None, "partitions are of a ring"
         if not self.replicas.has_waited:
             return None
-        there = {n: each for n, each in present.items() if n == self._own or self._is_present(n)}
-        absent = [node for node in self._routes.view.holders[partition] if node not in there]
-        verdict = decide(there, absent)
+        still_present = {
+            n: each for n, each in present.items() if n == self._own or self._is_present(n)
+        }
+        absent = [
+            node for node in self._routes.view.holders[partition] if node not in still_present
+        ]
+        verdict = decide(still_present, absent)
         if not isinstance(verdict, MustWait):
             return VotingRule.LOSS if verdict.is_lossy else VotingRule.EVERYONE, verdict.supersedes
         for node, boot in verdict.to_fence:
@@ -352,11 +359,11 @@ class DiskRecovery:
         saved = sum(
             bits for each, bits in self._ledger.saved.state.replicas.states if each.voted_in == boot
         )
-        voting = self._unsaved_votes & saved
-        if voting:
-            self._unsaved_votes &= ~voting
-            self._voting.set_votes(voting, votes=True)
-        return bool(voting)
+        new_votes = self._unsaved_votes & saved
+        if new_votes:
+            self._unsaved_votes &= ~new_votes
+            self._voting.set_votes(new_votes, votes=True)
+        return bool(new_votes)
 
     def note_loss(self, partition: int) -> None:
         """Note that a replica has got its vote with a possible loss."""

@@ -51,7 +51,7 @@ class LoadedReplicas:
         self._synced_in = saved.synced_in if self._synced else self._boot
         self.loaded = self._owned.held
         self.doubt_ms = doubt_ms
-        self._forget(0)
+        self._forget(0)  # only removes empty states, and the doubt if no replica is loaded
 
     def saved(self) -> SavedReplicas:
         """Return the states as the journal saves them."""
@@ -141,12 +141,14 @@ class LoadedReplicas:
         self._settle(partitions)
 
     def _set(self, partitions: int, state: ReplicaState) -> None:
+        """Give these replicas a state, in place of their former ones."""
         if partitions:
             states = ((each, bits & ~partitions) for each, bits in self._states.items())
             self._states = {each: bits for each, bits in states if bits}
             self._states[state] = self._states.get(state, 0) | partitions
 
     def _forget(self, partitions: int) -> None:
+        """Remove the states of these replicas, which then no longer count as loaded."""
         states = ((each, bits & ~partitions) for each, bits in self._states.items())
         self._states = {each: bits for each, bits in states if bits}
         self._settle(partitions)
@@ -186,10 +188,10 @@ class LoadedReplicas:
         Only whole replicas that have voted since are spared. Others have taken writes without a
         vote, in boots that no journal names.
         """
-        since = (
+        voted_since = (
             bits for each, bits in self._states.items() if each.is_whole and each.voted_in > fence
         )
-        return self.loaded & ~sum(since)
+        return self.loaded & ~sum(voted_since)
 
     def forget_peer(self, node: NodeId) -> None:
         """Note that a peer has restarted since it was heard."""

@@ -82,6 +82,7 @@ def decide(
     """Decide about one replica; `present` and `absent` together are the owners of its partition."""
     needed = quorum(len(present) + len(absent))
     superseded = superseded_by(present.values())
+    # The present owners that were superseded after their replicas last voted.
     covered = {
         node
         for node, each in present.items()
@@ -95,10 +96,11 @@ def decide(
     reached = {node for node in absent if len(reports[node]) < len(present)}
     boots = {node: max(boot for boot, _ in reports[node]) for node in absent}
     fences = {node: min(fence for _, fence in reports[node]) for node in absent}
+    # The absent owners that may have acknowledged writes which still count.
     voters = [node for node in absent if node in reached or superseded.get(node, 0) <= boots[node]]
     forgetful = sum(may_have_forgotten(each) for n, each in present.items() if n not in covered)
     if len(voters) + forgetful < needed:
-        return MayVote()
+        return MayVote()  # every majority includes a present owner that remembers its writes
     if reached:
         return MustWait()  # the writes of a node that is known to run are not given up
     if sum(not each.votes for each in present.values()) < needed:

@@ -120,10 +120,10 @@ class Recovery:
         dropped = self._voting.enter_ring(
             view, self._coordinator.settings.boot, founding, confirmed=confirmed
         )
-        astray = self._follow_founding(founding, dropped)
+        stray_records = self._follow_founding(founding, dropped)
         if self.disk is not None:
             self.disk.enter_ring(view, before, dropped)
-            if astray:
+            if stray_records:
                 self.disk.note_dropped(dropped, sets_aside=True)
         self._drop(dropped)
         if before is None or view.epoch != before.epoch:
@@ -135,7 +135,7 @@ class Recovery:
         self.compare_sizes()
         self._discard_trimmed()
         self._publish_replicas()
-        self.stray_writes.set_aside(astray)
+        self.stray_writes.set_aside(stray_records)
 
     def _follow_founding(
         self, founding: Mapping[NodeId, BootId], dropped: Sequence[int]

@@ -100,8 +100,8 @@ class TransferSource:
         partitions = message.partitions
         if not same_ring:
             return self.refuse(message, FailureCode.NOT_OWNER)
-        own = all(map(self._voting.is_own, partitions))
-        if not own or not 0 < len(partitions) <= PARTITIONS_MAX:
+        owns_all = all(map(self._voting.is_own, partitions))
+        if not owns_all or not 0 < len(partitions) <= PARTITIONS_MAX:
             return self.refuse(message, FailureCode.INVALID)
         if message.roots and len(message.roots) != len(partitions):
             return self.refuse(message, FailureCode.INVALID)
@@ -135,9 +135,11 @@ class TransferSource:
         return table.watermarks.of_partition(partition) if isinstance(table, EvictingTable) else b""
 
     def _mark(self, partition: int, after: bytes) -> int:
+        """Return the mark of a page: the bookmark of its last key, then a bit for watermarks."""
         return 2 * self._table.bookmark(after) + bool(self._watermarks_of(partition))
 
     def _may_continue(self, message: TransferRead) -> bool:
+        """Whether a partition can continue after the last page, whose `_mark` is in `removals`."""
         bookmark, had_watermarks = divmod(message.removals, 2)
         if not had_watermarks and self._watermarks_of(message.partitions[0]):
             return False
@@ -158,13 +160,13 @@ class TransferSource:
             if root and not after and looked > ROOTS_LOOKED_MAX:
                 return done, b""
             readings = self._watermarks_of(partition)
-            begun = promised.get(partition, ()) if not after else ()
-            given_up = table.retired_registers.in_partition(partition)
-            size = len(readings) + sum(len(key) + ITEM_BYTES for key, _ in (*begun, *given_up))
+            promises = promised.get(partition, ()) if not after else ()
+            retired = table.retired_registers.in_partition(partition)
+            size = len(readings) + sum(len(key) + ITEM_BYTES for key, _ in (*promises, *retired))
             if done and size > page.left:
                 return done, b""
             page.left -= size
-            page.promise(partition, begun)
+            page.promise(partition, promises)
             is_same = False
             # Watermarks go with all keys: the receiver may have got others since its digest.
             if root and not after and not readings:
@@ -173,13 +175,13 @@ class TransferSource:
                 self.same += is_same
             if not is_same:
                 sums = message.sums[done] if done < len(message.sums) and not readings else b""
-                behind, after = _behind(table.partition(partition), after)
-                complete, after = page.fill(_different(table, partition, sums, behind), after)
+                remaining, after = _behind(table.partition(partition), after)
+                complete, after = page.fill(_different(table, partition, sums, remaining), after)
                 if not complete:
                     return done, after
             if readings:
                 page.watermarks.append((partition, is_same, readings))
-            page.given_up += given_up
+            page.given_up += retired
         return len(message.partitions), b""
 
     def withhold(self, message: TransferRead, count: int) -> TransferReply:

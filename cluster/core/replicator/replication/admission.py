@@ -130,13 +130,13 @@ def with_room(
     case: if the local replica refuses them, the other owners take them.
     """
     keys = [request.keys[at] for at in indices]
-    some = [records[at] or b"" for at in indices]
+    their_records = [records[at] or b"" for at in indices]
     prefix = reserved_prefix(keys[0])
     if prefix == PREFIX:
         return indices
     if memory_limit.evicts or prefix:
-        return indices if memory_limit.has_room_for(keys, some, Origin.CLIENT) else ()
-    return [indices[position] for position in memory_limit.admit(keys, some)]
+        return indices if memory_limit.has_room_for(keys, their_records, Origin.CLIENT) else ()
+    return [indices[position] for position in memory_limit.admit(keys, their_records)]
 
 
 def fail_as_unavailable(request: PendingRequest, indices: Sequence[int], route: Route) -> None:

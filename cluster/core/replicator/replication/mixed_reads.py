@@ -65,9 +65,9 @@ class MixedReadRound(RequestRound):
         versions = [
             version(replica) if (replica := self.replicas[at]) else NO_VERSION for at in positions
         ]
-        after = self.read.covered.get(node, 0)
+        answered_count = self.read.covered.get(node, 0)
         return ReplicaRead(
-            self.round_id, self.deadline, keys, versions, self.chains(positions), after,
+            self.round_id, self.deadline, keys, versions, self.chains(positions), answered_count,
             stamps_only=self.stamps_only,
         )  # fmt: skip
 

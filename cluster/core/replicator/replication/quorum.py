@@ -140,7 +140,7 @@ class Round(ABC):
 
     @abstractmethod
     def message(self, node: NodeId = "") -> "NodeRequest":
-        """The message for an owner. Unless the round is mixed, all owners get the same first."""
+        """The message for an owner. Without `node`: the first one for all, unless it is mixed."""
 
     def question(self, node: NodeId, now: float) -> "NodeRequest":  # noqa: ARG002 - for reads
         """The message for an owner that is asked now."""
@@ -378,7 +378,7 @@ class WriteRound(RequestRound):
         return node not in self.answers if self.done else not self.answers.has_vote(node)
 
     def message(self, node: NodeId = "") -> ReplicaWrite:
-        """The message with the records that an owner gets."""
+        """The message with the records that an owner gets; only a mixed round needs `node`."""
         keys, records = self.share(node, self.keys), self.share(node, self.records)
         chains = self.chains(None if self.shares is None else self.shares.positions[node])
         return ReplicaWrite(
@@ -486,7 +486,7 @@ class ReadRound(RequestRound):
     def answer_own(
         self, node: NodeId, boot: BootId, non_voting: int, promised: Collection[int]
     ) -> None:
-        """Count `copies` as the answer of this node."""
+        """Count `replicas` as the answer of this node."""
         self.answers.add(
             QuorumAnswer(
                 node, boot, non_voting, _Replicas(len(self.keys), differing={}, promised=promised)

@@ -398,7 +398,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._routes.to(round_.owners),
             reachable=len(able),
             recovering=tuple(node for node in round_.refused if not round_.may_answer(node)),
-            joints=(round_.joint,) * (1 + len(Level)),
+            joints=(round_.joint,) * (1 + len(Level)),  # indexed by level, which begins at 1
         )
 
         def fail(_: ReadRound, part: RequestPart) -> None:

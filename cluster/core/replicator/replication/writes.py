@@ -201,7 +201,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         replicas = self._replicas.table.peek_many([request.keys[at] for at in indices])
         held = list(filter(None, replicas))
         unsent = {index: request.unsent[index] for index in indices}
-        # No stamp of this clock is sure to be above the replicas.
+        # If a replica is too far ahead for the clock to follow, the stamp can only be a guess.
         if held and self._is_skewed(held):
             kind = WriteKind.GUESS
             records = self._stamped(request, unsent, stamp)
@@ -223,9 +223,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         pack: Callable[[int, BootId], Stamp],
     ) -> dict[int, bytes]:
         """Give records of a request, by index, a stamp above all that this node has seen."""
-        above = pack(self._clock.tick(self._time.wall_ms), self._settings.boot)
-        request.restamp(list(records), above)
-        return {index: above + record[STAMP_BYTES:] for index, record in records.items()}
+        new_stamp = pack(self._clock.tick(self._time.wall_ms), self._settings.boot)
+        request.restamp(list(records), new_stamp)
+        return {index: new_stamp + record[STAMP_BYTES:] for index, record in records.items()}
 
     def submit_some(
         self,
@@ -278,10 +278,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         assert memory_limit is not None, "without a limit all keys fit"
         fitting = with_room(memory_limit, request, indices, records)
         if len(fitting) < len(indices):
-            left = {index: records[index] or b"" for index in sorted({*indices} - {*fitting})}
-            size = sum(map(len, left.values()))
+            without_room = {
+                index: records[index] or b"" for index in sorted({*indices} - {*fitting})
+            }
+            size = sum(map(len, without_room.values()))
             # Owners that have room also tell their stamps, so the write can be final.
-            self._room.seek(request, route, list(left), size, Restamp(request, left))
+            self._room.seek(
+                request, route, list(without_room), size, Restamp(request, without_room)
+            )
         return fitting
 
     def push(self, push: PushRecords) -> int:

@@ -131,6 +131,6 @@ class PaxosReplica:
         """Whether a proposer with this version has the record that is held or was retired here."""
         if held:
             return version == rec.version(held)
-        return not version or rec.stamp_of(version) == self._replicas.table.retired_registers.of(
-            key
-        )
+        if not version:
+            return True  # neither node has a record
+        return rec.stamp_of(version) == self._replicas.table.retired_registers.of(key)

@@ -145,7 +145,7 @@ class Replica:
         Args:
             message: what the coordinator sent.
             same_ring: whether the sender's frame named the ring that this node has.
-            sender: the node that sent it.
+            sender: the node that sent it; only hints need it.
 
         Returns:
             The reply, or None if there is none. Either the deadline has passed, so that the

@@ -58,17 +58,19 @@ class PromiseCleaner:
         if self._time.now < self.look_at:
             return
         promises = self._replicas.promises
-        latest = ballot(max(0, self._time.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, NO_BOOT)
-        found = (key for key, promised in promises.open.items() if promised < latest)
-        old = list(islice(found, AT_ONCE + 1))
-        promises.drop_overtaken(old[:AT_ONCE])
-        for key in old[:AT_ONCE]:
+        abandoned_below = ballot(
+            max(0, self._time.wall_ms - MESSAGE_LIFETIME_MS) << COUNTER_BITS, NO_BOOT
+        )
+        found = (key for key, promised in promises.open.items() if promised < abandoned_below)
+        abandoned = list(islice(found, AT_ONCE + 1))
+        promises.drop_overtaken(abandoned[:AT_ONCE])
+        for key in abandoned[:AT_ONCE]:
             if key not in promises.open:
                 continue
             if self._has_its_turn(key) and self._upkeep.clear_promise(key):
                 self._counters.register_promises_settled += 1
             promises.recover(key, promises.open[key])  # moves it to the end, behind the others
-        self.look_at = self._time.now + (PAUSE_S if len(old) > AT_ONCE else LOOK_S)
+        self.look_at = self._time.now + (PAUSE_S if len(abandoned) > AT_ONCE else LOOK_S)
 
     def _has_its_turn(self, key: bytes) -> bool:
         """Whether the owners with lower ids have had their time to clear a promise."""
