@@ -1,6 +1,6 @@
 """Turns a requested ring change into its target: the members after the change.
 
-A wish names nodes. The members follow from the wish, the ring, and the reports about the nodes.
+A request names nodes. The members follow from it, the ring, and the reports about the nodes.
 Whether the change may begin is decided afterwards, see `plan`.
 """
 
@@ -163,6 +163,7 @@ def _joiner(node: NodeId, members: Collection[NodeId], reports: Reports) -> Ring
 
 
 def _weighed(member: RingMember, weight: float | None, reports: Reports) -> RingMember:
+    """Give a member a new weight; with None, the weight and zone that it is configured with."""
     if weight is not None:
         return attrs.evolve(member, weight=weight)
     report = reports.get(member.id)

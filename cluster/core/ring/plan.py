@@ -131,10 +131,10 @@ def change_text(ring: RingSpec) -> str:
 def ring_spec_of(
     ring: RingSpec, request: ChangeRequest, reports: Reports
 ) -> tuple[RingSpec, RingTarget]:
-    """The ring that this wish would begin, and its target. `RingView` computes its tables.
+    """The ring that this request would begin, and its target. `RingView` computes its tables.
 
     Raises:
-        ChangeRefusedError: the wish makes no sense; `NotNowError` if it is only too early.
+        ChangeRefusedError: the request makes no sense; `NotNowError` if it is only too early.
     """
     check_ready(ring)
     try:
@@ -253,7 +253,7 @@ def _has_to_pull(changing: RingView, node: NodeId) -> bool:
 
 
 def _giving_up(away: Collection[NodeId], joining: Collection[NodeId]) -> str:
-    """Name the command that gives up all members that are away, since no change can leave one."""
+    """Name the command that gives up all absent members, since no change can keep one of them."""
     removing = f"hypercache plan remove {' '.join(sorted(away))} --commit"
     if len(away) > 1:
         return f"if {listed(away)} are lost for good, remove them first: {removing}"
@@ -265,6 +265,7 @@ def _giving_up(away: Collection[NodeId], joining: Collection[NodeId]) -> str:
 
 
 def _silence(member: RingMember, reports: Reports) -> str:
+    """Why a member is unreachable; empty if it is reachable."""
     report = reports.get(member.id)
     return "it is not known here" if report is None else report.silent
 

@@ -141,7 +141,7 @@ class RingView(RingSpec):
             yield
         if spec.is_changing:
             yield from _joining(*tables)
-        return cls.of(spec)
+        return cls.of(spec)  # quick, since the steps above have cached their results
 
     @property
     def spec(self) -> RingSpec:
@@ -174,26 +174,26 @@ def _joining(table: Table, target: Table) -> Steps[_Joined]:
     for known, known_target, made in _JOINED:
         if known is table and known_target is target:
             return made
-    numbers: dict[tuple[int, int], int] = {}
+    group_numbers: dict[tuple[int, int], int] = {}
     owner_sets: list[OwnerSets] = []
-    joining: list[tuple[NodeId, ...]] = []
-    shared: dict[tuple[NodeId, ...], tuple[NodeId, ...]] = {}
+    added_owners: list[tuple[NodeId, ...]] = []
+    shared_rows: dict[tuple[NodeId, ...], tuple[NodeId, ...]] = {}
     rows: list[tuple[NodeId, ...]] = []
     groups: list[int] = []
     for row, pair in zip(table.rows, zip(table.groups, target.groups, strict=True), strict=True):
         if not len(rows) % _PARTITIONS_PER_STEP:
             yield
-        number = numbers.get(pair)
+        number = group_numbers.get(pair)
         if number is None:
-            number = numbers[pair] = len(numbers)
+            number = group_numbers[pair] = len(group_numbers)
             group, target_group = pair
             owners = table.group_sets[group]
             next_owners = target.group_sets[target_group]
             owner_sets.append((owners, next_owners))
-            joining.append(tuple([owner for owner in next_owners if owner not in owners]))
-        if joining[number]:
-            joined = row + joining[number]
-            rows.append(shared.setdefault(joined, joined))
+            added_owners.append(tuple([owner for owner in next_owners if owner not in owners]))
+        if added_owners[number]:
+            joined = row + added_owners[number]
+            rows.append(shared_rows.setdefault(joined, joined))
         else:
             rows.append(row)
         groups.append(number)

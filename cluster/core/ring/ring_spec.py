@@ -143,12 +143,13 @@ class RingMember:
     def as_wire(self) -> MemberWire:
         """Describe the member by a tuple of strings and numbers."""
         address = UNKNOWN_ADDRESS if self.is_void else self.address
-        row = (self.owner_id, address, self.weight, self.zone, self.placement_id, self.address)
+        required = (self.owner_id, address, self.weight, self.zone)
+        row = (*required, self.placement_id, self.address)
         if self.pause_from_ms:
             return (*row, self.pause_from_ms)
         if self.is_void:
             return row
-        return row[:4] if self.placement_id == self.id else row[:5]
+        return required if self.placement_id == self.id else (*required, self.placement_id)
 
     @classmethod
     def from_wire(cls, wire: Any) -> "RingMember":
@@ -156,6 +157,7 @@ class RingMember:
         name, address, weight, zone, *more = _fields(
             wire, required=4, known=7, subject="a ring member"
         )
+        # The optional fields are the placement id, the real address and `pause_from_ms`.
         pause_from_ms = more[2] if more[2:] else 0
         is_placeholder = type(name) is str and name.startswith(VOID_PREFIX)
         if not (is_placeholder and address == UNKNOWN_ADDRESS and more):

@@ -56,6 +56,7 @@ class ChangeDriver:
         self._due_since = inf
         """Since when the change could be ended."""
         self._told: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        """By target member: the boot of its last report, and the partitions that it lacked."""
         self._saving_since: Final[dict[NodeId, float]] = {}
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
@@ -102,6 +103,7 @@ class ChangeDriver:
         return {each.id: 0 if each.is_void else self._left(each.id) for each in target}
 
     def _left(self, node: NodeId) -> int:
+        """The partitions that a node still has to pull in its current boot, or `NOT_REPORTED`."""
         boot, unsynced = self._told.get(node, (0, NOT_REPORTED))
         known = self._peers.get(node)
         return NOT_REPORTED if known is not None and boot < known.boot else unsynced
@@ -141,6 +143,7 @@ class ChangeDriver:
         return self._deputy(ring) if self._is_gone(self.proposer, now) else self.proposer
 
     def _deputy(self, ring: RingSpec) -> NodeId:
+        """The reachable member with the lowest id, apart from removed ones; empty if none."""
         # A member that is or becomes void may run, and be the only one that misses the driver.
         holders = (each.id for each in ring.members if each.owner_id not in ring.removed)
         return min(filter(self._is_there, holders), default="")
@@ -157,8 +160,9 @@ class ChangeDriver:
         return ending if driver == self._own or now - self._due_since >= AWAY_S else None
 
     def _ending(self, ring: RingSpec, now: float) -> RingSpec | None:
+        """The ring that cancels or finishes the change; None while the change has to go on."""
         watched = {each.id for each in ring.target if not each.is_void}
-        if len(watched) == len(ring.target):
+        if len(watched) == len(ring.target):  # no target member is void: watch only joining nodes
             watched.difference_update(each.id for each in ring.members)
         elif any(now - since >= STUCK_DISK_S for since in self._saving_since.values()):
             return cancel(ring)

@@ -158,6 +158,7 @@ class RingConsensus:
         """
         self.has_journal: Final = saved is not None
         self._found: Final = _read_row(saved) if saved else None
+        """The vote that was on the disk at the start, with its ring; None if there was none."""
         self._saved = Vote()
         """The vote that is on the disk, or was read from other members."""
         self.own: Final = own
@@ -311,14 +312,16 @@ class RingConsensus:
             if self.votes:
                 self.vote = self.vote.promise(ballot)
             vote = self._reported
-            knows = self.votes or (self._found is not None and self.own in self._members())
+            knows_own_votes = self.votes or (
+                self._found is not None and self.own in self._members()
+            )
             accepted = [] if vote.ring is None else list(vote.ring.as_wire())
             return RingPromise(
                 ring.epoch,
                 ring.digest,
                 asker=boot,
                 boot=self.boot,
-                votes=knows,
+                votes=knows_own_votes,
                 promised=vote.promised,
                 ballot=vote.ballot,
                 ring=accepted,
@@ -334,6 +337,7 @@ class RingConsensus:
         return RingAccepted(ring.epoch, ring.digest, self.boot, ballot, against, boots)
 
     def _next_ring(self, wire: list[object]) -> RingSpec:
+        """Decode a proposed ring; raises `InvalidRingError` unless it follows the current one."""
         ring = RingSpec.from_wire(wire)
         assert self.ring is not None, "a question is about a ring"
         if (ring.epoch, ring.lineage) != (self.ring.epoch + 1, self.ring.lineage):
@@ -351,13 +355,13 @@ class RingConsensus:
         self._go_on()
 
     def abandon(self) -> None:
-        """Stop proposing; a ring that some members have accepted may still be decided."""
+        """Stop proposing, if this node is confirmed. An accepted ring may still be decided."""
         if self.confirmed:
             self.proposal = None
 
     @property
     def is_preempted(self) -> bool:
-        """Whether another node uses a higher ballot: then wait a little, and propose `retry`."""
+        """Whether another node uses a higher ballot: then wait a little, and call `retry`."""
         return self.proposal is not None and self.highest > self.proposal.ballot
 
     def retry(self) -> None:
@@ -388,24 +392,24 @@ class RingConsensus:
         ring, proposal = self.ring, self.proposal
         if ring is None or self.question is None:
             return []
-        asked: Question
+        question: Question
         if proposal is None:
-            asked = RingPrepare(ring.epoch, ring.digest, NO_BALLOT)
+            question = RingPrepare(ring.epoch, ring.digest, NO_BALLOT)
             told, members = self.reported_votes, frozenset(self._members())
-            left = [  # a member that had no vote may have read it by now
+            unanswered = [  # a member that had no vote may have read it by now
                 node
                 for node in self._everyone()
                 if node not in told or (node in members and not told[node].votes)
             ]
         elif proposal.ring is None:
-            asked = RingPrepare(ring.epoch, ring.digest, proposal.ballot)
+            question = RingPrepare(ring.epoch, ring.digest, proposal.ballot)
             promised = self._promises(proposal)
-            left = [node for node in self._members() if node not in promised]
+            unanswered = [node for node in self._members() if node not in promised]
         else:
             wire = list(proposal.ring.as_wire())
-            asked = RingAccept(ring.epoch, ring.digest, proposal.ballot, wire)
-            left = [node for node in self._members() if node not in proposal.accepted]
-        return [(node, asked) for node in left if node != self.own]
+            question = RingAccept(ring.epoch, ring.digest, proposal.ballot, wire)
+            unanswered = [node for node in self._members() if node not in proposal.accepted]
+        return [(node, question) for node in unanswered if node != self.own]
 
     def on_answer(self, sender: NodeId, answer: Answer) -> None:
         """Handle an answer.
@@ -442,6 +446,7 @@ class RingConsensus:
     # ------------------------------------------------------------------ going on
 
     def _go_on(self) -> None:
+        """Advance as far as the answers allow: restore the own vote, then promise and accept."""
         if not self.has_read:
             self._read()
         proposal = self.proposal

@@ -242,8 +242,8 @@ class RingTracker:
 
         A ring of another epoch may come from the same bootstrap: that is seen when it is received.
         """
-        is_apart = epoch == self.epoch or digest in self._others
-        if self.view is not None and epoch != NO_EPOCH and digest != self.digest and is_apart:
+        may_conflict = epoch == self.epoch or digest in self._others
+        if self.view is not None and epoch != NO_EPOCH and digest != self.digest and may_conflict:
             if sender in self._apart or len(self._apart) < MEMBERS_MAX:
                 self._apart[sender] = digest
             return RingOutput(
@@ -292,6 +292,7 @@ class RingTracker:
     def _adopt_if_later(
         self, sender: NodeId, ring: RingSpec, founded: dict[NodeId, BootId]
     ) -> RingOutput:
+        """Adopt a first or later ring; `founded` has the boots of its founders, if known."""
         if self.view is None:
             if not self._is_near(sender, ring):
                 return RingOutput()
@@ -337,8 +338,8 @@ class RingTracker:
         """
         view = self.view
         assert view is not None, "there is one to keep"
-        is_beside = ring.epoch == view.epoch and ring.digest != view.digest
-        if is_beside or ring.lineage != view.lineage:
+        is_rival_of_same_epoch = ring.epoch == view.epoch and ring.digest != view.digest
+        if is_rival_of_same_epoch or ring.lineage != view.lineage:
             if len(self._others) >= OTHERS_MAX:
                 del self._others[next(iter(self._others))]
             self._others[ring.digest] = ring

@@ -234,7 +234,10 @@ class AbsenceWatch:
                 peer.pressed = seen
 
     def _presses(self, usual_bytes: int, marker_bytes: int) -> bool:
-        """Whether the markers have grown so much that purging has to go on."""
+        """Whether the markers have grown so much that purging has to go on.
+
+        That is by more than half their limit, or by anything once they take the room of values.
+        """
         takes_room = self._has_memory_limit and marker_bytes > self._marker_bytes_max
         return marker_bytes - usual_bytes > (0 if takes_room else self._marker_bytes_max / 2)
 

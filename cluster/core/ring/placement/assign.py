@@ -8,7 +8,7 @@ there are enough of them.
 2. `bounded_load` on replicas: every member holds its fair share (`fair_shares`) within epsilon.
 3. `bounded_load` on primaries: the order within the lists gives every member its share of them.
 
-The table depends on ids, seats, weights and zones alone. The order in which members are given,
+The table depends on ids, placement ids, weights and zones alone. The order of the members,
 their liveness and earlier tables do not matter, so every node that knows the members knows the
 owners. This module does not decide who the members are (`ring`).
 """
@@ -161,27 +161,28 @@ def moves(old: Table, new: Table) -> list[Move]:
 def _placing(
     members: tuple[Member, ...], partitions: int, replication_factor: int, epsilon: float
 ) -> Steps[Table]:
+    """Compute a table by the module's three steps. Members and zones are indices meanwhile."""
     check_place(members, partitions, replication_factor, epsilon)
     replicas = min(replication_factor, len(members))
-    names = sorted({member.zone for member in members})
-    zones = [names.index(member.zone) for member in members]
-    limit = zone_limit(zones, replicas)
-    fair = fair_shares([member.weight for member in members], zones, replicas, limit)
+    zone_names = sorted({member.zone for member in members})
+    zones = [zone_names.index(member.zone) for member in members]
+    per_zone_max = zone_limit(zones, replicas)
+    fair = fair_shares([member.weight for member in members], zones, replicas, per_zone_max)
 
     costs = CheapPairCosts(members, partitions)
     yield from costs.extend()
-    held = yield from _chosen(costs, zones, replicas, limit)
+    held = yield from _chosen(costs, zones, replicas, per_zone_max)
 
     def may_shift(partition: int, giver: int, taker: int) -> bool:
         zone = zones[taker]
         if zone == zones[giver]:
             return True
-        return sum(zones[owner] == zone for owner in held[partition]) < limit
+        return sum(zones[owner] == zone for owner in held[partition]) < per_zone_max
 
     everyone = [range(len(members))] * partitions
     bounds = [bounds_around(share * partitions, epsilon) for share in fair]
-    reached = yield from Balancer(held, everyone, costs, bounds, may_shift).balance()
-    assert reached, "fair shares are possible, so loads around them are"
+    is_balanced = yield from Balancer(held, everyone, costs, bounds, may_shift).balance()
+    assert is_balanced, "fair shares are possible, so loads around them are"
     rows = []
     for partition, owners in enumerate(held):
         if not partition % _PARTITIONS_PER_STEP:
@@ -216,7 +217,7 @@ def _table(
 ) -> Steps[Table]:
     """Build the table, each primary first. Partitions with the same owners share one tuple."""
     shared: dict[tuple[int, ...], tuple[tuple[NodeId, ...], int]] = {}
-    numbers: dict[tuple[NodeId, ...], int] = {}
+    group_numbers: dict[tuple[NodeId, ...], int] = {}
     rows: list[tuple[NodeId, ...]] = []
     groups: list[int] = []
     for owners, (primary,) in zip(held, primaries, strict=True):
@@ -226,12 +227,12 @@ def _table(
         known = shared.get(row)
         if known is None:
             named = tuple([members[owner].id for owner in row])
-            group = numbers.setdefault(tuple(sorted(named)), len(numbers))
+            group = group_numbers.setdefault(tuple(sorted(named)), len(group_numbers))
             known = shared[row] = named, group
         named, group = known
         rows.append(named)
         groups.append(group)
-    return Table(tuple(rows), tuple(numbers), tuple(groups))
+    return Table(tuple(rows), tuple(group_numbers), tuple(groups))
 
 
 def _primaries(

@@ -119,13 +119,17 @@ class Balancer:
         givers = {*filter(may_give, members)}
         takers = {*filter(may_take, members)}
         held = [tuple(holders) for holders in self.held]
-        above = -inf
+        tried_up_to = -inf
         while givers and takers:
             # Shifts at higher prices are not all known, and usually not needed.
-            known = self.costs.limit - (yield from self._dearest(held))
-            up_to = min(known, _CHEAP_UNITS * self.costs.unit) if above == -inf else known
-            if up_to > above:
-                bins = yield from self._shifts_between(held, givers, takers, above, up_to)
+            known_up_to = self.costs.limit - (yield from self._dearest(held))
+            up_to = (
+                min(known_up_to, _CHEAP_UNITS * self.costs.unit)
+                if tried_up_to == -inf
+                else known_up_to
+            )
+            if up_to > tried_up_to:
+                bins = yield from self._shifts_between(held, givers, takers, tried_up_to, up_to)
                 for shifts in bins:
                     for _, partition, giver, taker in sorted(shifts):
                         is_useful = may_give(giver) and may_take(taker)
@@ -134,10 +138,10 @@ class Balancer:
                     if not (any(map(may_give, givers)) and any(map(may_take, takers))):
                         return
                     yield
-                above = up_to
-            if above == inf:
+                tried_up_to = up_to
+            if tried_up_to == inf:
                 return
-            if above == known:
+            if tried_up_to == known_up_to:
                 yield from self.costs.extend()
 
     def _dearest(self, held: Sequence[tuple[int, ...]]) -> Steps[float]:
@@ -160,7 +164,10 @@ class Balancer:
         above: float,
         up_to: float,
     ) -> Steps[list[list[tuple[float, int, int, int]]]]:
-        """The shifts with a price in this range, in bins of increasing price."""
+        """The shifts with a price in this range, in bins of increasing price.
+
+        A shift is (price, partition, giver, taker). Its price is by how much it raises the cost.
+        """
         bins: list[list[tuple[float, int, int, int]]] = [[] for _ in range(_BINS)]
         start = max(0.0, above)
         scale = _BINS_PER_UNIT / self.costs.unit

@@ -41,7 +41,7 @@ def fair_shares(
         limit: Most replicas in one zone, from `zone_limit`.
 
     Returns:
-        The share of each member, from 0 to 1; their sum is `copies`.
+        The share of each member, from 0 to 1; their sum is `replicas`.
     """
     sizes = _sizes(zones)
     members: list[list[int]] = [[] for _ in sizes]
@@ -88,4 +88,5 @@ def _fill(weights: Sequence[float], amount: float) -> list[float]:
 
 
 def _sizes(zones: Sequence[int]) -> list[int]:
+    """The number of members in each zone."""
     return [zones.count(zone) for zone in range(max(zones) + 1)]

@@ -62,7 +62,7 @@ class CheapPairCosts(PairCosts):
         super().__init__(self._rows, 1.0 / sum(each.weight for each in members))
         self.limit = 0.0
         self._members: Final = members
-        self._candidates = _CANDIDATES / 2
+        self._candidates = _CANDIDATES / 2  # the first `extend` doubles it
         self._columns: Final[dict[int, list[float]]] = {}
 
     def of(self, partition: int, member: int) -> float:
