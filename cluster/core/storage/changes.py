@@ -118,23 +118,23 @@ class KeyChanges(Generic[W]):
             return
         has_missed = self._room <= 0
         self._room = WAITING_MAX
-        told = {partition: _told(changed) for partition, changed in waiting.items()}
-        same: dict[bytes, bytes] = {}
+        packed = {partition: _told(changed) for partition, changed in waiting.items()}
+        messages: dict[bytes, bytes] = {}
         """Messages by set of partitions: clients that follow the same partitions get the same
         bytes."""
         for who, follower in list(self._followers.items()):
             if self._followers.get(who) is not follower:
                 continue
             partitions = follower.partitions
-            if partitions not in same:
-                same[partitions] = b"".join(
-                    told[partition] for partition in told if _has(partitions, partition)
+            if partitions not in messages:
+                messages[partitions] = b"".join(
+                    packed[partition] for partition in packed if _has(partitions, partition)
                 )
             if has_missed:  # a gap in the numbers tells the client that it has missed changes
                 follower.number += 1
-            if same[partitions] or has_missed:
+            if messages[partitions] or has_missed:
                 follower.number += 1
-                yield who, follower.number, same[partitions]
+                yield who, follower.number, messages[partitions]
 
     def _each(self) -> Iterator[bytes]:
         """The sets of partitions that clients follow, each set once."""
@@ -157,4 +157,5 @@ def _union(some: Iterable[bytes]) -> bytes:
 
 
 def _told(changed: dict[int, bytes]) -> bytes:
+    """Pack the changes of a partition: the hash of each key, then its stamp."""
     return b"".join(hashed.to_bytes(HASH_BYTES, "big") + stamp for hashed, stamp in changed.items())

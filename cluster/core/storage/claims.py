@@ -63,7 +63,7 @@ def next_reading(ballot: Stamp) -> int:
 
     A clock that is ahead of its wall clock would take long to get there by itself.
     """
-    return _ms_of(ballot) + 1 << COUNTER_BITS
+    return (_ms_of(ballot) + 1) << COUNTER_BITS
 
 
 def _ms_of(stamp: bytes) -> int:

@@ -218,6 +218,7 @@ def no_lock_stamp(step: bytes) -> Stamp:
 
 
 def _noted(step: bytes, kind: int) -> Stamp:
+    """The stamp one reading before that of a step, with `kind` in the top bits of its boot."""
     reading, boot = _STAMP.unpack_from(step)
     return _STAMP.pack(reading - 1, boot | kind << _KIND_SHIFT)
 

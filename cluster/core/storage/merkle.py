@@ -146,6 +146,7 @@ class Digests:
         self._stale: Final = [False] * len(partitions)
         self.open: Final = (self._sums, self._roots, self._leaf_shift)
         self._marks: list[bool] | None = None
+        """`_stale` while writes only mark their partitions; None while they update the digests."""
         self._recent = 0
         self._rate = 0.0
         self._attention = 0
@@ -238,7 +239,7 @@ class Digests:
         until = self.work + limit
         stale = self._stale
         if True not in stale:
-            partitions = islice(partitions, 1)  # one is enough to see that there is a question
+            partitions = islice(partitions, 1)  # none to rebuild: only note the request, if any
         for partition in partitions:
             self._attention = ATTENTION
             self._marks = None
@@ -312,12 +313,12 @@ class Digests:
         """Compute the digests of a partition from its records."""
         records = self._partitions[partition]
         leaf_shift = self._leaf_shift
-        get = digest_of
+        digest = digest_of
         leaves = [0] * LEAVES
         for hashed, record in zip(map(hash_of, records), records.values(), strict=True):
             # `version` inlined for ordinary records: this runs once for each held record.
-            known = record[:STAMP_BYTES] if record[FLAGS_AT] < EXPIRES else version(record)
-            leaves[hashed >> leaf_shift & _LAST_LEAF] ^= get(known, hashed)
+            its_version = record[:STAMP_BYTES] if record[FLAGS_AT] < EXPIRES else version(record)
+            leaves[hashed >> leaf_shift & _LAST_LEAF] ^= digest(its_version, hashed)
         at = partition * LEAVES
         self._sums[at : at + LEAVES] = memoryview(array("Q", leaves))
         root = 0

@@ -60,6 +60,7 @@ class Overwritten:
         self._horizons: dict[int, Stamp] = {}
         """The horizons of partitions that got their vote or other owners."""
         self._before: dict[int, int] = {}
+        """The marks of the previous period. In both, the value is the last byte of the stamp."""
         self._highest_before: Stamp = _LOWEST
         self._period_ends = 0.0
 
@@ -92,6 +93,7 @@ class Overwritten:
         self._horizons.update(dict.fromkeys(partitions, self._above_all(reading)))
 
     def _above_all(self, reading: int) -> Stamp:
+        """A horizon that covers all marks, and all stamps up to this clock reading."""
         return max(self.highest, stamp(reading + 1, NO_BOOT))
 
     def refused_among(
@@ -144,6 +146,7 @@ class Overwritten:
         return written in stamps
 
     def _knows(self, partition: int, written: Stamp) -> bool:
+        """Whether the marks show for certain if this replica has held a record with this stamp."""
         if has_bit(self.non_voting, partition):
             return False
         return written > max(self.horizon, self._horizons.get(partition, _LOWEST))

@@ -440,6 +440,7 @@ def check_many(
         is_deletes = flags == _DELETED and not longest
         if is_deletes or (flags <= _PLAIN and longest <= value_bytes_max):
             lowest = min(records)
+            # Otherwise a record lacks its stamp, which `check` reports below.
             if lowest > _ZERO_STAMP_END:
                 return lowest, max(records)
     for record in records:

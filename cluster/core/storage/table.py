@@ -419,13 +419,13 @@ class RecordTable:
     ) -> list[tuple[int, Stamp]]:
         """Merges one tombstone into many keys; with values there, twice as fast as `_merge_many`.
 
-        That merges it into all keys that hold no value, or a newer record.
+        Keys that hold no value, or a newer record, are left to `_merge_many`.
         """
         partitions, shift = self._partitions, self._shift
         sums, roots, leaf_shift = self.digests.open
         overwritten, horizon = self.overwritten, self.overwritten.horizon
-        new, others, deleted = version(tombstone), list[int](), list[bytes]()
-        changed = list[int]()
+        new_version, others, deleted = version(tombstone), list[int](), list[bytes]()
+        changed_partitions = list[int]()
         marked = [overwritten.highest]
         freed_bytes = 0
         for index, (key, hashed) in enumerate(zip(keys, map(hash_of, keys), strict=True)):
@@ -437,20 +437,20 @@ class RecordTable:
                 continue
             held_records[key] = tombstone
             deleted.append(key)
-            changed.append(partition)
+            changed_partitions.append(partition)
             freed_bytes += len(held)
-            old = held[:STAMP_BYTES]
+            old_version = held[:STAMP_BYTES]
             if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
-                overwritten.marks[hashed ^ hash(old[:LAST_BYTE])] = old[LAST_BYTE]
-                marked.append(old)
+                overwritten.marks[hashed ^ hash(old_version[:LAST_BYTE])] = old_version[LAST_BYTE]
+                marked.append(old_version)
             if held[FLAGS_AT] & _EXPIRES_OR_DELETED:
                 self._count_out(partition, key, held)
-                old = version(held)
+                old_version = version(held)
             if stale is None:
-                change = digest_of(new, hashed) ^ digest_of(old, hashed)
+                change = digest_of(new_version, hashed) ^ digest_of(old_version, hashed)
                 sums[hashed >> leaf_shift] ^= change
                 roots[partition] ^= change
-        for partition, count in Counter(changed).items():
+        for partition, count in Counter(changed_partitions).items():
             self._spared[partition] += count
             self.digests.note_marker(partition, tombstone)
             if stale is not None:
@@ -724,33 +724,33 @@ class RecordTable:
         """Replace the values of a partition that have expired by markers; returns how many."""
         records = self._partitions[partition]
         earliest = _NEVER
-        over: list[tuple[bytes, bytes]] = []
+        expired: list[tuple[bytes, bytes]] = []
         for key, record in records.items():
             if record[FLAGS_AT] in _EXPIRING_VALUE_FLAGS:
                 expiry = record[HEADER_BYTES:_EXPIRY_END]
                 if expiry <= wall:
                     if not ends_by_its_ballot(record):
-                        over.append((key, record))
+                        expired.append((key, record))
                 elif expiry < earliest:
                     earliest = expiry
-        for key, record in over:
-            records[key] = rest = expiry_marker(record)
-            self._bytes += len(rest) - len(record)
-            self._marker_bytes += _size_of(key, rest)
+        for key, record in expired:
+            records[key] = marker = expiry_marker(record)
+            self._bytes += len(marker) - len(record)
+            self._marker_bytes += _size_of(key, marker)
             if is_ballot(record):
                 self.gone_registers += 1
-                self.gone_register_bytes += _size_of(key, rest)
+                self.gone_register_bytes += _size_of(key, marker)
             if record >= LOWEST_BALLOT and is_held_lock(key, record):
                 self.locks.count(partition, key, record, change=-1)
             else:
                 self._spared[partition] += 1
-        self.reserved -= _reserved_values(dict(over)) if self.reserved else 0
-        self.expiring -= len(over)
-        self.gone += len(over)
+        self.reserved -= _reserved_values(dict(expired)) if self.reserved else 0
+        self.expiring -= len(expired)
+        self.gone += len(expired)
         self._sweep_at[partition] = earliest
         if self.unsaved is not None:
-            self.unsaved.note([key for key, _ in over])
-        return len(over)
+            self.unsaved.note([key for key, _ in expired])
+        return len(expired)
 
 
 def is_held_lock(key: bytes, record: bytes) -> bool:
@@ -767,6 +767,7 @@ def _is_reserved_value(key: bytes, record: bytes) -> bool:
 
 
 def _reserved_values(records: Mapping[bytes, bytes]) -> int:
+    """Count the reserved keys that have a value; quick if no key is reserved."""
     if max(records, default=b"") < PREFIX:
         return 0
     return sum(map(_is_reserved_value, records, records.values()))

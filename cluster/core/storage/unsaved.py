@@ -156,7 +156,7 @@ class Unsaved:
         self._taken_keys, self._taken_partitions = {}, {}
 
     def failed(self) -> None:
-        """Note that they may not be, so that the next flush saves these keys, too."""
+        """Note that this flush may not be on the disk, so the next one saves its keys, too."""
         keys, partitions = self._taken_keys, self._taken_partitions
         self.saved()
         self.note_partitions(partitions)
@@ -169,14 +169,14 @@ class Unsaved:
 def next_portions(portions: Iterator[Portion]) -> tuple[tuple[Portion, ...], bool]:
     """Take the portions for one message. Also returns whether more may follow."""
     taken = []
-    full = 0.0
+    fullness = 0.0
     for each in portions:
         taken.append(each)
         size = sum(map(len, each.keys)) + sum(map(len, each.records))
-        full += max(len(each.keys) / PORTION_KEYS, size / PORTION_BYTES, FULLNESS_MIN)
-        if full >= PORTIONS_AT_ONCE:
+        fullness += max(len(each.keys) / PORTION_KEYS, size / PORTION_BYTES, FULLNESS_MIN)
+        if fullness >= PORTIONS_AT_ONCE:
             break
-    return tuple(taken), full >= PORTIONS_AT_ONCE
+    return tuple(taken), fullness >= PORTIONS_AT_ONCE
 
 
 def _parts(keys: Sequence[bytes]) -> Iterator[Sequence[bytes]]:
@@ -188,19 +188,21 @@ def _filled(parts: Iterable[Sequence[bytes]], table: Saved, first: Portion) -> I
     portion = first
     for keys in filter(None, parts):
         records, retired = table.states_of(keys)
-        held = dict(retired)
+        retired_ballots = dict(retired)
         start = 0
-        for size in _sizes(keys, records):
-            end = start + size
+        for count in _sizes(keys, records):
+            end = start + count
             some = keys[start:end]
             portion.keys.extend(some)
             portion.records.extend(records[start:end])
-            if held:
-                portion.retired.extend((key, held[key]) for key in some if key in held)
+            if retired_ballots:
+                portion.retired.extend(
+                    (key, retired_ballots[key]) for key in some if key in retired_ballots
+                )
             yield portion
             portion = Portion()
             start = end
-    if portion.dropped:
+    if portion.dropped:  # there were no keys, but the drop in `first` has to be saved
         yield portion
 
 

@@ -90,17 +90,19 @@ class EvictingTable(RecordTable):
         held = self.peek_many(keys)
         for at, (key, record, before) in enumerate(zip(keys, records, held, strict=True)):
             if before is None and record[:STAMP_BYTES] <= self.watermarks.highest:
-                mark = self.watermarks.marker_for(key)[:STAMP_BYTES]
-                if record[:STAMP_BYTES] <= mark:
-                    lost[at] = mark
+                winner = self.watermarks.marker_for(key)[:STAMP_BYTES]
+                if record[:STAMP_BYTES] <= winner:
+                    lost[at] = winner
         if not lost:
             return super().apply_many(keys, records)
         rest = [at for at in range(len(keys)) if at not in lost]
         beaten = super().apply_many([keys[at] for at in rest], [records[at] for at in rest])
-        same = [at for at, mark in lost.items() if mark == records[at][:STAMP_BYTES]]
-        for at in same:
+        equal_to_watermark = [
+            at for at, winner in lost.items() if winner == records[at][:STAMP_BYTES]
+        ]
+        for at in equal_to_watermark:
             del lost[at]
-        return sorted([*lost.items(), *((rest[at], mark) for at, mark in beaten)])
+        return sorted([*lost.items(), *((rest[at], winner) for at, winner in beaten)])
 
     def states_of(self, keys: Sequence[bytes]) -> tuple[list[bytes], list[tuple[bytes, bytes]]]:
         """The states of keys for the journal; an evicted key has the marker of its watermark."""

@@ -171,7 +171,11 @@ class MemoryLimit:
         return max(self.taken_bytes + self.wanted - self.wanted_by_registers - self.begins_max, 0)
 
     def has_room_for(self, keys: Sequence[bytes], records: Sequence[bytes], origin: int) -> bool:
-        """Whether these records may be merged into the table: all of them, or none."""
+        """Whether these records may be merged into the table: all of them, or none.
+
+        A refusal is counted. A node that evicts then frees room for the resend of a client's write
+        (`kept_for_resend`), until a write of that size fits.
+        """
         table = self._table
         if keys and keys[0].startswith(PREFIX) and all(key.startswith(PREFIX) for key in keys):
             if origin == Origin.CLIENT and keys[0].startswith(ROOM_PREFIX):
@@ -192,6 +196,7 @@ class MemoryLimit:
         if self.evicts and origin == Origin.CLIENT:
             self.kept_for_resend = max(self.kept_for_resend, min(growth_max, self.begins_max // 2))
         if limit < self.hard_max and table.held_bytes + grows <= self.hard_max:
+            # A client's deletes and seals may use the memory up to `hard_max`.
             ends = (record[FLAGS_AT] & TOMBSTONE or is_seal(record) for record in records)
             return all(ends) or self._refuse()
         return self._refuse()

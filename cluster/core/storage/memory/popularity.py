@@ -1,6 +1,6 @@
 """Counts approximately how often keys are used: a count-min sketch with ageing.
 
-A key has one counter in each of `_ROWS` rows, found by its hash. Its popularity is the smallest of
+A key has one counter in each of two rows, found by its hash. Its popularity is the smallest of
 them, since other keys may share a counter and can only make it larger. Only the smallest counters
 of a key are raised (conservative update). Counters age: all are halved once per `USES_PER_KEY`
 counted uses for each key that fits, so that keys that were popular long ago are forgotten. The
@@ -15,7 +15,7 @@ Policy", ACM Transactions on Storage 13, 2017), with two differences:
 Other owners see other uses of a key. So a key is noted as **risen** whenever its count reaches a
 power of two, and they are told. Ageing lets a key that stays popular rise again and again.
 
-The sketch takes `_ROWS` bytes for each counter of a row, and no memory for each key. It reads no
+The sketch takes two bytes for each counter of a row, and no memory for each key. It reads no
 clock, has no randomness, and decides nothing.
 """
 
@@ -78,6 +78,7 @@ class Popularity:
         self._mask = counters - 1
         self._aged_to = 0
         self._owed = 0
+        """Ageing that is left over, in units of which `USES_PER_KEY` halve one counter."""
         self._pace = 1
         """Counters of a row for each key that fits."""
         self._offset = 0

@@ -168,12 +168,13 @@ class Watermarks:
             The given watermarks, one for each slot.
         """
         theirs: Sequence[int] = struct.unpack(f">{len(readings) // READING_BYTES}Q", readings)
+        # The number of slots depends on the memory limit, so theirs may differ.
         if len(theirs) < self._slots:
-            each = self._slots // len(theirs)
-            theirs = [reading for reading in theirs for _ in range(each)]
+            ratio = self._slots // len(theirs)
+            theirs = [reading for reading in theirs for _ in range(ratio)]
         elif len(theirs) > self._slots:
-            each = len(theirs) // self._slots
-            theirs = [max(theirs[at : at + each]) for at in range(0, len(theirs), each)]
+            ratio = len(theirs) // self._slots
+            theirs = [max(theirs[at : at + ratio]) for at in range(0, len(theirs), ratio)]
         start = partition * self._slots
         own = self._readings[start : start + self._slots]
         self._readings[start : start + self._slots] = array("Q", map(max, own, theirs))
