@@ -89,6 +89,6 @@ class Call:
             next_attempt = next((step for step in tail if step[_KIND] == "attempt"), tail[0])
             since = head[-1][_TIME]
             until = next_attempt[_TIME]
-            wait = (until, "wait", "further attempts", "", 0, until - since)
+            wait = (until, "wait", "further attempts", NO_NODE, NO_CHAIN, until - since)
             steps = sorted([*head, wait, *tail], key=itemgetter(_TIME))
         return steps

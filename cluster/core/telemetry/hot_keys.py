@@ -32,6 +32,8 @@ _FACTOR: Final = 1_103_515_245
 _INCREMENT: Final = 12_345
 _MODULUS: Final = 1 << 31
 """A linear congruential generator: the distances need to vary, not to be secret."""
+_WEAK_BITS: Final = 16
+"""The low bits of its state repeat soon, and are not used."""
 _TIME: Final = 0
 """The position of the time in a noted use."""
 
@@ -67,7 +69,7 @@ class HotKeys:
     def next_wait(self) -> int:
         """Choose the next frame to note: 1 for the next one, 2 for the one after it ..."""
         self._state = (_FACTOR * self._state + _INCREMENT) % _MODULUS
-        return 1 + (self._state >> 16) % (2 * EVERY - 1)
+        return 1 + (self._state >> _WEAK_BITS) % (2 * EVERY - 1)
 
     def note(self, keys: Sequence[bytes], now: float, owners: int, *, is_write: bool) -> None:
         """Note a request of a noted frame.
@@ -78,8 +80,8 @@ class HotKeys:
             owners: how many nodes its client has sent it to.
             is_write: whether it may change its keys.
         """
-        step = -(-len(keys) // SAMPLED_KEYS_MAX) or 1
-        noted = keys[(self._state >> 16) % step :: step]
+        step = -(-len(keys) // SAMPLED_KEYS_MAX) or 1  # rounded up
+        noted = keys[(self._state >> _WEAK_BITS) % step :: step]
         uses = EVERY * len(keys) / (max(1, len(noted)) * max(1, owners))
         self._uses.extend((now, key, uses, is_write, len(keys)) for key in noted)
 

@@ -63,7 +63,7 @@ class LogThrottle:
             if len(self._subjects) >= SUBJECTS_MAX and self._all_matter:
                 del self._subjects[next(iter(self._subjects))]
             elif len(self._subjects) >= SUBJECTS_MAX:
-                subject = ""
+                subject = ""  # the one subject that all further ones share
         state = self._subjects.get(subject)
         if state is None or now - state.occurred_at >= state.period_s:
             suppressed = 0 if state is None else state.suppressed

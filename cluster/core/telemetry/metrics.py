@@ -243,6 +243,8 @@ CounterRow: TypeAlias = tuple[str, ...]
 """A family of counters and one of its series: the part of its name between `hypercache_dist_` and
 `_total`, its help, then each label with its value."""
 
+_LABEL_VALUES: Final = slice(3, None, 2)
+"""The positions of the label values in a `CounterRow`."""
 AnyFamily: TypeAlias = MetricFamily[Counter] | MetricFamily[Gauge] | MetricFamily[Histogram]
 
 
@@ -281,12 +283,12 @@ class Registry:
 
     def counters(self, rows: Mapping[str, CounterRow]) -> dict[str, Counter]:
         """Return one series for each row, under the keys of `rows`."""
-        return {field: self._row(row).labels(*row[3::2]) for field, row in rows.items()}
+        return {field: self._row(row).labels(*row[_LABEL_VALUES]) for field, row in rows.items()}
 
     def follow(self, counts: object, rows: Mapping[str, CounterRow]) -> None:
         """Show the counts in an object's attributes; the keys of `rows` are their names."""
         for field, row in rows.items():
-            self._row(row).follow(partial(getattr, counts, field), *row[3::2])
+            self._row(row).follow(partial(getattr, counts, field), *row[_LABEL_VALUES])
 
     def _row(self, row: CounterRow) -> MetricFamily[Counter]:
         name, help_text, *labels_and_values = row
@@ -306,6 +308,7 @@ class Registry:
         return {family.name: family.snapshot() for family in self.families()}
 
     def _family(self, family: MetricFamily[S]) -> MetricFamily[S]:
+        """Register a family, also under its old name, or return the equal one that is known."""
         known: Any = self._families.get(family.name)
         if known is None:
             _check(family)
@@ -313,8 +316,8 @@ class Registry:
             if (old_name := OLD_NAMES.get(family.name)) is not None:
                 self._families[old_name] = family.under(old_name)
             return family
-        same = (known.help, known.kind, known.label_names)
-        if same != (family.help, family.kind, family.label_names):
+        registered_as = (known.help, known.kind, known.label_names)
+        if registered_as != (family.help, family.kind, family.label_names):
             raise ValueError(f"{family.name} is registered already, and otherwise")
         return known  # type: ignore[no-any-return]  # the kind, just compared, decides the type
 

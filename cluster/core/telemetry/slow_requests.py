@@ -51,7 +51,10 @@ class SlowRequest:
     reason: str = ""
 
     def is_within(self, prefixes: tuple[bytes, ...]) -> bool:
-        """Whether an identity with these prefixes of keys may see it."""
+        """Whether an identity with these prefixes of keys may see it.
+
+        An identity without prefixes sees all. A request without keys counts as of the empty key.
+        """
         return all(key.startswith(prefixes or b"") for key in self.keys or [b""])
 
 

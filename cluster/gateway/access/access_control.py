@@ -102,7 +102,9 @@ class Principal:
         self._wall_ms: Final = wall_ms
         self._identity: Identity = UNRESTRICTED
         self._version = -1
+        """The version of the rules by which `_identity` was found; -1: it has to be looked up."""
         self._until_ms = 0
+        """The wall clock at which it has to be looked up again; 0: only if the rules change."""
 
     @property
     def identity(self) -> Identity:
@@ -444,7 +446,7 @@ def _unsealed(welcome: Welcome) -> Welcome:
     return welcome
 
 
-def _sealed(digest: bytes, talk: Transcript, welcome: Welcome) -> Welcome:
+def _sealed(digest: bytes, transcript: Transcript, welcome: Welcome) -> Welcome:
     if not digest:
         return welcome
-    return attrs.evolve(welcome, seal=seal_of(digest, talk, welcome.node_id, welcome.boot))
+    return attrs.evolve(welcome, seal=seal_of(digest, transcript, welcome.node_id, welcome.boot))
