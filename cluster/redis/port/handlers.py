@@ -207,9 +207,9 @@ async def _client(services: Services, client: RespClient, arguments: Sequence[by
     if what in ("no-evict", "no-touch") and [each.upper() for each in rest] == [b"ON"]:
         ignored = Problem(f"CLIENT {what.upper()} ON has no effect here")
         services.reports.refusals.note(client, [b"client", word], ignored)
-    count, function = _CLIENT.get(what, (0, None))
+    count, function = _CLIENT_SUBCOMMANDS.get(what, (0, None))
     if function is None or len(rest) != count:
-        return wrong_subcommand("client", word, _CLIENT)
+        return wrong_subcommand("client", word, _CLIENT_SUBCOMMANDS)
     return function(client, rest)
 
 
@@ -248,10 +248,12 @@ def _client_kill(services: Services, client: RespClient, arguments: Sequence[byt
     is_address = len(arguments) == 1
     words = [b"addr", *arguments, b"skipme", b"no"] if is_address else arguments
     filters = dict(zip(map(bytes.lower, words[::2]), words[1::2], strict=False))
-    skips = filters.pop(b"skipme", b"yes").lower()
-    if len(words) % 2 or skips not in (b"yes", b"no"):
+    skip_me = filters.pop(b"skipme", b"yes").lower()
+    if len(words) % 2 or skip_me not in (b"yes", b"no"):
         raise CommandError(SYNTAX)
-    clients = [each for each in _seen_by(services, client) if each is not client or skips == b"no"]
+    clients = [
+        each for each in _seen_by(services, client) if each is not client or skip_me == b"no"
+    ]
     for option, value in filters.items():
         clients = _filtered(clients, option, value)
     for each in clients:
@@ -266,6 +268,7 @@ def _client_kill(services: Services, client: RespClient, arguments: Sequence[byt
 async def _client_list(
     services: Services, client: RespClient, arguments: Sequence[bytes]
 ) -> Answer:
+    """CLIENT LIST [TYPE type | ID id [id ...]]."""
     clients = _seen_by(services, client)
     option, *values = [word.lower() for word in arguments] or [b""]
     if option == b"type" and len(values) == 1:
@@ -300,7 +303,9 @@ def _set_info(client: RespClient, arguments: Sequence[bytes]) -> Answer:
     return OK
 
 
-_CLIENT: Final[Mapping[str, tuple[int, Callable[[RespClient, Sequence[bytes]], Answer]]]] = {
+_CLIENT_SUBCOMMANDS: Final[
+    Mapping[str, tuple[int, Callable[[RespClient, Sequence[bytes]], Answer]]]
+] = {
     "id": (0, lambda client, _: client.number),
     "info": (0, lambda client, _: client.described() + b"\n"),
     "getname": (0, lambda client, _: client.name or None),
@@ -426,6 +431,7 @@ async def _script(services: Services, client: RespClient, arguments: Sequence[by
 
 
 async def _flush_scripts(services: Services, client: RespClient, words: Sequence[bytes]) -> Answer:
+    """SCRIPT FLUSH: forget this node's scripts, and the cluster's if the client may write them."""
     if [each.upper() for each in words] not in ([], [b"SYNC"], [b"ASYNC"]):
         raise CommandError("ERR SCRIPT FLUSH only support SYNC|ASYNC option")
     if client.principal is not None and client.principal.may((Scope.WRITE,), (b"",)):

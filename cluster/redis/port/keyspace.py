@@ -120,8 +120,9 @@ class StoredKeys:
     ) -> ScanResult:
         """Return a page of the keys with a prefix that `chosen` selects; they keep the prefix.
 
-        To delete keys or pages, those that few owners list or that are only claimed are wanted,
-        too (not `is_exact`).
+        The page has whole partitions from `start` on, with about `count` keys. With `is_exact`, a
+        key that too few owners list is read, to see whether it exists. Without it, as for deleting,
+        all such keys are included, and so are unreserved keys whose values are being loaded.
         """
         if not 0 <= start < self._partitions:
             return ScanResult([], 0)
@@ -138,7 +139,8 @@ class StoredKeys:
         for page in pages:
             await trio.lowlevel.checkpoint()
             lists, needed = page.up_to((0, after, b"")), page.witnesses
-            if needed <= len(lists) == lists.count(lists[0]):
+            enough_owners_agree = needed <= len(lists) == lists.count(lists[0])
+            if enough_owners_agree:
                 sure += chosen(lists[0])
             else:
                 counts = Counter(chain(*lists)).items()
@@ -230,15 +232,15 @@ class Keyspace(StoredKeys):
         """Add the numbers on which owners agree, and list the keys of all other partitions."""
         agreed = await self._counts.agreed(prefix, is_first_database=not database)
         chosen: Chosen = list if database else of_first_database
-        one_partition = max(agreed.values(), default=LISTED_KEYS_MAX) + 1
-        page_keys = one_partition
+        keys_for_one_partition = max(agreed.values(), default=LISTED_KEYS_MAX) + 1
+        page_keys = keys_for_one_partition
         total = 0
         partition = 0
         while partition < self._partitions:
             if partition in agreed:
                 total += agreed[partition]
                 partition += 1
-                page_keys = one_partition
+                page_keys = keys_for_one_partition
             else:
                 page = await self._page(prefix, chosen, partition, min(page_keys, PAGE_KEYS_MAX))
                 total += len(page.keys)

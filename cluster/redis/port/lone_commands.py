@@ -83,7 +83,7 @@ TICK_S: Final = 1.0
 STILL_S: Final = 2.0
 """If a tick is so late, the node has stalled, and clients may have given up their commands."""
 
-_BOTH: Final = READS | WRITES
+_READS_AND_WRITES: Final = READS | WRITES
 _GETS: Final = frozenset((b"GET", b"get"))
 _GET_WORDS: Final = 2
 _SETS: Final = frozenset((b"SET", b"set"))
@@ -271,6 +271,7 @@ class LoneCommands:
         self._turns.use(self._place, work)
 
     def _give_back(self, served: _Served, outcome: Leftover | Exception) -> None:
+        """Stop serving a connection, and wake its own task with work to do or an error to raise."""
         self._served.pop(served.stream, None)
         served.outcome = outcome
         served.is_over.set()
@@ -319,6 +320,7 @@ class LoneCommands:
         return self._turns.line.is_overdue(self._found_at, deadline, now)
 
     def _refuse(self, served: _Served, commands: Sequence[Words]) -> None:
+        """Answer that the node is overloaded, and count and log the refusal."""
         self._turns.note_refused(PORT, served.principal, 1, self._found_at)
         refusal = self._turns.refusal()
         problem = problem_of(refusal)
@@ -332,7 +334,11 @@ class LoneCommands:
         """Begin commands; None if they are not for this task, and nothing was done."""
         words, prefix = commands[0], served.prefix
         if served.ordered is not None:
-            return served.ordered.begin_lone(commands) if served.may(_BOTH, [prefix]) else None
+            return (
+                served.ordered.begin_lone(commands)
+                if served.may(_READS_AND_WRITES, [prefix])
+                else None
+            )
         if len(words) == _SET_WORDS and words[0] in _SETS:
             sets = [each for each in commands if len(each) == _SET_WORDS and each[0] in _SETS]
             values = {prefix + key: _STRING + value for _, key, value in sets}
@@ -380,6 +386,7 @@ class LoneCommands:
     def _begin_write(
         self, served: _Served, values: dict[bytes, bytes], ttl_ms: int
     ) -> LocalCall | None:
+        """Begin a plain write; None if a key is contended, or the client may not write it."""
         is_contended = self._local.contended and any(map(self._local.is_contended, values))
         if is_contended or not served.may(WRITES, values):
             return None
@@ -432,6 +439,7 @@ class LoneCommands:
             self._send(served, call, data)
 
     def _leave_write(self, served: _Served, call: LocalCall) -> None:
+        """Leave a write that has not fully succeeded to the task of its connection."""
         assert served.parsed is not None, "its commands are under way"
         write = partial(self._finish_write, served, call)
         self._give_back(served, Leftover(served.parsed, write=write))
@@ -456,6 +464,7 @@ class LoneCommands:
         self._send(served, call, data)
 
     def _send(self, served: _Served, call: LocalCall | None, data: bytes) -> None:
+        """Send answers and log their call; then poll the connection again, or give it back."""
         stream, parsed, served.parsed = served.stream, served.parsed, None
         assert parsed is not None, "its commands were under way"
         is_sent = stream.send_now(data)

@@ -270,12 +270,12 @@ class OrderedAccess:
             answers = outcome.answers
         self._count_reads(_commands_of(calls), answers)
         is_refused = isinstance(outcome, Unavailable)
-        has_lost_one = is_refused and not all(call.is_connected() for call in calls)
+        has_lost_client = is_refused and not all(call.is_connected() for call in calls)
         for at, call in enumerate(calls):
             call.outcome = outcome
             call.steps = steps
             call.blocked_s = ended.blocked_s
-            if len(calls) > 1 and (is_done or (has_lost_one and call.is_connected())):
+            if len(calls) > 1 and (is_done or (has_lost_client and call.is_connected())):
                 call.outcome = TransactionOutcome(Ending.DONE, answers[at : at + 1])
             call.on_done()
             call.on_done = _do_nothing  # a cycle would keep its answers until a rare collection
@@ -415,6 +415,7 @@ class OrderedCommands:
         return is_brpop and (self._takes_tasks or any(KOMBU_MARK in word for word in words))
 
     def _next_ticket(self) -> int:
+        """Number a pop. Tickets count up within a random range; a used-up range is replaced."""
         if self._ticket % TICKETS_OF_A_CONNECTION in (0, TICKETS_OF_A_CONNECTION - 1):
             connection = int.from_bytes(self._access.node.environment.entropy(_CONNECTION_BYTES))
             self._ticket = connection * TICKETS_OF_A_CONNECTION
@@ -470,7 +471,7 @@ class OrderedCommands:
         return problem
 
     def _note(self, call: OrderedCall) -> list[list[Step]]:
-        """Take note of a finished call; returns its steps."""
+        """Note the held pop, refusals and blocked time of a finished call; returns its steps."""
         request, pop = call.request, call.request.transaction
         if isinstance(call.outcome, TransactionOutcome) and call.outcome.ending is Ending.HELD:
             self._popped = ConfirmPop(request.database, pop.ticket)
@@ -555,7 +556,7 @@ class OrderedCommands:
         return self._access.begin(call, slot)
 
     def end_lone(self, call: OrderedCall, *, is_followed: bool) -> list[bytes]:
-        """The answers to such a call; none if the task of the connection has to answer it."""
+        """The answers to a call of `begin_lone`; none if the connection's task has to answer."""
         outcome = call.outcome
         is_done = isinstance(outcome, TransactionOutcome) and outcome.ending in _SUCCEEDED
         answers = [*outcome.answers] if is_done else []  # type: ignore[union-attr]
@@ -648,7 +649,7 @@ class OrderedCommands:
     ) -> bytes:
         """Execute a blocking command; returns its answer, or nothing if the connection ends.
 
-        That of kombu ends if the outcome is unknown: its worker connects again, and a task that
+        Kombu's connection ends if the outcome is unknown: its worker reconnects, and a task that
         the pop has taken is put back. After a write, a client gets an error instead, since it would
         repeat that write on its next connection.
 

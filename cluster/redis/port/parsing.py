@@ -41,7 +41,7 @@ NO_ROOM: Final = Problem(
     cause=ErrorCause.CLIENT_MEMORY_MAX,
 )
 SHORT_SHARE: Final = 4
-"""Short pieces have this part of those words and bytes."""
+"""`feed` with `is_short` divides the words and bytes that it reads at once by this."""
 
 _END: Final = b"\r\n"
 _LENGTH: Final = re.compile(rb"0|-?[1-9][0-9]{0,18}")
@@ -167,18 +167,18 @@ class RequestParser:
         else:
             buffer += data
         self._left = WORDS_AT_ONCE // share
-        is_quick = self.is_known
+        tries_hiredis = self.is_known
         try:
             while buffer:
                 if self._left <= 0 or (parsed.commands and not self.is_known):
                     parsed.has_more = True
                     break
-                if is_quick and self._words is None:
+                if tries_hiredis and self._words is None:
                     commands, size_bytes = self._read_at_once(bytes(buffer[:at_once_bytes]))
                     del buffer[:size_bytes]
                     parsed.commands += commands
                     self._left -= sum(map(len, commands))
-                    is_quick = bool(commands)  # else further attempts would be wasted, too
+                    tries_hiredis = bool(commands)  # else further attempts would be wasted, too
                     continue
                 is_list = self._words is not None or buffer[0] == _LIST
                 command = self._list() if is_list else self._line()

@@ -284,6 +284,7 @@ class PipelineStream:
         self._on_overrun()
 
     def _count(self, size_bytes: int) -> None:
+        """Count bytes as held here and at the node; a negative size releases them."""
         self.held_bytes += size_bytes
         self._room.taken_bytes += size_bytes
         if size_bytes > 0:
@@ -292,6 +293,7 @@ class PipelineStream:
             self._reservation.shrink(-size_bytes)
 
     def _start(self) -> None:
+        """Start to receive ahead, if the client has authenticated and no task is receiving."""
         is_idle = self._ahead is None and self._error is None and not self._is_receiving
         if is_idle and self._is_known():
             self._ahead = trio.CancelScope(), trio.Event()
@@ -313,6 +315,7 @@ class PipelineStream:
             has_ended.set()
 
     async def _wait_for_room(self) -> None:
+        """Wait until more may be received: up to half of the room, or all if answers block."""
         room = self._room
         await trio.lowlevel.checkpoint()
         while self._error is None and not self.is_input_ended:

@@ -70,7 +70,7 @@ class _Publishing:
         missing: how many more of these have to confirm them.
         waiting: the nodes that have not answered; in the end, the last ones.
         rows: see `Published.rows`.
-        heard: how many times each message was, as far as that is known.
+        heard: how many times each message was heard, as far as that is known.
     """
 
     began_at: float
@@ -233,6 +233,7 @@ class Publisher:
             self._send(node, peer)
 
     def _send(self, node: str, peer: _Peer) -> None:
+        """Send or resend the batch of a peer: by its link, or by a control topic if it is old."""
         peer.resend_at = trio.current_time() + RESEND_S
         if (up := self._up.get(node)) is None:
             return
@@ -255,6 +256,7 @@ class Publisher:
                 self._on_answer(node, batch.numbers[0], ())
 
     async def _ask_to_publish(self, node: str, batch: Published) -> Any:
+        """Publish by the control topic, singly if the node takes no batch; returns `heard`."""
         ask = partial(self._store.ask, "publish", node)
         rows = [(f"{n},{ms}", to_base64(to), to_base64(data)) for n, ms, to, data in batch.rows()]
         try:

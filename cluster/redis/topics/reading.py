@@ -157,6 +157,7 @@ class OrderedTopics:
         return answer
 
     async def _begin_export(self, database: int, timeout_s: float) -> str:
+        """Have the pages of the last commit kept; returns the random name of the new export."""
         environment = self._node.environment
         name, now = environment.entropy(_ID_BYTES).hex(), environment.now()
         head = await ask(ordered_ref(self._node), ReadHead(database, KEEP_S, name), timeout_s)

@@ -53,14 +53,14 @@ class OrderedImport:
         only with `skip_existing`.
         """
         database = database_in(given)
-        skips = given.flag("skip_existing")
+        skips_existing = given.flag("skip_existing")
         pieces = self._pieces_in(given)
-        more_scopes = [Scope.READ] if skips else []  # skipping reveals which keys exist
+        more_scopes = [Scope.READ] if skips_existing else []  # skipping reveals which keys exist
         given.check_keys([name_of(database, piece.key) for piece in pieces], more_scopes)
         stages = [_stage_of(given.text("import"), each.key) for each in pieces]
         commands = list[list[bytes]]()
         for piece, stage in zip(pieces, stages, strict=True):
-            commands += _commands(piece, stage, skips=skips)
+            commands += _commands(piece, stage, skips_existing=skips_existing)
         try:
             if pieces[0].at:
                 answers = await self._continued(database, pieces[0], stages[0], commands, timeout_s)
@@ -101,7 +101,7 @@ class OrderedImport:
             return await self._answers(database, commands, timeout_s, {stage: token})
         if length != piece.end or piece.is_last:
             raise InvalidValue(_BROKEN_OFF)
-        return []
+        return []  # a repeated request: the piece is stored already
 
     async def _answers(
         self,
@@ -134,14 +134,15 @@ class OrderedImport:
 
 
 def _stage_of(token: str, key: bytes) -> bytes:
-    """The name under which a key grows. Who may not write the key cannot name its stage."""
+    """The name under which a key grows. It is a hash of the key and the token of the import."""
     digest = blake2b(key + blake2b(token.encode(errors="replace")).digest(), digest_size=16)
     return STAGE_PREFIX + digest.hexdigest().encode()
 
 
-def _commands(piece: KeyPiece, stage: bytes, *, skips: bool) -> list[list[bytes]]:
+def _commands(piece: KeyPiece, stage: bytes, *, skips_existing: bool) -> list[list[bytes]]:
+    """The commands that store a piece; `stage` is the temporary name of its key."""
     key = piece.key
-    name = key if piece.is_whole and not skips else stage
+    name = key if piece.is_whole and not skips_existing else stage
     commands = ([] if piece.at else [[b"del", name]]) + piece.adding(name)
     if not piece.is_last:
         return [*commands, [b"pexpire", name, b"%d" % STAGE_MS]]
@@ -151,6 +152,8 @@ def _commands(piece: KeyPiece, stage: bytes, *, skips: bool) -> list[list[bytes]
         commands.append([b"persist", name])
     if name != key:
         commands += (
-            [[b"renamenx", name, key], [b"del", name]] if skips else [[b"rename", name, key]]
+            [[b"renamenx", name, key], [b"del", name]]
+            if skips_existing
+            else [[b"rename", name, key]]
         )
     return commands

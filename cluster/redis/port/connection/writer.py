@@ -86,7 +86,7 @@ class AnswerWriter:
         self.answer_bytes_max: Final = bytes_max(value_max)
         self._buffer: list[bytes] = []
         self._buffer_bytes = 0
-        self._was_followed = False
+        self._had_more_commands = False
         """Whether further commands had arrived before the last answers left."""
         self._reservation: Reservation | None = None
         """The room of the answer that is being sent, during a block of `reservation`."""
@@ -242,8 +242,10 @@ class AnswerWriter:
         if self._stream.is_reset:
             self._call.fail("lost")
         await self._end_if_given_up()
-        goes_on = self._unfinished_bytes() or (self._was_followed and self._stream.held_bytes)
-        if not goes_on:
+        pipeline_goes_on = self._unfinished_bytes() or (
+            self._had_more_commands and self._stream.held_bytes
+        )
+        if not pipeline_goes_on:
             self._repeats.end_pipeline()
 
     async def flush(self, *, is_answered: bool = False) -> None:
@@ -268,7 +270,7 @@ class AnswerWriter:
             invites_repeat = has_repeated(answers)
         # A look at the stream costs a system call, and the end of mere reads does not matter.
         must_look = invites_repeat or self._repeats.state is not PipelineState.UNWRITTEN
-        self._was_followed = must_look and self._stream.has_more()
+        self._had_more_commands = must_look and self._stream.has_more()
         if invites_repeat and not self._may_be_repeated(is_answered=is_answered):
             return b"".join(map(without_repeat, answers))
         return data
@@ -277,7 +279,7 @@ class AnswerWriter:
         """Whether the client would do nothing twice by sending its pipeline again."""
         if self._call.client.principal is None:  # its further commands are refused, too
             return not self._repeats.has_written
-        is_followed = self._was_followed or bool(self._unfinished_bytes())
+        is_followed = self._had_more_commands or bool(self._unfinished_bytes())
         return self._repeats.may_be_repeated(is_answered=is_answered, is_followed=is_followed)
 
     async def send(self, data: bytes) -> None:

@@ -26,11 +26,11 @@ def _signed(bits: int) -> int:
     return ((bits & _ALL) ^ _SIGN) - _SIGN
 
 
-def _of_one(change: Callable[[int], int]) -> Function:
+def _unary(change: Callable[[int], int]) -> Function:
     return lambda bridge, arguments: [_signed(change(_bits(bridge, arguments, 0)))]
 
 
-def _of_all(join: Callable[[int, int], int]) -> Function:
+def _variadic(join: Callable[[int, int], int]) -> Function:
     def function(bridge: Bridge, arguments: Sequence[Any]) -> list[int]:
         every = [_bits(bridge, arguments, at) for at in range(max(1, len(arguments)))]
         return [_signed(reduce(join, every))]
@@ -54,12 +54,12 @@ def _tohex(bridge: Bridge, arguments: Sequence[Any]) -> list[bytes]:
 
 
 FUNCTIONS: Final[Library] = {
-    "tobit": _of_one(int),
-    "bnot": _of_one(operator.invert),
-    "bswap": _of_one(lambda bits: int.from_bytes(bits.to_bytes(4, "little"), "big")),
-    "band": _of_all(operator.and_),
-    "bor": _of_all(operator.or_),
-    "bxor": _of_all(operator.xor),
+    "tobit": _unary(int),
+    "bnot": _unary(operator.invert),
+    "bswap": _unary(lambda bits: int.from_bytes(bits.to_bytes(4, "little"), "big")),
+    "band": _variadic(operator.and_),
+    "bor": _variadic(operator.or_),
+    "bxor": _variadic(operator.xor),
     "lshift": _moved(operator.lshift),
     "rshift": _moved(operator.rshift),
     "arshift": _moved(lambda bits, by: _signed(bits) >> by),

@@ -114,8 +114,10 @@ class Bridge:
         self._spend: Final = spend
         self._left_bytes, self._left_steps = limits.memory_bytes, limits.steps
         self._values = 0
-        self._looked_s, self._left_then = thread_time(), spend(0) if spend else 0.0
-        self._until_s: Final = self._looked_s + limits.steps * STEP_S + (PAUSING_S if spend else 0)
+        self._checked_at_s, self._left_at_check = thread_time(), spend(0) if spend else 0.0
+        self._until_s: Final = (
+            self._checked_at_s + limits.steps * STEP_S + (PAUSING_S if spend else 0)
+        )
         self.null: Any = None
 
     def close(self) -> None:
@@ -148,10 +150,10 @@ class Bridge:
             raise ScriptLimitError(self.limits.too_slow)
         if self._spend is not None:
             left = self._spend(steps)
-            if now_s > self._looked_s + SLOW_S:
-                if self._left_then - left < SLOW_STEPS:
+            if now_s > self._checked_at_s + SLOW_S:
+                if self._left_at_check - left < SLOW_STEPS:
                     left = self._spend(int(SLOW_S / STEP_S))
-                self._looked_s, self._left_then = now_s, left
+                self._checked_at_s, self._left_at_check = now_s, left
 
     def type_of(self, value: Any) -> str:
         """The type of a value, as Lua names it."""

@@ -84,6 +84,7 @@ def _escaped(bridge: Bridge, byte: bytes) -> bytes:
 
 
 def _table_written(bridge: Bridge, pairs: list[tuple[Any, Any]], depth: int) -> bytes:
+    """A table as JSON: an array if it has keys and all are positive integers, else an object."""
     if pairs and all(type(key) is int and key > 0 for key, _ in pairs):
         items = dict(pairs)
         length = max(items)

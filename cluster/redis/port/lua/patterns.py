@@ -66,7 +66,7 @@ class _Item:
     """A part of a pattern.
 
     Attributes:
-        kind: its group in `_ITEM`, or its quantifier.
+        kind: its group in `_ITEM`, or its quantifier; empty for one byte without a quantifier.
         text: without the quantifier.
         members: the bytes that it matches.
         other: finds any other byte; None if there is none.
@@ -182,6 +182,7 @@ class Trial:
         return None
 
     def _spend(self, places: int) -> None:
+        """Count places that Lua tries; raises if they are too many, or the rest is harmless."""
         self._bridge.count()
         if places > VALUES_AT_ONCE:
             self._bridge.spend()
@@ -208,6 +209,7 @@ class Trial:
         return places_max
 
     def _match(self, first: int, at: int, captures: _Captures) -> int | None:
+        """Match the items from index `first` on at offset `at`; returns the end, or None."""
         self._spend(1)
         for index in range(first, len(self._items)):
             item = self._items[index]
@@ -280,6 +282,7 @@ class Trial:
         return at + end - start if text.startswith(text[start:end], at) else None
 
     def _balanced(self, ends: bytes, at: int) -> int | None:
+        """Where a match of `%bxy` ends, given x and y as `ends`; None if there is none."""
         if not self._text.startswith(ends[:1], at):
             return None
         depth = 1

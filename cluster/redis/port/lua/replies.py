@@ -26,15 +26,15 @@ _FORMAT_BYTES: Final = 3
 def to_lua(bridge: Bridge, answer: Answer, protocol: int) -> Any:
     """An answer as a script gets it that has chosen this version of RESP."""
     bridge.count(answer)
-    is_old = protocol == RESP2
+    is_resp2 = protocol == RESP2
     if isinstance(answer, bytes):
         return answer
     if answer is None or answer is NO_LIST:
-        return False if is_old else None
+        return False if is_resp2 else None
     if isinstance(answer, int):
         return float(answer)
     if isinstance(answer, float):
-        return number_text(answer) if is_old else bridge.table([(b"double", answer)])
+        return number_text(answer) if is_resp2 else bridge.table([(b"double", answer)])
     if isinstance(answer, str):
         kind = b"err" if isinstance(answer, Problem) else b"ok"
         return bridge.table([(kind, answer.encode(errors="surrogateescape"))])

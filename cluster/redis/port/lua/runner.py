@@ -270,6 +270,7 @@ class _Host:
         return (True, *results) if len(results) <= RESULTS_MAX else (False, b"too many results")
 
     def _told(self, answer: Answer) -> list[Any]:
+        """Return an answer as the results of a Lua call, and remember the error of a limit."""
         if isinstance(answer, Problem) and answer.is_limit:
             self._limits_met[answer] = None
         return [to_lua(self._bridge, answer, self.protocol)]
@@ -310,7 +311,7 @@ class _Host:
         return [sha_of(self._bridge.text(arguments, 0) if is_text else b"").encode()]
 
     def error_reply(self, arguments: Sequence[Any]) -> list[Any]:
-        """`redis.error_reply`: a single word is no code."""
+        """`redis.error_reply`: a text of a single word gets the code ERR."""
         if [*map(type, arguments)] != [bytes]:
             return self._told(_WRONG_ARGUMENTS)
         text = _words(arguments[0]).removeprefix("-").strip("\r\n")

@@ -356,6 +356,7 @@ class LocalRequests:
             self._submit_next()
 
     def _left_to_wait_s(self) -> float:
+        """How much longer gathered requests wait for the reply to the last one that has left."""
         request_id, until = self._last
         return max(0.0, until - self._now()) if request_id in self._open else 0.0
 
@@ -376,6 +377,7 @@ class LocalRequests:
                 self._has_open = trio.Event()
 
     def _on_slow(self, request_id: int, request: _Request, now: float) -> None:
+        """Split a slow shared read. If another request is overtaken or stuck, stop sharing."""
         calls = request.calls
         if request.kind is Read and len(calls) > 1 and not request.is_part:
             del self._open[request_id]
@@ -462,6 +464,7 @@ class LocalRequests:
         return call
 
     def _is_apart(self) -> bool:
+        """Whether the next call gets a request of its own; resets `_apart_until` once past."""
         if self._apart_until <= self._now():
             self._apart_until = 0.0
         return bool(self._apart_until) and len(self._gathered) < APART_MAX

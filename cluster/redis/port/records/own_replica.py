@@ -103,7 +103,7 @@ class LocalReads:
         return None
 
     def _are_chosen(self, keys: Sequence[bytes], records: Sequence[bytes | None]) -> bool:
-        """Whether no record may be a lost proposal. The others are checked if there is room."""
+        """Whether no record may be a lost proposal. Doubtful ones are checked, given room."""
         are_all = True
         for at, record in enumerate(records):
             if record is not None and is_ballot(record):
@@ -149,6 +149,7 @@ class LocalReads:
         return is_evicted or bool(as_seen(record, self._wall_ms()) == outcome)
 
     def _doubt(self, key: bytes) -> None:
+        """Mark a key that this node may own as unsure. If too many are, forget them all."""
         if not self.reader.may_own(key):
             return
         self._unsure[key] = False
@@ -176,6 +177,7 @@ class LocalReads:
     async def _check(
         self, keys: Sequence[bytes], read: Callable[[Sequence[bytes]], Awaitable[Sequence[Any]]]
     ) -> None:
+        """Read unsure keys in the ordinary way; those that the replica matches are sure again."""
         unsure = self._unsure
         unsure.update(dict.fromkeys(keys, True))
         for key, outcome in zip(keys, await read(keys), strict=True):

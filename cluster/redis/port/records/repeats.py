@@ -114,7 +114,7 @@ def is_repeated(answer: Answer) -> bool:
 
 
 def has_repeated(answers: Sequence[bytes]) -> bool:
-    """Whether one of some encoded answers is such an error."""
+    """Whether any encoded answer is an error that clients repeat by themselves."""
     return any(each.startswith(REPEATED_STARTS) for each in answers)
 
 

@@ -235,6 +235,7 @@ class RecordStore(ClientStore):
         return self._has_steps and self.local.own.reader.is_first_owner(key)
 
     def _answers_of(self, keys: Sequence[bytes], outcomes: Sequence[Any]) -> list[Any]:
+        """Note atomic writes, and return their answers. An outcome: (stamp, record) or error."""
         self.local.own.wrote(keys, [each[0] if type(each) is tuple else each for each in outcomes])
         return [
             each if isinstance(each, ClusterError) else each[1] and answers_in(each[1])

@@ -62,7 +62,7 @@ class RefusalLog:
             self._record_lost(commands, _sender_of(client), client.remote)
 
     def note_unopened(self, remote: str, commands: Iterable[Sequence[bytes]]) -> None:
-        """Do the same for a connection that its client has closed before the node opened it."""
+        """Count the lost writes of a client that left before the node opened its connection."""
         self._record_lost(commands, remote, remote)
 
     def _record_lost(self, commands: Iterable[Sequence[bytes]], sender: str, peer: str) -> None:
@@ -73,7 +73,7 @@ class RefusalLog:
     def note_written(
         self, client: RespClient, commands: Iterable[Sequence[bytes]], answers: Iterable[bytes]
     ) -> None:
-        """Do the same for the written answers to the first of some commands."""
+        """Call `note` for each error among encoded answers. The last commands may lack answers."""
         for words, answer in zip(commands, answers, strict=False):
             if answer[:1] == b"-":
                 text = answer[1:ERROR_CHARS_MAX].decode("latin-1").rstrip()

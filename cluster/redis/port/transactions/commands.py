@@ -131,7 +131,7 @@ class TransactionCommands:
         self._reservation.clear()
 
     def abort(self) -> None:
-        """End a transaction whose EXEC is refused. If it records a task, that comes back."""
+        """End a transaction whose EXEC is refused. A task that it records is redelivered."""
         self._ordered.note_failed_record(self._queued.record.tag)
         self.reset()
 

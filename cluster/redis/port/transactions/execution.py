@@ -218,7 +218,7 @@ class Execution:
         for number, step in enumerate(steps.values(), 1):
             self._check(why_invalid(step, services.value_max))
             step.version = watched.get(step.key, b"")
-            if not step.is_write or step.is_local or not self._is_prepared(step, is_alone):
+            if not step.is_write or step.is_local or not self._prepare_without_read(step, is_alone):
                 unread[step.key] = None
             if not number % KEYS_AT_ONCE:
                 await trio.lowlevel.checkpoint()
@@ -227,8 +227,8 @@ class Execution:
             await self._rehearse(step, None)
             self._count(step)
 
-    def _is_prepared(self, step: TransactionStep, is_alone: bool) -> bool:
-        """Prepare a step that writes, if that needs no look at the key."""
+    def _prepare_without_read(self, step: TransactionStep, is_alone: bool) -> bool:
+        """Prepare a step that writes; returns False if its key has to be read first."""
         services = self._services
         if step.version:
             return False
@@ -296,7 +296,7 @@ class Execution:
             step.answers = await read_with(step.calls, cell, self._room)
         invalid = why_invalid(step, services.value_max) if step.sent else None
         is_too_much = invalid or (not step.is_local and step.answers[-1] is TOO_MUCH)
-        if is_too_much and _becomes_heavy(step):
+        if is_too_much and _try_make_heavy(step):
             await self._rehearse(step, record)
             return
         self._check(invalid if self._is_one_script else limit_in(step.answers) or invalid)
@@ -387,7 +387,8 @@ class Execution:
                 raise self._stop(Problem(self._contended, cause=ErrorCause.CLUSTER))
             await trio.sleep(delays.next_delay())
             for step in overtaken:
-                (record,), is_counted = await self._records([step.key]), bool(step.answers)
+                (record,) = await self._records([step.key])
+                is_counted = bool(step.answers)
                 await self._rehearse(step, record)
                 if not is_counted:
                     self._count(step)
@@ -405,7 +406,7 @@ class Execution:
             elif outcome is None or isinstance(outcome, ClusterError):
                 failures.append(None if outcome is None else problem_of(outcome))
             elif step.value is None and (limit := why_discarded(outcome[0])):
-                if limit is TOO_MUCH and _becomes_heavy(step):
+                if limit is TOO_MUCH and _try_make_heavy(step):
                     overtaken.append(step)
                 else:
                     failures.append(limit)
@@ -494,7 +495,7 @@ class ScriptExecution(Execution):
             step.runs = {0: joined.runs[at]} if at in joined.runs else {}
 
 
-def _becomes_heavy(step: TransactionStep) -> bool:
+def _try_make_heavy(step: TransactionStep) -> bool:
     """Let this node execute a step that is too much for a coordinator; False if that is no help."""
     if step.is_heavy or len(step.calls) > CALLS_MAX:
         return False

@@ -69,6 +69,7 @@ class Watches:
                         await self._renew(watch)
 
     async def _renew(self, watch: Watch) -> None:
+        """Read the absent keys again. Prolong the watch, unless one has changed or time is up."""
         until, versions = trio.current_time() + TRACE_S, watch.versions
         absent = [key for key, version in versions.items() if is_absent(version)]
         async for key, record in self._services.store.look_at(absent):
