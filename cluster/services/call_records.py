@@ -51,6 +51,7 @@ def trace_of_calls(client: str, calls: Iterable[Call], anchor_s: float) -> Trace
 
 
 def _records(call: Call) -> Iterator[tuple[float, str, str, dict[str, Any]]]:
+    """Yield the time, kind, name and further fields of each trace record of a call."""
     if key := call.key[:KEY_BYTES_MAX].decode(errors="backslashreplace"):
         yield call.started, "note", "Key", {"outcome": key}
     for at, kind, name, node, request, took_s in call.kept_steps():

@@ -73,19 +73,19 @@ class NodeClock:
     def set_members(self, members: Iterable[NodeId]) -> None:
         """Set the members of the ring."""
         self._time.set_members(members)
-        self._tell()
+        self._log_wrong_or_right()
 
     def answered(self, node: NodeId, number: int, their_ms: int) -> None:
         """Take the clock reading from an answer that has just arrived."""
         self._time.answered(node, number, their_ms)
-        self._tell()
+        self._log_wrong_or_right()
 
     def on_reading(self, node: NodeId, their_ms: int, sent_at: float) -> None:
         """Take a member's clock reading, sent in answer to a message that left at `sent_at`."""
         self._time.on_reading(node, their_ms, sent_at)
-        self._tell()
+        self._log_wrong_or_right()
 
-    def _tell(self) -> None:
+    def _log_wrong_or_right(self) -> None:
         """Log when the machine's clock turns out to be wrong, and when it is right again."""
         ahead_ms = self._time.ahead_ms()
         share = RIGHT_SHARE if self._is_wrong else WRONG_SHARE

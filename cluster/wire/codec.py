@@ -233,6 +233,7 @@ class Codec:
         return ProtocolError(f"{len(rows)} messages, at most {self.limits.messages_max}")
 
     def _age_s(self, clock: int, wall_ms: int) -> float:
+        """How old a frame is at least, by its sender's hybrid `clock`; 0 if it has none."""
         if clock == 0:
             return 0.0
         return max(0, wall_ms - (clock >> COUNTER_BITS) - self._offset_bound_ms) / 1000

@@ -87,7 +87,7 @@ class RepairActions:
         await self.do(ctx, session, actions)
 
     def whose(self, token: int) -> str:
-        """Return the receiver of an ended delivery; empty if it was not requested here."""
+        """Forget an ended delivery, and return its receiver; empty if it is unknown here."""
         return self._pushes.pop(token, "")
 
     async def _ask_own(self, session: RepairSession, action: AskOwn) -> list[Action]:

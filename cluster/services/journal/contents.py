@@ -21,11 +21,11 @@ T = TypeVar("T")
 _HEAD: Final = {
     each.name: each.type for each in attrs.fields(SegmentHead) if each.default is attrs.NOTHING
 }
-_MOMENT: Final = {each.name: each.default for each in attrs.fields(Moment)}
-_PORTION: Final = tuple(each.name for each in attrs.fields(Portion))
-_NAMES: Final = (*_MOMENT, *_PORTION)
-_values_of_moment: Final = attrgetter(*_MOMENT)
-_values_of_portion: Final = attrgetter(*_PORTION)
+_MOMENT_DEFAULTS: Final = {each.name: each.default for each in attrs.fields(Moment)}
+_PORTION_NAMES: Final = tuple(each.name for each in attrs.fields(Portion))
+_NAMES: Final = (*_MOMENT_DEFAULTS, *_PORTION_NAMES)
+_values_of_moment: Final = attrgetter(*_MOMENT_DEFAULTS)
+_values_of_portion: Final = attrgetter(*_PORTION_NAMES)
 _ENDING: Final = re.compile(r"[\w.]{1,40}", re.ASCII)
 _PAIRS: Final = frozenset(("retired", "watermarks"))
 
@@ -73,13 +73,13 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
         InvalidEntryError: it is something else.
     """
     fields = fields_of(content)
-    told = {name: fields[name] for name in _MOMENT if name in fields}
+    moment_fields = {name: fields[name] for name in _MOMENT_DEFAULTS if name in fields}
     if any(
-        type(value) is not (list if _MOMENT[name] == () else type(_MOMENT[name]))
-        for name, value in told.items()
+        type(value) is not (list if _MOMENT_DEFAULTS[name] == () else type(_MOMENT_DEFAULTS[name]))
+        for name, value in moment_fields.items()
     ):
         raise InvalidEntryError("wall clock and clock reading are numbers")
-    lists = {name: fields.get(name, []) for name in _PORTION}
+    lists = {name: fields.get(name, []) for name in _PORTION_NAMES}
     if any(type(value) is not list for value in lists.values()):
         raise InvalidEntryError("keys and records are lists")
     if len(lists["keys"]) != len(lists["records"]):
@@ -88,14 +88,14 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
         raise InvalidEntryError("keys and records are bytes")
     for name in _PAIRS:
         lists[name] = [tuple(each) for each in lists[name]]
-    if not all(map(_is_number_and_ending, told.get("aside", ()))):
+    if not all(map(_is_number_and_ending, moment_fields.get("aside", ()))):
         raise InvalidEntryError("segments that are set aside have a number and an ending")
-    if "state" in told:
+    if "state" in moment_fields:
         try:
-            SavedReplicas.from_row(told["state"][0])
+            SavedReplicas.from_row(moment_fields["state"][0])
         except (LookupError, TypeError, ValueError):
             raise InvalidEntryError("the states of replicas are rows of four fields") from None
-    return Moment(**told), Portion(**lists)
+    return Moment(**moment_fields), Portion(**lists)
 
 
 def _is_number_and_ending(row: object) -> bool:

@@ -316,7 +316,7 @@ class Journal(Behaviour[ToJournal]):
             upkeep.aside = dict.fromkeys(old, old_ending(self._node.boot, VOID)) | upkeep.aside
 
     async def _end_void_journal(self, fate: VoidJournal) -> None:
-        """Do so before the flush is written, which may need the room."""
+        """Delete or hand over the journal of void replicas, before a flush needs its room."""
         upkeep = self._upkeep
         if upkeep.has_void_journal and fate in (VoidJournal.DELETE, VoidJournal.HAND_OVER):
             await self._files.end_void(keeps=fate is VoidJournal.HAND_OVER)

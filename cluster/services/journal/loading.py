@@ -237,7 +237,7 @@ async def replay_segment(
         for count, found in enumerate(frames_in(segment.data, known)):
             if count % FRAMES_AT_ONCE == 0:
                 await trio.lowlevel.checkpoint()
-            if isinstance(found, JournalFrame) and (count == 0 or _is_applied(found, replay)):
+            if isinstance(found, JournalFrame) and (count == 0 or _try_apply(found, replay)):
                 end = found.end
             else:
                 is_damaged = True
@@ -245,7 +245,7 @@ async def replay_segment(
             if replay.is_flush_long:
                 if complete_until is None:
                     complete_until = await _end_of_last_flush(segment, known)
-                if not _is_settled(replay, is_complete=end < complete_until):
+                if not _try_settle(replay, is_complete=end < complete_until):
                     is_damaged = True
                     replay.damaged()
     # The last segment may be empty, if the node crashed when it had begun it.
@@ -272,7 +272,7 @@ async def _end_of_last_flush(segment: Segment, known: int | None) -> int:
     return end
 
 
-def _is_settled(replay: Replay, *, is_complete: bool) -> bool:
+def _try_settle(replay: Replay, *, is_complete: bool) -> bool:
     """Apply or discard the frames of a long flush; False if their content makes no sense."""
     try:
         replay.settle_flush(is_complete=is_complete)
@@ -281,7 +281,7 @@ def _is_settled(replay: Replay, *, is_complete: bool) -> bool:
     return True
 
 
-def _is_applied(frame: JournalFrame, replay: Replay) -> bool:
+def _try_apply(frame: JournalFrame, replay: Replay) -> bool:
     """Apply a frame; False if its content makes no sense."""
     try:
         replay.apply(*states_of(frame.content))

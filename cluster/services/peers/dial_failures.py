@@ -20,7 +20,7 @@ class DialFailures:
     """The addresses that do not answer or refuse this node, with the reason."""
 
     def __init__(self, log: Callable[[str, str], object]) -> None:
-        """Start without troubles; `log` takes the level and text of a log line."""
+        """Start without failures; `log` takes the level and text of a log line."""
         self._log: Final = log
         self._silent: Final[dict[str, str]] = {}
         self._causes: Final[dict[str, DialCause]] = {}
@@ -74,7 +74,7 @@ class DialFailures:
             self._log("warning", f"no connection to {members.address}: {reason}")
 
     def rows(self, members: PeerDirectory, *, has_ring: bool) -> tuple[UnreachableAddress, ...]:
-        """Return all troubles.
+        """Return the failures, one for each address.
 
         Those of this node's own address count only while it has no ring: later it may well be a
         seed of itself.

@@ -171,12 +171,12 @@ class Link(Behaviour[LinkMessage]):
         self._reason = ""
         """Why the link fails; empty while it is up."""
         self._failing_since = 0.0
-        self._is_told = False
+        self._is_failure_logged = False
         """Whether it is logged that the link fails."""
         self._is_refusal_told = False
         """Whether a refusal was announced since the link was last up."""
         self._dial_timer: Final = Timer(_Dial())
-        self._dials = False
+        self._is_dialling_or_up = False
         self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
     async def started(self, ctx: _Context) -> None:
@@ -208,10 +208,10 @@ class Link(Behaviour[LinkMessage]):
                     at_once=_are_requests_or_answers(message.messages),
                 )
             case _Dial():
-                self._dials = True
+                self._is_dialling_or_up = True
                 ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
             case DialNow():
-                if not self._dials:
+                if not self._is_dialling_or_up:
                     self._dial_timer.restart(ctx, AT_ONCE_S)
             case _Connected():
                 self._on_connected(ctx, message)
@@ -226,8 +226,8 @@ class Link(Behaviour[LinkMessage]):
         """Leave out large messages whose last copy still waits: copies would pile up for ever."""
         parts = [each for each in messages if isinstance(each, OrderedPart)]
         assert len(parts) == len(messages), "parts are sent without other messages"
-        lasts = (each for each in parts if 0 < each.index == each.count - 1)
-        repeats = {(each.database, each.checksum) for each in lasts if self._outbox.has(each)}
+        last_parts = (each for each in parts if 0 < each.index == each.count - 1)
+        repeats = {(each.database, each.checksum) for each in last_parts if self._outbox.has(each)}
         return [each for each in parts if (each.database, each.checksum) not in repeats]
 
     def _tell_dropped(self, message: ToPeer, error: ValueError) -> None:
@@ -263,7 +263,7 @@ class Link(Behaviour[LinkMessage]):
     # ------------------------------------------------------------------ the connection
 
     async def _converse(self, ctx: _Context) -> None:
-        """Dial, make the handshake, and wait for the end of the connection."""
+        """Hold a connection. If the peer names another node with this id, ask that node, too."""
         try:
             await self._hold(ctx)
         except DuplicateNodeIdError as refusal:
@@ -300,6 +300,7 @@ class Link(Behaviour[LinkMessage]):
         )
 
     async def _hold(self, ctx: _Context) -> None:
+        """Dial, make the handshake, and wait for the end of the connection, which raises."""
         options = self._options
         transport = options.node.environment.transport
         async with transport.dial(self._address, timeout_s=DIAL_TIMEOUT_S) as connection:
@@ -326,10 +327,10 @@ class Link(Behaviour[LinkMessage]):
         text = f"{self._address} answers, and accepts this node"
         if self._is_refusal_told:
             self._announce(ctx, "info", text, "completes the handshake with")
-        elif self._is_told:
+        elif self._is_failure_logged:
             self._options.node.log("info", text, peer=self._address)
         self._reason = ""
-        self._is_told = self._is_refusal_told = False
+        self._is_failure_logged = self._is_refusal_told = False
         self._connection = message.connection
         welcome = message.welcome
         self._outbox = Outbox(self._codec_for(welcome), self._options.traffic, self._tell_dropped)
@@ -360,16 +361,17 @@ class Link(Behaviour[LinkMessage]):
         node.announce(ctx, level, text, decision, kind="link", peer=peer, subject=node.node_id)
 
     def _on_ended(self, ctx: _Context, message: _Ended) -> None:
+        """Report why a dial or connection has ended; dial again unless it led to this node."""
         error = message.outcome.error
         was_up, self._connection = self._connection is not None, None
-        self._dials = False
+        self._is_dialling_or_up = False
         self._outbox.clear()
         if isinstance(error, DialledSelfError):
             self._tell_peers(LinkIsSelf(self._address))
             return
         reason = str(error)
         if error is not None and not isinstance(error, ClusterError):
-            reason = self._on_mistake(ctx, error)
+            reason = self._on_unforeseen_error(ctx, error)
         if was_up:
             self._tell_peers(LinkDown(self._address, reason))
         cause = self._cause_of(error)
@@ -383,14 +385,14 @@ class Link(Behaviour[LinkMessage]):
             return DialCause.SECRET
         return cause_of(error)
 
-    def _on_mistake(self, ctx: _Context, error: Exception) -> str:
+    def _on_unforeseen_error(self, ctx: _Context, error: Exception) -> str:
         """Log an unforeseen error once, and return its text.
 
         An error of the resolver or a lack of threads must not end the node.
         """
         reason = f"cannot connect to {self._address}: {type(error).__name__}: {error}"
-        if not self._is_told:
-            self._is_told = True
+        if not self._is_failure_logged:
+            self._is_failure_logged = True
             self._announce(ctx, "error", reason, "meets an unforeseen error in dialling")
         return reason
 
@@ -419,9 +421,9 @@ class Link(Behaviour[LinkMessage]):
             self._reason = reason
             self._tell_peers(LinkFails(self._address, reason, cause))
         if cause.is_refusal and not self._is_refusal_told:
-            self._is_told = self._is_refusal_told = True
+            self._is_failure_logged = self._is_refusal_told = True
             self._announce(ctx, "warning", reason, "fails the handshake with")
-        elif not self._is_told and ctx.now() - self._failing_since >= TELL_AFTER_S:
-            self._is_told = True
+        elif not self._is_failure_logged and ctx.now() - self._failing_since >= TELL_AFTER_S:
+            self._is_failure_logged = True
             text = f"no node answers at {self._address}: {reason}; this node keeps trying"
             self._options.node.log("warning", text, peer=self._address)

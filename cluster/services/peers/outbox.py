@@ -48,7 +48,7 @@ class Outbox:
             instead: called with each message that cannot be encoded, and the error. It returns a
                 message to send in its place, or None. Such a message must not take the connection
                 down with it.
-            trailer: returns that of the next frame; by default 0, which stands for none.
+            trailer: returns the trailer of the next frame; by default 0, which stands for none.
         """
         self.is_full = False
         self._trailer: Final = trailer

@@ -146,7 +146,7 @@ class Peers(Behaviour[PeersMessage]):
         self._seeks = 0
         """How often the seeds were dialled again since the last ring came."""
         self._links_made = 0
-        self._behind: dict[str, Sequence[str]] = {}
+        self._addresses_by_seed: dict[str, Sequence[str]] = {}
         """The addresses behind the names of seeds; they may be known before this node listens."""
         self._dial_failures: Final = DialFailures(node.log)
         self._linked: dict[str, tuple[int, Ref[ToLink] | None, int]] = {}
@@ -177,7 +177,7 @@ class Peers(Behaviour[PeersMessage]):
             case GetMembers():
                 ctx.answer(message, self._statuses())
             case GetUnreachable():
-                ctx.answer(message, self._all_silent())
+                ctx.answer(message, self._unreachable_addresses())
             case _IntroduceAgain():
                 self._introduce_again(ctx)
             case _ if members is None:
@@ -197,7 +197,7 @@ class Peers(Behaviour[PeersMessage]):
             case RootsChanged():
                 self._merge_cluster_ids(message.cluster_ids)
             case NodeIdTaken():
-                self._on_name_taken(message)
+                self._on_id_taken(message)
             case _SeekAgain():
                 await self._seek_again(ctx, members)
             case _Minute():
@@ -235,19 +235,22 @@ class Peers(Behaviour[PeersMessage]):
     async def _locate(self, ctx: _Context, message: Bound | SeedStandsFor) -> None:
         """Learn the address of this node, or those of seeds."""
         if isinstance(message, SeedStandsFor):
-            self._behind[message.seed] = message.addresses
-            is_one = list(message.addresses) == [message.seed]
-            if self._members is not None and not (is_one and self._ring.view is not None):
+            self._addresses_by_seed[message.seed] = message.addresses
+            resolves_to_itself = list(message.addresses) == [message.seed]
+            if self._members is not None and not (
+                resolves_to_itself and self._ring.view is not None
+            ):
                 await self._do(ctx, self._members.resolve_seed(message.seed, message.addresses))
         elif self._members is None:
             await self._begin(ctx, message.address)
 
     async def _begin(self, ctx: _Context, address: str) -> None:
+        """Create the directory of peers and begin to dial, now that this node has its `address`."""
         self._options = self._make_options(address)
         own = self._make_own(address)
         self._members = PeerDirectory(own, self._seeds, self._clock_offset_max_ms)
         self._tell_cluster_ids()
-        for seed, addresses in self._behind.items():
+        for seed, addresses in self._addresses_by_seed.items():
             await self._do(ctx, self._members.resolve_seed(seed, addresses))
         await self._do(ctx, self._members.start())
         self._minute_timer.restart(ctx, MINUTE_S)
@@ -257,6 +260,7 @@ class Peers(Behaviour[PeersMessage]):
     async def _on_session(
         self, ctx: _Context, members: PeerDirectory, message: PeerConnection
     ) -> None:
+        """Note that a peer's connection began or ended. If it began, retry a failing link now."""
         if not message.up:
             await self._do(ctx, members.session_ended(message.node_id, message.boot))
             return
@@ -314,7 +318,7 @@ class Peers(Behaviour[PeersMessage]):
             self._tell_detector(ForgetMember(node))
         await self._do(ctx, output)
 
-    def _on_name_taken(self, message: NodeIdTaken) -> None:
+    def _on_id_taken(self, message: NodeIdTaken) -> None:
         """Exit if this node has no ring or is outdated; else log that another node has its id."""
         assert self._options is not None, "a link told it"
         if self._ring.view is None or message.is_outdated:
@@ -333,6 +337,7 @@ class Peers(Behaviour[PeersMessage]):
         await self._do(ctx, members.introduced(sender, entries, self._node.environment.wall_ms()))
 
     def _introduce(self, members: PeerDirectory, message: MembersHeard) -> None:
+        """Tell the ring keeper about the sender, its ring, and the nodes that each side knows."""
         for entry in message.members:
             if entry.id == message.sender:
                 there = frozenset(each.id for each in message.members)
@@ -371,6 +376,7 @@ class Peers(Behaviour[PeersMessage]):
             await self._do(ctx, members.dial_seeds_again())
 
     async def _do(self, ctx: _Context, output: MembershipOutput) -> None:
+        """Stop and start links, report changes of reachability, and send peers the news."""
         for address in output.hang_up:
             self._connected.pop(address, None)
             self._dial_failures.succeeded(address)
@@ -457,7 +463,7 @@ class Peers(Behaviour[PeersMessage]):
     def _send(self, link: Ref[Outgoing], update: MembersUpdate) -> None:
         link.hand_over(Outgoing(self._ring.header, [update], urgent=True))
 
-    def _all_silent(self) -> tuple[UnreachableAddress, ...]:
+    def _unreachable_addresses(self) -> tuple[UnreachableAddress, ...]:
         if self._members is None:
             return ()
         return self._dial_failures.rows(self._members, has_ring=self._ring.view is not None)

@@ -86,6 +86,7 @@ class AbsenceTender(Tender):
         return are_all_there and not (view.void or view.is_changing or seen.is_hasty)
 
     async def _observe(self, ring: RingStatus) -> Observation:
+        """Ask the other actors of this node about members, recovery and purging."""
         node = self._node
         known = await ask(node.refs.peers, GetMembers(), ASK_TIMEOUT_S)
         recovery = await ask(node.refs.replicator, GetRecovery(), ASK_TIMEOUT_S)

@@ -103,7 +103,7 @@ def _to_json(value: Any) -> Any:
 
 
 def _read_key(key: str) -> str:
-    key.encode()
+    key.encode()  # raises ValueError for a lone surrogate
     return key[1:] if key.startswith(_MARK) else key
 
 
