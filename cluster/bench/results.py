@@ -173,10 +173,10 @@ def _absolute_targets(results: Results) -> list[Target]:
 def _quotient(product: Figures | None, bare: Figures | None, figure: str) -> float | None:
     if product is None or bare is None:
         return None
-    above, below = getattr(product, figure), getattr(bare, figure)
-    if above is None or below is None:
+    of_product, of_bare = getattr(product, figure), getattr(bare, figure)
+    if of_product is None or of_bare is None:
         return None
-    quotient: float = above / below
+    quotient: float = of_product / of_bare
     return quotient
 
 

@@ -40,8 +40,8 @@ async def find_members(shell: Shell) -> list[SurveyedMember]:
         Unavailable: no target answered; the message names each with its reason.
     """
     target, body = await first_answer(shell, "members", {})
-    behind = shell.options.targets[shell.options.targets.index(target) :]
-    return await _with_targets(shell, [_surveyed(each) for each in body["members"]], behind)
+    remaining = shell.options.targets[shell.options.targets.index(target) :]
+    return await _with_targets(shell, [_surveyed(each) for each in body["members"]], remaining)
 
 
 async def members_of(shell: Shell, answers: Sequence[Answer]) -> list[SurveyedMember]:

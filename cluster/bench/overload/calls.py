@@ -64,7 +64,7 @@ async def open_calls(
             for cache in caches:  # from now on they use the direct path
                 keys = [_key(number) for number in range(KEYS_BEFORE_DIRECT + 1)]
                 await cache.get_many(keys, timeout=SETUP_TIMEOUT_S)
-            call = partial(_at_any, _CLIENT_CALLS[kind], caches, value, rng)
+            call = partial(_call_with_random_client, _CLIENT_CALLS[kind], caches, value, rng)
         if kind is CallMix.CACHE:
             items = dict.fromkeys(map(_key, range(KEYS)), value)
             await caches[0].set_many(items, timeout=SETUP_TIMEOUT_S)
@@ -79,7 +79,7 @@ def _key(number: int) -> bytes:
     return b"key-%d" % number
 
 
-async def _at_any(
+async def _call_with_random_client(
     call: Callable[[Cache, bytes, random.Random], Awaitable[None]],
     caches: Sequence[Cache],
     value: bytes,

@@ -151,34 +151,34 @@ async def measure_outage(setup: PartSetup, *, restarts: bool) -> list[Figure]:
         periods = {"killed": trial.calm.then(seconds, trial.calm.rate)}
         if restarts:
             periods["restarting"] = periods["killed"].then(seconds, trial.calm.rate)
-        true_deaths = Counter[str]()
-        start_s = 0.0
+        deaths_while_down = Counter[str]()
+        restart_took_s = 0.0
 
         async def kill(began_s: float) -> None:
-            nonlocal start_s
+            nonlocal restart_took_s
             await trio.sleep_until(began_s + periods["killed"].begin_s)
-            true_deaths[victim.id] -= nodes.deaths()[victim.id]
+            deaths_while_down[victim.id] -= nodes.deaths()[victim.id]
             await victim.kill()
             await trio.sleep_until(began_s + periods["killed"].end_s)
             if restarts:
                 await nodes.start_again(victim, setup.plan.slowdown)
-                start_s = trio.current_time() - began_s - periods["restarting"].begin_s
-                true_deaths[victim.id] += nodes.deaths()[victim.id]
+                restart_took_s = trio.current_time() - began_s - periods["restarting"].begin_s
+                deaths_while_down[victim.id] += nodes.deaths()[victim.id]
 
         calls = await trial.run([*periods.values()], kill)
         deaths = nodes.deaths()
         if restarts:
             deaths[victim.id] += await nodes.unlogged_deaths(setup.tls_ca)
         else:
-            true_deaths[victim.id] += deaths[victim.id]
+            deaths_while_down[victim.id] += deaths[victim.id]
     figures = [trial.capacity]
     for state, period in periods.items():
         name = f"failures at {USUAL} of the capacity with a node {state}"
         figures.append(if_punctual(failed_share(name, calls, period), calls, period))
-    if start_s > seconds / 2:
-        note = f"the node took {start_s:.0f} of {seconds:.0f} s to start: raise --seconds"
+    if restart_took_s > seconds / 2:
+        note = f"the node took {restart_took_s:.0f} of {seconds:.0f} s to start: raise --seconds"
         figures[-1] = attrs.evolve(figures[-1], value=None, note=note)
-    dead = _declared_dead("beside the killed one", deaths - true_deaths)
+    dead = _declared_dead("beside the killed one", deaths - deaths_while_down)
     return [*figures, if_punctual(dead, calls, *periods.values())]
 
 

@@ -110,7 +110,7 @@ class Exporter:
         self._store: Final = store
         self._writer: Final = writer
         self._prefix: Final = prefix
-        self._keys_read = KEYS_FIRST
+        self._keys_per_read = KEYS_FIRST
         self.place: Final = place
         self.leases = 0
         """Locks that were left out."""
@@ -144,7 +144,8 @@ class Exporter:
             self._writer.put(wall_ms=wall_ms, prefix=self._prefix, has_ordered=part is not None)
             while part is not None:
                 self.place.keys += self._writer.put_part(part)
-                self.place.incomplete += filter(None, [part.incomplete])
+                if part.incomplete:
+                    self.place.incomplete.append(part.incomplete)
                 part = await anext(parts, None)
 
     async def _list(self, cursor: str) -> ListedPage:
@@ -188,14 +189,14 @@ class Exporter:
 
     async def _copy_some(self, keys: list[bytes]) -> int:
         """Read and write the first of these keys; returns how many. After an error, try fewer."""
-        count = min(self._keys_read, len(keys))
+        count = min(self._keys_per_read, len(keys))
         try:
             records = await self._read(keys[:count])
         except ClusterError:
-            self._keys_read = max(1, count // FEWER)
+            self._keys_per_read = max(1, count // FEWER)
             raise
         size = sum(map(len, records.values()))
-        self._keys_read = max(1, min(LISTED_KEYS_MAX, PART_BYTES * count // max(1, size)))
+        self._keys_per_read = max(1, min(LISTED_KEYS_MAX, PART_BYTES * count // max(1, size)))
         if records:
             self._writer.put(keys=list(records), records=list(records.values()))
             self.place.keys += len(records)

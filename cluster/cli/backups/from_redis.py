@@ -41,7 +41,13 @@ _VALUE_COMMANDS: Final = {
     b"stream": b"XINFO STREAM key FULL COUNT 0",
 }
 """The command that reads each type; the word `key` stands for the key."""
-_OF_QUEUES: Final = (b"_kombu.binding.", b"rq:queue", b"dramatiq:", b"huey.redis.", b"bull:")
+_TASK_QUEUE_PREFIXES: Final = (
+    b"_kombu.binding.",
+    b"rq:queue",
+    b"dramatiq:",
+    b"huey.redis.",
+    b"bull:",
+)
 _NEEDS_ORDER: Final = "needs an ordered database: import with --database 16, or --ordered"
 MEMBER_BYTES: Final = 1024
 """Guessed size of a member, by which the values are divided that Redis has to hold ready."""
@@ -168,7 +174,7 @@ class RedisCopy:
         if not name.startswith(self._importer.prefix):
             return False
         is_ordered = self._target in ORDERED
-        if not is_ordered and key.startswith(_OF_QUEUES):
+        if not is_ordered and key.startswith(_TASK_QUEUE_PREFIXES):
             self.advice.add(f"the task queue in database {self._database} {_NEEDS_ORDER}")
         bytes_max = LONG_KEY_BYTES_MAX if is_ordered else KEY_BYTES_MAX
         size = len(key if is_ordered else name)

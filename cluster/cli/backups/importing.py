@@ -136,7 +136,7 @@ class Importer:
         self._named = 0
         self._records: Final[dict[bytes, bytes]] = {}
         """The records of the current part that are not stored yet."""
-        self._is_exact = True
+        self._nodes_take_fixed_expiry = True
         """Whether the nodes take a `FIXED_EXPIRY`, as far as is known."""
         self.done: Final = Imported()
         self._pieces: Final = PieceSender(
@@ -244,7 +244,7 @@ class Importer:
             refusal = f"ms, not {rec.FIXED_EXPIRY + expiry_ms}"  # in the words of release 0.2.0
             for key, outcome in zip(keys, operation.outcomes, strict=True):
                 if isinstance(outcome, InvalidValue) and refusal in str(outcome):
-                    self._give_up_exactness()
+                    self._fall_back_to_ttl()
                 elif not self._stored(key, outcome):
                     errors.append(outcome)
 
@@ -254,9 +254,9 @@ class Importer:
         if errors:
             raise errors[0]
 
-    def _give_up_exactness(self) -> None:
-        if self._is_exact:
-            self._is_exact = False
+    def _fall_back_to_ttl(self) -> None:
+        if self._nodes_take_fixed_expiry:
+            self._nodes_take_fixed_expiry = False
             self._shell.output.remark(
                 "a node runs an earlier release: keys expire some ms late, and within 100 years"
             )
@@ -268,7 +268,7 @@ class Importer:
         left_ms = min(max(1, expiry_ms - self.wall_ms()), TTL_MS_MAX)
         if not expiry_ms:
             ttl_ms = 0
-        elif self._is_exact:
+        elif self._nodes_take_fixed_expiry:
             ttl_ms = rec.FIXED_EXPIRY + expiry_ms
         else:
             ttl_ms = left_ms

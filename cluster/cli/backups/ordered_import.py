@@ -47,7 +47,7 @@ class PieceSender:
 
     @property
     def is_within_key(self) -> bool:
-        """Whether an import could not be continued from here."""
+        """Whether more pieces of a key must follow, so that an import cannot resume here."""
         return self._open is not None
 
     def end_key(self) -> None:

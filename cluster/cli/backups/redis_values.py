@@ -30,7 +30,7 @@ def piece_from(key: bytes, kind: bytes, value: Any, expiry_ms: int) -> KeyPiece:
         last_id = stream[b"last-generated-id"]
         members += ([entry_id, *words] for entry_id, words in stream[b"entries"])
         if stream[b"groups"] or last_id == b"0-0":
-            for row in _notes(stream):
+            for row in _stream_notes(stream):
                 members.append([b"%d" % word if type(word) is int else word for word in row])
     elif kind == b"hash":
         members += _pairs(value)
@@ -43,7 +43,7 @@ def piece_from(key: bytes, kind: bytes, value: Any, expiry_ms: int) -> KeyPiece:
     return KeyPiece(key, kind.decode(), members, len(members), 0, expiry_ms, last_id)
 
 
-def _notes(stream: dict[bytes, Any]) -> Iterator[Sequence[Any]]:
+def _stream_notes(stream: dict[bytes, Any]) -> Iterator[Sequence[Any]]:
     """Yield the `stream_notes` in an answer to XINFO STREAM FULL; Redis 6 lacks some fields."""
     removed = stream.get(b"entries-added", stream[b"length"]) - stream[b"length"]
     deleted_id = stream.get(b"max-deleted-entry-id", b"0-0")

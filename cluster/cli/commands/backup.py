@@ -168,9 +168,9 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
     path = _new_file(arguments.file, replace=arguments.force)
 
     def target() -> Path:
-        return _target(shell, path, partly, place)
+        return _target(shell, path, partial_path, place)
 
-    with _written(path, target) as (file, partly):
+    with _written(path, target) as (file, partial_path):
         place = _place(file, arguments) if arguments.resume else Place()
         file.truncate(place.end)
         file.seek(place.end)
@@ -178,9 +178,11 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
             exporter = await _write_keys(shell, arguments, file, kind, place)
         except ClusterError:
             if place.keys and kind == BINARY:
-                shell.output.remark(f"{place.keys} keys are in {partly}; continue with --resume")
+                shell.output.remark(
+                    f"{place.keys} keys are in {partial_path}; continue with --resume"
+                )
             else:
-                partly.unlink()
+                partial_path.unlink()
             raise
         _keep_rights(shell, path, file)
     _print_counts(shell, {"keys": place.keys, "locks_left_out": exporter.leases})
@@ -200,14 +202,14 @@ def _keep_rights(shell: Shell, path: Path, file: IO[bytes]) -> None:
         )
 
 
-def _target(shell: Shell, path: Path, partly: Path, place: Place) -> Path:
+def _target(shell: Shell, path: Path, partial_path: Path, place: Place) -> Path:
     """Return the name for a finished export. An old file that may have lost keys is kept."""
     if not path.exists():
         return path
     if place.incomplete:
         shell.output.remark(f"{path} may have the lost keys, and stays; see {path}.incomplete")
         return Path(f"{path}.incomplete")
-    if warning := keep_if_fuller(path, place.keys, partly.stat().st_size):
+    if warning := keep_if_fuller(path, place.keys, partial_path.stat().st_size):
         shell.output.remark(warning)
     return path
 
@@ -215,14 +217,14 @@ def _target(shell: Shell, path: Path, partly: Path, place: Place) -> Path:
 @contextmanager
 def _written(path: Path, target: Callable[[], Path]) -> Iterator[tuple[IO[bytes], Path]]:
     """Give a partial file and its path; after the block, it is on the disk as `target()`."""
-    partly = path.with_name(path.name + PARTIAL)
+    partial_path = path.with_name(path.name + PARTIAL)
     try:
-        with _locked(partly) as file:
-            yield file, partly
+        with _locked(partial_path) as file:
+            yield file, partial_path
             sync_file(file.fileno())
-            partly.replace(target())
+            partial_path.replace(target())
     except OSError as error:
-        raise Unavailable(f"{partly} cannot be written: {error.strerror}") from error
+        raise Unavailable(f"{partial_path} cannot be written: {error.strerror}") from error
     try:
         sync_directory(path.parent)
     except OSError as error:
@@ -429,15 +431,15 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
                 data = stack.enter_context(spooled(iter(partial(file.read, PART_BYTES), b"")))
             try:
                 data = stack.enter_context(unpacked(data, damages.append, is_lines))
-                has_lines = is_lines(data[:START_BYTES])
+                found_json_lines = is_lines(data[:START_BYTES])
             finally:
                 for line in damages:
                     shell.output.remark(line)
-            if has_lines and damages:  # lines have no digests
+            if found_json_lines and damages:  # lines have no digests
                 raise CoreError(
                     "nothing is imported, since any value may be wrong; unpack and check it"
                 )
-            yield data, has_lines
+            yield data, found_json_lines
     except OSError as error:
         raise ConfigError(f"import: {name}: {error.strerror}") from error
 

@@ -37,7 +37,7 @@ ORDERED_STAY: Final = (
     "the ordered Redis databases (--resp-ordered, or 16 to 31) stay as they are; to empty one, "
     "send it FLUSHDB with a Redis client"
 )
-_OF_ORDERED: Final = (PREFIX, *(b"redis-db%d:" % number for number in DATABASES))
+_ORDERED_PREFIXES: Final = (PREFIX, *(b"redis-db%d:" % number for number in DATABASES))
 """The prefixes by which a user may try to name the keys of ordered databases."""
 
 
@@ -311,7 +311,7 @@ def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
         raise ConfigError("clear: --prefix is empty; to delete every key, write --all")
     if text.endswith("*"):
         raise ConfigError("clear: --prefix is no pattern; leave out the * at its end")
-    if prefix.startswith(_OF_ORDERED):
+    if prefix.startswith(_ORDERED_PREFIXES):
         raise ConfigError(f"clear: {ORDERED_STAY}")
     return prefix
 

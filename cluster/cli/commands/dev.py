@@ -158,7 +158,7 @@ async def run(arguments: argparse.Namespace) -> int:
             nursery.start_soon(_until_signal, signals, nursery.cancel_scope)
             try:
                 files = await make_certificate(Path(directory)) if arguments.tls else TlsFiles()
-                options = (*_encryption(files), *_disks(kept), *arguments.options)
+                options = (*_tls_options(files), *_data_dir_options(kept), *arguments.options)
                 launched = launch_cluster(
                     arguments.nodes,
                     options=options,
@@ -198,7 +198,7 @@ def check_kept(directory: str | None, nodes: int) -> str | None:
     return str(kept)
 
 
-def _disks(directory: str | None) -> tuple[str, ...]:
+def _data_dir_options(directory: str | None) -> tuple[str, ...]:
     """Return the options of the nodes for keeping their data."""
     return () if directory is None else ("--data-dir", str(Path(directory) / "{node}"))
 
@@ -209,7 +209,7 @@ def _redis_ports(resp: str | None, ordered: str | None) -> list[str]:
     return [word for kind, at in addresses.items() if at for word in (kind.flag, at)]
 
 
-def _encryption(files: TlsFiles) -> tuple[str, ...]:
+def _tls_options(files: TlsFiles) -> tuple[str, ...]:
     """Return the options of the nodes for TLS."""
     if not files.cert:
         return ()
@@ -351,8 +351,8 @@ def _introduce(
     seeds = " ".join(node.ws for node in local.nodes)
     if files.ca:
         target += f" --tls-ca {shlex.quote(files.ca)}"
-    resp = no_resp or _for_redis([node.resp for node in local.nodes], files)
-    ordered = no_ordered or _for_redis([node.resp_ordered for node in local.nodes], files)
+    resp = no_resp or _redis_urls([node.resp for node in local.nodes], files)
+    ordered = no_ordered or _redis_urls([node.resp_ordered for node in local.nodes], files)
     about_data = f"; {data_dir} keeps its data." if data_dir else ", and its data with it."
     lines = [
         f"The cluster is ready: {names}. Talk to it from another terminal:",
@@ -370,7 +370,7 @@ def _introduce(
     sys.stdout.flush()
 
 
-def _for_redis(addresses: Sequence[str], files: TlsFiles) -> str:
+def _redis_urls(addresses: Sequence[str], files: TlsFiles) -> str:
     """Return where clients of Redis connect."""
     scheme = "rediss" if files.ca else "redis"
     lack = "" if find_spec("lupa") else " (scripts need the extra `lua`: pip install lupa)"

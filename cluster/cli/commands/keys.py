@@ -112,7 +112,7 @@ class _Found:
             await self.read_doubtful()
 
     async def read_doubtful(self) -> None:
-        """Print those doubtful keys that a read finds."""
+        """Print those doubtful keys that a read finds; after a failure, also the unread ones."""
         left = deque(self._doubtful)
         self._doubtful = Counter()
         if left and self.room and not self.failure:

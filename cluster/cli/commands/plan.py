@@ -99,7 +99,8 @@ async def _when_possible(
         try:
             return await ask_any(shell, shell.options.targets, topic, request, timeout_s)
         except Unavailable as refusal:
-            if not waits or refusal.__cause__ is not None:  # no node has answered
+            is_unreachable = refusal.__cause__ is not None
+            if not waits or is_unreachable:
                 raise
             if str(refusal) != last_reason:
                 last_reason = str(refusal)

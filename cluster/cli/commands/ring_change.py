@@ -74,14 +74,14 @@ async def _look(shell: Shell, addresses: Sequence[str]) -> Any:
     Raises:
         Unavailable: all nodes were silent for longer than `SILENCE_S`.
     """
-    latest = trio.current_time() + SILENCE_S
+    give_up_at = trio.current_time() + SILENCE_S
     while True:
         for address in addresses:
             try:
                 return await shell.ask(address, "ring")
             except ClusterError as error:
                 lost = error
-        if trio.current_time() > latest:
+        if trio.current_time() > give_up_at:
             raise Unavailable(
                 f"the ring change continues, but no node reports its progress: {lost}; try "
                 "hypercache ring"

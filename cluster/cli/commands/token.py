@@ -32,7 +32,7 @@ from cluster.unix import require_unix
 
 SECRET_FILE: Final = "peer.secret"  # noqa: S105 - the name of the file
 SECRET_BYTES: Final = 32
-_FOR_CHECKING: Final = "x" * 64
+_PLACEHOLDER_SECRET: Final = "x" * 64
 _DAY: Final = re.compile(r"[0-9]{4}-[0-9]{2}-[0-9]{2}")
 _KNOWN: Final = ", ".join(each.value for each in Scope)
 
@@ -131,7 +131,7 @@ def _quoted(text: str) -> str:
 
 def _check(text: str) -> None:
     try:
-        parse_rules(text, lambda _: _FOR_CHECKING)
+        parse_rules(text, lambda _: _PLACEHOLDER_SECRET)
     except RulesError as error:
         raise ConfigError(f"token: {error}") from None
 
