@@ -133,7 +133,7 @@ def _print(lines: Iterator[str]) -> None:
 
 
 def _show(args: argparse.Namespace) -> int:
-    """Show the chain, by the first meaning of its id that finds any entry."""
+    """Print the view and return the exit status. An id is tried as hexadecimal, then decimal."""
     warnings: list[str] = []
     for chain in args.chains or (None,):
         errors: list[str] = []
@@ -142,14 +142,15 @@ def _show(args: argparse.Namespace) -> int:
             wanted = _filter(args, chain)
             streams = [entries_of(reader, wanted, errors) for reader in readers]
             nodes = {reader.header.node for reader in readers}
-            filled = _filled(streams)
-            if filled or not _filters(args):
+            non_empty = _non_empty(streams)
+            if non_empty or not _filters(args):
                 shown = nodes if args.node is None else nodes & {args.node}
                 source = files_as_source([reader.path for reader in readers], errors)
-                _print(iter(calls := _of_calls(source, wanted, args, warnings) if readers else []))
+                calls = _of_calls(source, wanted, args, warnings) if readers else []
+                _print(iter(calls))
                 try:
                     if not (calls or args.failed) or (args.slow and args.json):
-                        _print(_lines(filled or streams, shown, chain or 0, args))
+                        _print(_lines(non_empty or streams, shown, chain or 0, args))
                 except perfetto_view.OutputError as error:
                     errors.append(str(error))
                 break
@@ -157,7 +158,7 @@ def _show(args: argparse.Namespace) -> int:
         warnings.append(
             "with --trace-sample below 1, quick calls and quick parts of calls are missing"
         )
-    return _conclude(args, readers, errors, warnings, is_found=bool(filled))
+    return _conclude(args, readers, errors, warnings, is_found=bool(non_empty))
 
 
 def _show_handlers(args: argparse.Namespace) -> int:
@@ -200,7 +201,7 @@ def _conclude(
     return EXIT_BAD_FILE if errors else 0
 
 
-def _filled(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
+def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
     """Return the streams that have any entry."""
     begun = ((next(stream, None), stream) for stream in streams)
     return [itertools.chain([first], stream) for first, stream in begun if first is not None]

@@ -22,7 +22,7 @@ from typing import Any, Final
 import attrs
 import trio
 
-from actors._fields import WIDTH
+from actors._fields import ACTOR, CHAIN_ID, KIND, TYPE, WIDTH
 from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of this module's API
 from actors._hops import HopLog
 from actors._retention.kept import BLOCK_FIELDS, KeptCalls
@@ -251,7 +251,7 @@ class TraceLog:
         """The records that have all the given values, oldest first."""
         wanted = [
             (position, value)
-            for position, value in ((2, kind), (3, actor), (8, type), (7, chain))
+            for position, value in ((KIND, kind), (ACTOR, actor), (TYPE, type), (CHAIN_ID, chain))
             if value is not None
         ]
         fields = self._ring.copy()
@@ -278,7 +278,7 @@ class TraceLog:
         """Return the last records of one actor, oldest first, if a bounded search finds them."""
         found: list[TraceRecord] = []
         for backwards in itertools.islice(_rows(reversed(self._ring)), SCAN_MAX):
-            if backwards[-4] == path:
+            if backwards[-1 - ACTOR] == path:
                 found.append(TraceRecord(*reversed(backwards)))
                 if len(found) == count:
                     break

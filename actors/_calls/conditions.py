@@ -72,7 +72,8 @@ class PlaceConditions:
     def unseen_s(self, place: str, begin_s: float, end_s: float) -> float:
         """Return for how long a watched node may have stalled without noticing it."""
         notes = self._during(place, "Watched", begin_s, end_s)
-        return max((each.record.bytes for each in notes), default=0) / 1000
+        unseen_ms = max((each.record.bytes for each in notes), default=0)
+        return unseen_ms / 1000
 
     def stall_after(self, place: str, at_s: float, end_s: float) -> str:
         """Describe a stall that ended with a wait, and may have begun before timers showed it."""

@@ -133,7 +133,7 @@ def _part_text(part: tuple[tuple[str, str], ...], took_s: float, lost_frames: se
 def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
     """Name a long stall that a port cannot time, or that may lie behind a wait for other calls."""
     is_at_node = end.record.actor.startswith("/")
-    is_behind = any(
+    waits_for_calls = any(
         event.record.kind == "wait" and event.record.type not in WAITS for event in call.events
     )
     stalls = [
@@ -149,7 +149,7 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
             and stall.begin_s < end.begin_s < stall.end_s + AROUND_S
         ):
             return f"; before it read the call, {text}"
-        if is_behind and stall.begin_s < end.end_s and stall.end_s > end.begin_s - AROUND_S:
+        if waits_for_calls and stall.begin_s < end.end_s and stall.end_s > end.begin_s - AROUND_S:
             return f"; around that time {text}"
     return ""
 
@@ -262,13 +262,14 @@ class _CriticalPath:
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[_Blame]:
+        """Return whom a place waited for at a moment, and why. Adds the work to `seen`."""
         leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
         if leg is None or work in seen:
             return []
         seen.add(work)
         blames = self._in_leg(work, leg, at_s, seen)
-        is_lost = not leg.wait and at_s < self._contended_until[work]
-        if is_lost and not any(each.is_outage for each in blames):
+        is_lost_to_rival = not leg.wait and at_s < self._contended_until[work]
+        if is_lost_to_rival and not any(each.is_outage for each in blames):
             return [_Blame(WAITS["contention"])]
         return blames
 
@@ -278,7 +279,7 @@ class _CriticalPath:
         """Return whom a place waited for at one moment of a leg, and why."""
         if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
             return [_Blame(work.place, "its own program was blocked or busy")]
-        if why := self._held(work.place, at_s, leg.end_s):
+        if why := self._why_held_up(work.place, at_s, leg.end_s):
             return [_Blame(work.place, why)]
         if leg.wait:
             reason = leg.wait.record.type
@@ -332,7 +333,9 @@ class _CriticalPath:
         due_s = exchange.sends[0].end_s + SILENCE_S
         is_overdue = min([until_s, *served]) > max(at_s, due_s)
         conditions = self._conditions
-        if why := self._held(peer, at_s, served_s) or conditions.busy(peer, leg.begin_s, until_s):
+        if why := self._why_held_up(peer, at_s, served_s) or conditions.busy(
+            peer, leg.begin_s, until_s
+        ):
             return _Blame(peer, why)
         if conditions.is_watched(peer, leg.begin_s, until_s):
             stall = conditions.stall_after(peer, at_s, served_s)
@@ -369,7 +372,7 @@ class _CriticalPath:
             and until_s - each.end_s < (each.end_s - each.begin_s) / 2
         ]
 
-    def _held(self, place: str, at_s: float, until_s: float) -> str:
+    def _why_held_up(self, place: str, at_s: float, until_s: float) -> str:
         """Return why a node could not work at a moment; empty if no record says so."""
         holds = self._holds_at(place, at_s, until_s)
         halts = [fault_text(each) for each in holds if each.record.outcome.startswith(HALTS)]

@@ -217,6 +217,7 @@ class _Search:
         self.steps[step] = None
 
     def _on_included(self, entry: Entry) -> None:
+        """Add the steps for a record that is about one of the subjects."""
         _, node, record = entry
         kind = record[KIND]
         actor = record[ACTOR]
@@ -268,6 +269,7 @@ class _Search:
         self._add(HandlerStep(end_s, place, actor, record[TYPE], about=about))
 
     def _on_message(self, entry: Entry) -> None:
+        """Track the message that each actor handles, and add or update its step if it belongs."""
         _, node, record = entry
         kind = record[KIND]
         if kind == "send" and self._reading:

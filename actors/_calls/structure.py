@@ -136,8 +136,8 @@ class CallStructure:
             self.roots.append(PlaceWork("", rest))
         self.events = events + self.holds
         for work in self.works.values():
-            _date_end(work)
-        self._align()
+            _backdate_end(work)
+        self._align_clocks()
         self._assign_halts()
 
     def _assign_halts(self) -> None:
@@ -205,7 +205,8 @@ class CallStructure:
                 if peer_work not in self._seen:
                     self._connect(peer_work, depth + 1)
 
-    def _align(self) -> None:
+    def _align_clocks(self) -> None:
+        """Shift the times of all events to the caller's clock; see the module."""
         shifts: dict[str, float] = {}
         unrecorded: dict[str, float] = {}
         for first in self.exchanges:
@@ -273,7 +274,7 @@ def _sent_s(exchange: PeerExchange) -> float:
     return exchange.sends[0].end_s
 
 
-def _date_end(work: PlaceWork) -> None:
+def _backdate_end(work: PlaceWork) -> None:
     """Move the end of a request back to when it ended: it is noted after the answer has left."""
     arrivals = [each for each in work.events if each.record.type == "ClientRequest"]
     ends = [each for each in work.events if each.is_end and each.record.kind == "note"]

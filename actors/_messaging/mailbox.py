@@ -137,7 +137,8 @@ class Mailbox:
         return dropped
 
     def _take_oldest(self) -> Envelope:
-        control, self.control_length = self.control_length, 0  # look past the control lane
+        control = self.control_length
+        self.control_length = 0  # makes `take` skip the control lane
         oldest = self.take()
         self.control_length = control
         assert type(oldest) is tuple
@@ -199,7 +200,7 @@ class Mailbox:
             self._held = item
 
     async def wait_for_room(self) -> None:
-        """Wait until a message was taken or the mailbox was closed. For edges only."""
+        """Wait until a message was taken or the mailbox was closed. For `Ref.offer` only."""
         self._offers += 1
         try:
             await self._room.park()

@@ -237,6 +237,7 @@ class Recipient(Waiter):
         return None
 
     def _not_accepted(self, envelope: Envelope) -> bool:
+        """Handle a message for a full or closed mailbox; return whether it is queued after all."""
         if self.mailbox.closed:
             self.dead_letter(envelope, DeadReason.ENDED)
             return False

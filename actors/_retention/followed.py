@@ -49,7 +49,7 @@ class FollowedRequests:
         if records is None:
             return
         if len(records) >= CALL_RECORDS_MAX:
-            del records[CALL_RECORDS_MAX // 2]
+            del records[CALL_RECORDS_MAX // 2]  # keeps the first and the latest records
         records.append(record)
         self._count += 1
         if record[KIND] == "attempt":
@@ -68,7 +68,7 @@ class FollowedRequests:
         """Return the records of chains, of their senders, and of all that these lead to."""
         senders = [sender for each in chains for sender in self._senders.get(each, ())]
         found = sorted(itertools.chain(*self._reached([*chains, *senders]).values()))
-        del found[CALL_RECORDS_MAX // 2 : -CALL_RECORDS_MAX // 2]
+        del found[CALL_RECORDS_MAX // 2 : -CALL_RECORDS_MAX // 2]  # the middle, if too many
         return found
 
     def _reached(self, chains: Iterable[int]) -> dict[int, list[Record]]:

@@ -156,8 +156,8 @@ class KeptCalls:
                 blocked_s[chain] = blocked_s.get(chain, 0.0) + took_s
             elif is_end(record):
                 took_s -= blocked_s.get(chain, 0.0)
-                is_reported = not record[ACTOR].startswith("/")
-                if took_s >= SLOW_S or record[OUTCOME] != "ok" or is_reported:
+                is_from_client = not record[ACTOR].startswith("/")
+                if took_s >= SLOW_S or record[OUTCOME] != "ok" or is_from_client:
                     found.append((record, took_s, [chain]))
             elif is_hold(record) and not chain:
                 is_long = record[TYPE] == "Stall" and took_s >= LONG_STALL_S

@@ -114,7 +114,7 @@ class Incarnation:
             outcome = "killed" if self._scope.cancelled_caught else "normal"
         cell.system.timers.cancel_all(cell)
         cell.watch_nobody()
-        self._end_kept()
+        self._end_kept_asks()
         cell.note("stop", outcome=outcome)
 
     def crash(self, error: Exception) -> None:
@@ -126,14 +126,14 @@ class Incarnation:
             self._nursery.cancel_scope.cancel(f"{self._cell.path} crashed")
         if ACTIVE.get() is self._active:
             self._lose_in_hand(DeadReason.CRASHED)
-        self._end_kept()
+        self._end_kept_asks()
 
     def _lose_in_hand(self, reason: DeadReason) -> None:
         envelope, self._active.in_hand = self._active.in_hand, None
         if envelope is not None:
             self._cell.dead_letter(envelope, reason, self.failure)
 
-    def _end_kept(self) -> None:
+    def _end_kept_asks(self) -> None:
         """End the kept asks now, so that their askers do not wait until their deadlines."""
         for reply in tuple(self._cell.kept.values()):
             reply.stop(self.failure)
@@ -197,7 +197,7 @@ class Incarnation:
             if type(item) is not tuple:
                 if item is None:
                     break
-                item = self._judge(item)  # the message in it, unless it is void
+                item = self._valid_envelope(item)  # the message in it, unless it is void
                 if item is None:
                     if self.stopping or cell.gate is not None:
                         break
@@ -287,7 +287,7 @@ class Incarnation:
         if took_s > cell.slow_s:
             cell.system.on_slow(SlowHandler(cell.path, type_name, took_s))
 
-    def _judge(self, item: ControlItem) -> Envelope | None:
+    def _valid_envelope(self, item: ControlItem) -> Envelope | None:
         """The message inside a control event, unless the actor has moved on since."""
         cell = self._cell
         if isinstance(item, Tick):
@@ -298,7 +298,7 @@ class Incarnation:
         return None  # an order is only there to wake the loop, which looks at the flags
 
     def _expired(self, envelope: Envelope, reply: Reply[Any], now: float) -> bool:
-        """Drop an ask unhandled if its asker has given up, or is about to."""
+        """Whether the asker has given up or its deadline has passed; if so, trace the drop."""
         if reply.open and reply.deadline > now:
             return False
         self._cell.record("drop", envelope, outcome="expired", waited=now - envelope[4])

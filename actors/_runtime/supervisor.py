@@ -11,7 +11,7 @@ A cancel from outside, an ordered stop and an escalation all end the group in th
 import contextlib
 import math
 from collections.abc import Callable
-from typing import Protocol
+from typing import Final, Protocol
 
 import attrs
 import trio
@@ -20,6 +20,8 @@ from actors._errors import RestartLimit, StartFailed
 from actors._messaging.current_actor import ACTIVE, NOBODY
 from actors._runtime.restart import GiveUp, Restart, RestartChildren, RestartPolicy
 from actors.introspection import GroupTree, Tree
+
+_NO_RUN: Final = -1  # matches no `Slot.run`, so an exit with it only wakes the loop
 
 
 class Child(Protocol):
@@ -97,7 +99,7 @@ class Supervisor:
         """Add a child that starts as soon as the group runs."""
         slot = Slot(child, due=-math.inf)
         self._slots[slot] = None
-        self._exits_in.send_nowait((slot, -1))  # wakes the loop, which starts children that are due
+        self._exits_in.send_nowait((slot, _NO_RUN))  # the loop then starts children that are due
 
     # One incarnation of the group.
 
@@ -130,7 +132,7 @@ class Supervisor:
         await trio.lowlevel.checkpoint()  # a stop that came first ends it here
         self.running = True
         for slot in tuple(self._slots):
-            if slot.due == math.inf:
+            if slot.due == math.inf:  # `_serve` starts the children of `add_now`
                 await self._start(slot)
                 if not slot.ready:
                     raise _start_failed(slot)
@@ -170,7 +172,7 @@ class Supervisor:
     async def _next_exit(self) -> tuple[Slot, int] | None:
         """Return the next exit, or None once a restart is due.
 
-        Exits come first: they may change it.
+        Exits come first: they may change which restarts are due.
         """
         with contextlib.suppress(trio.WouldBlock):
             return self._exits_out.receive_nowait()
@@ -190,7 +192,7 @@ class Supervisor:
                 self._remove(slot)
             return
         if run != slot.run or slot.running:
-            return  # dealt with already, or the wake-up of `add`
+            return  # dealt with already, or the wake-up of `add_now`
         failed = slot.failure is not None
         if not slot.child.restart.follows(failed=failed):
             self._remove(slot)  # without a look at the other children

@@ -172,14 +172,14 @@ class Timers(TimerTable):
             await alarm.wait(self.next_due())
             now = trio.current_time()
             self._tell_late(now - alarm.due)
-            took_over = False
+            was_handled_here = False
             for due in self.pop_due(now):
-                if took_over:
+                if was_handled_here:
                     await trio.lowlevel.checkpoint()  # that took a while: others first
-                took_over = self._fire(due)
+                was_handled_here = self._fire(due)
 
     def _fire(self, due: Due) -> bool:
-        """Let an idle actor handle its tick here; return whether it could."""
+        """Let an idle actor handle its tick here, or else queue it; return whether it was idle."""
         owner, (message, cause), trace = due.owner, due.payload, due.owner.trace
         envelope = (message, trace.new_id(), cause, 0, trace.clock(), None, 0)
         handle_now = owner.free()

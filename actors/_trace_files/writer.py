@@ -172,7 +172,7 @@ class TraceWriter:
             if self._sample is not None:
                 self._trace.kept.sift()
             if self._bytes_left and self.dropped > self._dropped_noted:
-                self._buffer.append(self._gap())
+                self._buffer.append(self._note_of_dropped())
             while self._buffer or trio.current_time() >= check_at:
                 check_at = trio.current_time() + CHECK_S
                 self._packed = self._pack_slice()
@@ -209,11 +209,12 @@ class TraceWriter:
                 while self._buffer:
                     self._append(self._pack_slice())
                 if self.dropped > self._dropped_noted:
-                    self._write(self._file, self._packer.pack(self._gap()))
+                    self._write(self._file, self._packer.pack(self._note_of_dropped()))
             finally:
                 self._file.close()  # by the writing thread, which may be stuck
 
     def _pack_slice(self) -> bytes:
+        """Take up to `SLICE` records and pack them; drop them if the file is at its limit."""
         count = min(SLICE, len(self._buffer))
         records = itertools.islice(iter(self._buffer.popleft, None), count)
         packed = b"".join(map(self._packer.pack, records))
@@ -234,6 +235,7 @@ class TraceWriter:
             self._append(packed)
 
     def _append(self, packed: bytes) -> None:
+        """Write records, to a new file if this one was moved away or has to be rotated."""
         found = os.fstat(self._file.fileno())
         if not stat.S_ISREG(found.st_mode):
             self._write(self._file, packed)
@@ -285,7 +287,7 @@ class TraceWriter:
         while rest:
             rest = rest[file.write(rest) :]
 
-    def _gap(self) -> Record:
+    def _note_of_dropped(self) -> Record:
         """Return a note with the number of records that were dropped since the last such note."""
         trace = self._trace
         count = self.dropped - self._dropped_noted

@@ -52,8 +52,9 @@ class Diagram:
         """A step that is a note on one participant."""
         self._step([over], f"Note over %s: {coded(text)}")
 
-    def _step(self, takers: list[tuple[str, str]], form: str) -> None:
-        new = dict.fromkeys(taker for taker in takers if taker not in self._names)
+    def _step(self, participants: list[tuple[str, str]], form: str) -> None:
+        """Add a line, or count it as left out. `form` has one `%s` for each participant."""
+        new = dict.fromkeys(each for each in participants if each not in self._names)
         chars = self._chars + LINE_CHARS + len(form)
         chars += sum(LINE_CHARS + len(coded(box)) + len(coded(name)) for box, name in new)
         if (
@@ -63,9 +64,9 @@ class Diagram:
         ):
             self.left_out += 1
             return
-        for taker in new:
-            self._names[taker] = f"p{len(self._names) + 1}"
-        self._steps.append(form % tuple(self._names[taker] for taker in takers))
+        for each in new:
+            self._names[each] = f"p{len(self._names) + 1}"
+        self._steps.append(form % tuple(self._names[each] for each in participants))
         self._chars = chars
 
     def lines(self) -> Iterator[str]:

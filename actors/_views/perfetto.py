@@ -145,7 +145,7 @@ class Converter:
     def _handled(self, track: Track, at_ns: int, record: Record) -> None:
         self._close(track, at_ns)
         if record[MESSAGE_ID] != track.message_id:
-            self._lonely(track, at_ns, record)  # it began before the trace did
+            self._emit_without_delivery(track, at_ns, record)  # it began before the trace did
 
     def _happened(self, track: Track, at_ns: int, record: Record) -> None:
         self.emit(_instant(track, at_ns, record))
@@ -177,7 +177,7 @@ class Converter:
             done.end_ns = track.end_ns = end_ns
             self.emit(_slice(track, done.begin_ns, end_ns, done.name, done.args))
 
-    def _lonely(self, track: Track, at_ns: int, record: Record) -> None:
+    def _emit_without_delivery(self, track: Track, at_ns: int, record: Record) -> None:
         begin_ns = max(at_ns - round(record[TOOK] * 1e9), track.end_ns)
         end_ns = track.end_ns = max(at_ns, begin_ns + LEAST_NS)
         args = f'"id":"{record[MESSAGE_ID]:x}","chain":"{record[CHAIN_ID]:x}"'
@@ -269,16 +269,16 @@ def _refuse_a_trace(path: str) -> None:
 
 def _write_events(entries: Iterator[Entry], file: IO[str]) -> str:
     """Write all events and return a summary with their number."""
-    begin = "\n"
+    separator = "\n"
     events: list[str] = []
     count = 0
     file.write('{"displayTimeUnit":"ms","traceEvents":[')
 
     def write_out() -> None:
-        nonlocal begin, count
+        nonlocal separator, count
         if events:
-            file.write(begin + ",\n".join(events))
-            begin = ",\n"
+            file.write(separator + ",\n".join(events))
+            separator = ",\n"
             count = count + len(events)
             events.clear()
 

@@ -133,24 +133,24 @@ class _Drawing:
             case "note":
                 self._note(place, at, record)
             case "handle":
-                self.diagram.note(place, f"{at} {_words(record, 'handled')}")
+                self.diagram.note(place, f"{at} {_describe(record, 'handled')}")
             case _:
-                self.diagram.note(place, f"{at} {_words(record, record[KIND])}")
+                self.diagram.note(place, f"{at} {_describe(record, record[KIND])}")
 
     def _carrier(self, place: Place, at: str, record: Record) -> None:
         what = "taken out" if record[KIND] == "deliver" else "handled"
-        self.diagram.note(place, f"{at} {_words(record, what)}")
+        self.diagram.note(place, f"{at} {_describe(record, what)}")
 
     def _send(self, place: Place, at: str, record: Record) -> None:
         if record[MESSAGE_ID] not in self.arrived:
-            self._arrow(LOST, place, f"{at} {_words(record, 'sent, never taken out')}", record)
+            self._arrow(LOST, place, f"{at} {_describe(record, 'sent, never taken out')}", record)
 
     def _deliver(self, place: Place, at: str, record: Record) -> None:
-        self._arrow(HANDLED, place, f"{at} {_words(record)}", record)
+        self._arrow(HANDLED, place, f"{at} {_describe(record)}", record)
         self.places[record[MESSAGE_ID]] = place
 
     def _lost(self, place: Place, at: str, record: Record) -> None:
-        text = f"{at} {_words(record, record[KIND])}"
+        text = f"{at} {_describe(record, record[KIND])}"
         if record[MESSAGE_ID] in self.places:  # it was being handled
             self.diagram.note(place, text)
         else:
@@ -159,10 +159,10 @@ class _Drawing:
     def _answer(self, place: Place, at: str, record: Record) -> None:
         asker = self.senders.get(record[MESSAGE_ID], OUTSIDE)
         sign = ANSWERED if record[KIND] == "reply" else UNANSWERED
-        self.diagram.arrow(place, sign, asker, f"{at} {_words(record, record[KIND])}")
+        self.diagram.arrow(place, sign, asker, f"{at} {_describe(record, record[KIND])}")
 
     def _note(self, place: Place, at: str, record: Record) -> None:
-        text = f"{at} {_words(record)}"
+        text = f"{at} {_describe(record)}"
         message_id = record[MESSAGE_ID]
         cause_id = record[CAUSE_ID]
         if cause_id not in self.places and message_id == self.chain:
@@ -201,7 +201,7 @@ def _on_node(actor: str, node: str, other: str) -> str:
     return f"/{other}/{actor.removeprefix(head)}" if actor.startswith(head) else actor
 
 
-def _words(record: Record, what: str = "") -> str:
+def _describe(record: Record, what: str = "") -> str:
     """Describe a record: type, event, times of waiting and handling, and outcome."""
     _, _, _, _, _, _, _, _, type_name, _, waited, took, outcome, _ = record
     parts = [type_name, what]

@@ -182,7 +182,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         due = self._heap[0][0] if self._heap else math.inf
         when = min(due, deadline)
         if when == math.inf:
-            self._nothing()
+            self._count_idle_pass()
         elif when > self._horizon_s:
             # Past the horizon once, the world is cancelled; its cleanup still needs time to pass.
             what = f"still running after {self._horizon_s:g} virtual seconds"
@@ -255,7 +255,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
             if self._scope is not None:
                 self._scope.cancel(f"virtual run given up: {type(failure).__name__}")
 
-    def _nothing(self) -> None:
+    def _count_idle_pass(self) -> None:
         """Report a deadlock if there is no timer and no deadline for several passes.
 
         One pass is no proof: trio itself may still have a wake-up in flight.
@@ -290,7 +290,7 @@ def run_virtual(
     """
     clock = VirtualClock(horizon_s=horizon_s)
     interrupts = InterruptWatch(clock.interrupt)
-    collects = gc.isenabled()
+    was_gc_enabled = gc.isenabled()
     gc.disable()
     try:
         with seeded_scheduler(seed):
@@ -304,11 +304,11 @@ def run_virtual(
             raise KeyboardInterrupt from error
         failure = error
         if isinstance(error, trio.TrioInternalError) and clock.failure is not None:
-            failure = clock.failure  # raised inside trio's loop, see `_nothing`
+            failure = clock.failure  # raised inside trio's loop, see `_count_idle_pass`
         failure.add_note(f"virtual run with seed {seed}")
         raise failure from failure.__cause__
     finally:
-        if collects:
+        if was_gc_enabled:
             gc.enable()
 
 
