@@ -38,6 +38,7 @@ class CountedMember:
         return until_s < self.addition.sent_s or self._holds(self.removal, from_s, doubts)
 
     def _holds(self, write: WriteTimes, at_s: float, doubts: Sequence[Doubt]) -> bool:
+        """Whether a write was acknowledged before `at_s`, and no power cut can have lost it."""
         done_s = write.acknowledged_s
         may_be_lost = any(done_s > x.from_s and self.addition.sent_s < x.until_s for x in doubts)
         return done_s < at_s and not may_be_lost

@@ -77,7 +77,7 @@ class KeyHistory:
     _expires: list[Operation] = attrs.field(init=False)
     _possible_sets: list[Operation] = attrs.field(init=False)
     """Sets that may have taken effect, the last one first."""
-    _tops: dict[int, str] = attrs.field(init=False)
+    _highest_stamps: dict[int, str] = attrs.field(init=False)
     """By the number of a possible set, the highest version that its value can have had."""
     _mortal: list[Operation] = attrs.field(init=False)
     """Sets that may have taken effect and whose value may expire."""
@@ -89,14 +89,16 @@ class KeyHistory:
         possible = [one for one in self.operations if one.outcome is not OperationOutcome.FAILED]
         self.sets = {one.value: one for one in self.operations if one.action is Action.SET}
         self.deletes = [one for one in possible if one.action is Action.DELETE]
-        self.touches = [one for one in possible if one.action in LIFE and self._may_move(one)]
+        self.touches = [
+            one for one in possible if one.action in LIFE and self._may_change_expiry(one)
+        ]
         self._expires = [one for one in self.touches if one.action is Action.EXPIRE]
         self._possible_sets = [one for one in reversed(possible) if one.action is Action.SET]
         has_expire_with_ttl = any(one.ttl_s is not None for one in self._expires)
         self._mortal = [
             one for one in self._possible_sets if has_expire_with_ttl or one.ttl_s is not None
         ]
-        self._tops = self._highest_versions()
+        self._highest_stamps = self._highest_versions()
         self._deleted_from = [one.invoke_s for one in self.deletes]
         stamps = (one.stamp or UNKNOWN_STAMP for one in self.deletes)
         self._deleted_up_to = list(accumulate(stamps, max))
@@ -121,7 +123,11 @@ class KeyHistory:
         if read.stamp:
             return read.stamp
         write = self.sets.get(read.value)
-        return UNKNOWN_STAMP if write is None else self._tops.get(write.number, UNKNOWN_STAMP)
+        return (
+            UNKNOWN_STAMP
+            if write is None
+            else self._highest_stamps.get(write.number, UNKNOWN_STAMP)
+        )
 
     def may_be_deleted_above(self, stamp: str, read: Operation) -> bool:
         """Whether a read may have seen a delete above a version."""
@@ -131,7 +137,7 @@ class KeyHistory:
     def may_have_ended_above(self, stamp: str, read: Operation) -> bool:
         """Whether a read may have found no value because one above a version had expired."""
         return any(
-            self._tops[write.number] > stamp and self.may_have_ended(write, read)
+            self._highest_stamps[write.number] > stamp and self.may_have_ended(write, read)
             for write in self._mortal
         )
 
@@ -160,7 +166,8 @@ class KeyHistory:
             above: a version, and whether the value's own must lie strictly above it.
         """
         return any(
-            (self._tops[write.number], False) >= above and not self.must_have_ended(write, read)
+            (self._highest_stamps[write.number], False) >= above
+            and not self.must_have_ended(write, read)
             for write in self.sets_before(read)
         )
 
@@ -169,19 +176,19 @@ class KeyHistory:
         highest = {one.number: one.stamp or UNKNOWN_STAMP for one in self._possible_sets}
         if not self._expires:
             return highest
-        over_s = math.inf
+        replaced_s = math.inf
         """When a newer write reached a majority: no expire that begins later finds the value."""
         stamped = [one for one in self.operations if one.is_write and one.stamp]
         for one in sorted(stamped, key=lambda write: write.stamp, reverse=True):
             renewing = (
                 expire
                 for expire in self._expires
-                if one.invoke_s < expire.effect_end_s and expire.invoke_s < over_s
+                if one.invoke_s < expire.effect_end_s and expire.invoke_s < replaced_s
             )
             if one.number in highest and any(renewing):
                 highest[one.number] = UNKNOWN_STAMP
             if weight_of(one) > ONE_OWNER:
-                over_s = min(over_s, one.complete_s)
+                replaced_s = min(replaced_s, one.complete_s)
         return highest
 
     def _ends_s(self, write: Operation, read: Operation) -> Iterator[tuple[float, float]]:
@@ -241,7 +248,7 @@ class KeyHistory:
     def _last_end_s(self, one: Operation) -> float:
         return math.inf if one.ttl_s is None else one.effect_end_s + one.ttl_s + self.clock_error_s
 
-    def _may_move(self, one: Operation) -> bool:
+    def _may_change_expiry(self, one: Operation) -> bool:
         return one.found is not False or self._first_end_s(one) <= one.complete_s
 
 

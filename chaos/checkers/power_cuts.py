@@ -71,13 +71,13 @@ class _Search:
 
     def __init__(self, judge: Judge) -> None:
         self._judge: Final = judge
-        self._left = CHOICES_MAX
+        self._choices_left = CHOICES_MAX
 
     def first_fault(
         self, operations: Sequence[Operation], doubts: Sequence[Doubt]
     ) -> list[Violation]:
         """Return the violations of the likeliest choice; none if any choice holds."""
-        self._left -= 1
+        self._choices_left -= 1
         if not doubts:
             return self._judge(operations)
         doubt, *later = doubts
@@ -91,7 +91,7 @@ class _Search:
                 return []
             if not likeliest or found[0].at_s > likeliest[0].at_s:
                 likeliest = found
-            if self._left <= 0:
+            if self._choices_left <= 0:
                 break
         return likeliest
 
@@ -121,7 +121,7 @@ def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Ope
                 one.client in clients_ahead and one.level == "ONE" and not one.connection
             )
             may_show_loss = may_miss if one.value is None else one.value in lost_values
-            if not (_is_alone(one) and may_show_loss):
+            if not (_is_weak_read(one) and may_show_loss):
                 choice.append(one)
         yield choice
 
@@ -155,7 +155,7 @@ def _likeliest(operations: Sequence[Operation], writes: Sequence[Operation], dou
     """Guess how many of the writes stay, by the first operation after the span that shows it."""
     counts = {one.value: at for at, one in enumerate(writes, 1) if one.value is not None}
     for one in operations:
-        if one.invoke_s > doubt.until_s and _is_ok(one) and not _is_alone(one):
+        if one.invoke_s > doubt.until_s and _is_ok(one) and not _is_weak_read(one):
             if one.action is Action.INCR:
                 return counts.get(str(int(one.value or 0) - one.amount), 0)
             if one.action is Action.GET:
@@ -190,7 +190,7 @@ def _is_ok(one: Operation) -> bool:
     return one.outcome is OperationOutcome.OK
 
 
-def _is_alone(one: Operation) -> bool:
+def _is_weak_read(one: Operation) -> bool:
     """Whether a read may have been answered by one owner, or from the memory of its client."""
     return one.action is Action.GET and (bool(one.near_s) or share_of(one) == ONE_OWNER)
 

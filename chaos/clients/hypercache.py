@@ -83,17 +83,17 @@ class Client(RecordingClient):
                 call.ok(key, value=found, stamp=str(Stamp(held)) if held else "")
             return found
         with self._calls(Action.GET, [key], level, timeout_s, final=final) as call:
-            return self._found(
+            return self._record_read(
                 call, key, await self.cache.get_entry(key, **self._how_to_read(call))
             )
 
     async def next_state(self, key: str, states: AsyncIterator[Entry | None]) -> Entry | None:
         """Wait for the next state of `cache.watch(key)`, and record it as a read."""
         with self._calls(Action.GET, [key], "QUORUM") as call:
-            self._found(call, key, entry := await anext(states))
+            self._record_read(call, key, entry := await anext(states))
         return entry
 
-    def _found(self, call: RecordedCall, key: str, entry: Entry | None) -> str | None:
+    def _record_read(self, call: RecordedCall, key: str, entry: Entry | None) -> str | None:
         if entry is None:
             call.ok(key)
             return None
@@ -150,7 +150,7 @@ class Client(RecordingClient):
         """Write a key if it is absent; return False if it exists."""
         with self._calls(Action.ADD, [key], ATOMIC, timeout_s, values=[value], ttl_s=ttl_s) as call:
             stamp = await self.cache.add(key, _stored(value), ttl_s, timeout=call.timeout_s)
-            return self._decided(call, key, value, stamp)
+            return self._record_conditional(call, key, value, stamp)
 
     async def replace(
         self, key: str, value: str, ttl_s: float | None = None, *, expected: str | None = None,
@@ -174,7 +174,7 @@ class Client(RecordingClient):
             stamp = await self.cache.replace(
                 key, _stored(value), ttl_s, **condition, timeout=call.timeout_s
             )
-            return self._decided(call, key, value, stamp)
+            return self._record_conditional(call, key, value, stamp)
 
     async def delete_seen(self, key: str, *, timeout_s: float = 0.0) -> bool:
         """Delete a key if it still holds the value that this client has seen last."""
@@ -184,7 +184,7 @@ class Client(RecordingClient):
         asked = {"expected": expected, "expected_stamp": str(seen)}
         with self._calls(Action.DELETE, [key], ATOMIC, timeout_s, **asked) as call:
             stamp = await self.cache.delete(key, expected=seen, timeout=call.timeout_s)
-            return self._decided(call, key, None, stamp)
+            return self._record_conditional(call, key, None, stamp)
 
     async def incr(
         self, key: str, amount: int = 1, ttl_s: float | None = None, *, timeout_s: float = 0.0
@@ -246,9 +246,10 @@ class Client(RecordingClient):
         """
         return self._seen.get(key, (None,))[0]
 
-    def _decided(
+    def _record_conditional(
         self, call: RecordedCall, key: str, value: str | None, stamp: Stamp | None
     ) -> bool:
+        """Record a conditional write; return whether it was applied, which a stamp shows."""
         if stamp is None:
             call.ok(key, applied=False)
             return False

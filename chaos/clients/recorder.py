@@ -93,7 +93,8 @@ class RecordingClient:
     def new_number(self) -> str:
         """Return a number for an incremented key that no other call writes or counts up to."""
         self._values += 1
-        return str((int(self.name[1:]) * NUMBERS_MAX + self._values) * COUNT_SPAN)
+        client_number = int(self.name[1:])
+        return str((client_number * NUMBERS_MAX + self._values) * COUNT_SPAN)
 
     @contextmanager
     def _calls(

@@ -199,7 +199,7 @@ class Workload:
         self._began_s = 0.0
         self._stopping = trio.Event()
         self._runners: Final[list[_Runner]] = []
-        self._published = trio.Event()
+        self._clients_ended = trio.Event()
         self._subscribers: Final = [(listen, trio.Event()) for listen in subscribers]
 
     async def __aenter__(self) -> Self:
@@ -224,13 +224,13 @@ class Workload:
             if not runner.is_connected:
                 runner.scope.cancel("the workload is over")
             await runner.ended.wait()
-        self._published.set()
+        self._clients_ended.set()
         for _listen, ended in self._subscribers:
             await ended.wait()
 
     async def _listen(self, listen: Listen, ended: trio.Event) -> None:
         try:
-            await listen(self._published)
+            await listen(self._clients_ended)
         finally:
             ended.set()
 
@@ -302,12 +302,12 @@ async def perform(
     kind = plan.draw_kind(choices)
     if kind in ATOMIC_KINDS:
         level = ATOMIC
-    is_apart = level == ATOMIC and not plan.mixed
-    prefix = REGISTER_PREFIX if is_apart else ""
+    has_own_keys = level == ATOMIC and not plan.mixed
+    prefix = REGISTER_PREFIX if has_own_keys else ""
     if kind.endswith("_many"):
         await _perform_many(plan, client, kind, plan.draw_keys(keys, prefix, first), level)
         return
-    if is_apart and (
+    if has_own_keys and (
         kind in COUNTING_KINDS or (kind == "get" and plan.counts and choices.random() < HALF)
     ):
         prefix = COUNTER_PREFIX

@@ -53,14 +53,14 @@ def draw_setup(rng: random.Random, troubles: Collection[str], words: str = "") -
         nodes = members = pick((4, 4, 5))
     apart_ms = pick((0, 5, 30, 30, 70))
     skew = ",".join(str(apart_ms * each) for each in rng.sample(range(nodes), nodes))
-    told = [
+    drawn_words = [
         f"nodes={nodes} ring={'123456'[:members]} copies={replicas} skew={skew}",
         f"order={pick((0, rng.randrange(50)))} batches={pick((0, 0, 1))}",
         f"ttl_ms={3_600_000 * ('touch' in troubles or 'clocks' in troubles or pick((0, 0, 1)))}",
         f"timeout_ms={pick((2000, 30_000, 30_000) if 'long' in troubles else (400, *[2000] * 5))}",
         *(each for each in _SMALL_LIMITS if "batch" in troubles and pick((0, 1))),
     ]
-    return Setup.parse(" ".join([*told, words]))
+    return Setup.parse(" ".join([*drawn_words, words]))
 
 
 class Adversary(Moves):
@@ -123,6 +123,7 @@ class Adversary(Moves):
             yield from (("overtake",), ("kill", name), ("start", name), ("pull", name))
 
     def _release(self) -> Iterable[Step]:
+        """Let waiting frames of one or two links arrive, or lose them."""
         for how, *link in self.closing()[: self._pick((1, 1, 2))]:
             if how == "free" and self._chance(0.4):
                 yield "hold", *link, "1"
@@ -160,7 +161,7 @@ class Adversary(Moves):
         if self._chance(0.3):
             yield "ttl", self._pick(("0", "50", "600"))
         for kind in kinds:
-            yield from self._call(kind, self._pick(hosts), self._pick((0, self._holds, 0.8)))
+            yield from self._call(kind, self._pick(hosts), self._pick((0, self._hold_chance, 0.8)))
             if self._chance(0.2):
                 yield from self._release()
 
@@ -168,7 +169,7 @@ class Adversary(Moves):
         """Let a host claim a key and store a value, with other calls and troubles in between."""
         yield from self._thin_out()
         loader = self._caller()
-        chance = self._pick((0, 0, self._holds))
+        chance = self._pick((0, 0, self._hold_chance))
         if self._chance(0.5):
             yield ("heal",)
         if self._chance(0.7):
@@ -194,6 +195,7 @@ class Adversary(Moves):
         return self._hindered(name, ("pull", name, keys, *sources), self._pick((0, 0, 0.4)))
 
     def _make_restart(self) -> Iterator[Step]:
+        """Let a recovering node pull, or kill a node and mostly start it again."""
         world = self._world
         killed = [name for name in world.names if name not in world.nodes]
         lacking = [name for name, node in world.nodes.items() if node.voting.recovering_bits]
@@ -264,6 +266,7 @@ class Adversary(Moves):
         yield from self._shun()
 
     def _decide(self, decision: str, informed: list[str]) -> Iterator[Step]:
+        """Let one of the `informed` nodes decide a ring; hold their links to all other nodes."""
         driver = self._pick(informed)
         yield from (
             ("hold", a, b) for a in informed for b in self._world.names if b not in informed

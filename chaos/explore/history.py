@@ -128,7 +128,10 @@ class KeyOperation:
         if kind == "incr":
             total = (held or 0) + self.value
             return total, total
-        is_met = kind == "add" if held is None else kind != "add" and self.expected in (None, held)
+        if kind == "add":
+            is_met = held is None
+        else:
+            is_met = held is not None and self.expected in (None, held)
         return written if is_met else held, is_met
 
     def states_after(self, state: KeyState, error: ClockError) -> Iterator[KeyState]:

@@ -59,6 +59,7 @@ class Invariants(WorldPart):
                         self._note_stamp(_NAMES[item[0]], item[1])
 
     def _note_stamp(self, key: str, record: bytes) -> None:
+        """Note a stamp with which a value is sent. If it is a further one, check the last."""
         value = value_in(record)
         stamps = self.stamps.setdefault((key, value), [])
         if record[:STAMP_BYTES] in stamps:
@@ -189,6 +190,7 @@ class Invariants(WorldPart):
                 raise Broken("a call outlasts its deadline", call.operations[0])
 
     def _votes_without(self, name: str, key: str, floor: Stamp) -> bool:
+        """Whether a node votes on a key although its record is older than `floor`."""
         world = self.world
         node = world.nodes.get(name)
         if node is None or (record := node.record(key)) >= floor:

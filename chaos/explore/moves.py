@@ -16,10 +16,11 @@ class Moves:
     def __init__(self, rng: random.Random, troubles: Collection[str], world: World) -> None:
         self._rng, self._troubles, self._world = rng, troubles, world
         self._pick = pick = rng.choice
-        self._holds = pick((0.3, 0.5, 0.7))
-        self._registers = pick((0.2, 0.4, 0.6, 1.0)) * ("registers" in troubles)
+        self._hold_chance = pick((0.3, 0.5, 0.7))
+        self._register_chance = pick((0.2, 0.4, 0.6, 1.0)) * ("registers" in troubles)
 
     def _chance(self, chance: float, trouble: str = "") -> bool:
+        """Return True with this probability; never if it names a trouble that is off."""
         return (not trouble or trouble in self._troubles) and self._rng.random() < chance
 
     def _node(self) -> str:
@@ -36,7 +37,9 @@ class Moves:
             if peer == name or (style == "some" and not self._chance(chance)):
                 continue
             links.append((name, peer) if self._chance(0.65) else (peer, name))
-            after = self._chance(0.8 if style == "second round" else 0.1 + self._registers / 3)
+            after = self._chance(
+                0.8 if style == "second round" else 0.1 + self._register_chance / 3
+            )
             yield "hold", *links[-1], *["1"] * after
         yield step
         for link in links:
@@ -45,7 +48,7 @@ class Moves:
 
     def _call(self, kind: str, caller: str, chance: float, keys: str = "") -> Iterator[Step]:
         level = "O" if self._chance(0.3, "one") else self._pick("QQQQQQQQQQQA")
-        if self._chance(self._registers):
+        if self._chance(self._register_chance):
             level = "L"
             kind = self._pick(("set", "incr", "incr", *ATOMICS)) if kind == "set" else kind
         some = ("x", "x", "y", "xy", "xy", "yx", "xzy") if "batch" in self._troubles else ("x",)
@@ -62,21 +65,21 @@ class Moves:
     def _caller(self) -> str:
         """Draw a host; often one that is behind in some way, or has an open call."""
         world = self._world
-        odd = [
+        preferred = [
             n
             for n, e in world.nodes.items()
             if e.voting.incomplete or e.view.epoch < world.view.epoch
         ]
-        odd += [each.caller for each in world.history if each.outcome == "open"]
-        if odd and self._chance(0.3):
-            return self._pick(odd)
+        preferred += [each.caller for each in world.history if each.outcome == "open"]
+        if preferred and self._chance(0.3):
+            return self._pick(preferred)
         return (
             self._pick(list(world.clients)) if world.clients and self._chance(0.5) else self._node()
         )
 
     def _write(self, caller: str = "") -> Iterator[Step]:
         kind = "delete" if self._chance(0.1) else "set"
-        return self._call(kind, caller or self._caller(), self._holds)
+        return self._call(kind, caller or self._caller(), self._hold_chance)
 
     def _contest(self) -> Iterator[Step]:
         """Let two hosts write, so that the lower stamp meets the higher one at some owners."""
@@ -92,26 +95,26 @@ class Moves:
             yield from self._call(self._read_kind(), self._caller(), 1.0)
         if high != low:
             yield "hold", high, low
-        yield from self._call("set", high, self._pick((0, 0, self._holds)))
+        yield from self._call("set", high, self._pick((0, 0, self._hold_chance)))
         yield from self._call("set", low, 0.8)
 
     def _miss(self, other: str = "") -> Iterator[Step]:
         """Let one node miss a write."""
         other = other or self._node()
         writer = self._pick([name for name in self._world.names if name != other])
-        how = self._pick(
+        hinder, mend = self._pick(
             (("hold", "lose"), ("hold", "park"), ("suspect", "trust"), ("suspect", "trust"))
         )
-        yield how[0], writer, other
+        yield hinder, writer, other
         yield from self._call("set", writer, 0)
         if self._chance(0.7, "long"):
             yield "wait", "11100"  # then an ordinary write is late for a register
-        yield how[1], writer, other
+        yield mend, writer, other
 
     def _reach_one(self) -> Iterator[Step]:
         """Let the record of a write reach only one other node."""
         writer, reached = self._caller(), self._node()
-        is_register = self._chance(self._registers)
+        is_register = self._chance(self._register_chance)
         for name in self._world.nodes:
             if name not in (writer, reached):
                 yield "hold", writer, name, *["1"] * is_register
@@ -137,7 +140,9 @@ class Moves:
         (first, second), keys = self._pair(), "xy" if "batch" in self._troubles else "x"
         yield "set", first, keys, "L"
         yield from (("suspect", second, first), ("incr", second, "x"), ("trust", second, first))
-        yield from self._hindered(first, ("set", first, keys, "L"), self._pick((0, self._holds)))
+        yield from self._hindered(
+            first, ("set", first, keys, "L"), self._pick((0, self._hold_chance))
+        )
 
     def _prepare_past(self) -> Iterator[Step]:
         """Prepare a register without the only node that has an ordinary write, and read there."""
@@ -227,4 +232,6 @@ class Moves:
 
     def _read(self) -> Iterator[Step]:
         for _ in range(self._pick((1, 1, 2))):
-            yield from self._call(self._read_kind(), self._caller(), self._pick((0, self._holds)))
+            yield from self._call(
+                self._read_kind(), self._caller(), self._pick((0, self._hold_chance))
+            )

@@ -152,7 +152,9 @@ class Network:
 
     def do_unpark(self, sender: str, receiver: str) -> None:
         """Deliver the parked frames of a link."""
-        for frame in () if receiver in self.paused else self.parked.pop((sender, receiver), ()):
+        if receiver in self.paused:
+            return
+        for frame in self.parked.pop((sender, receiver), ()):
             self._deliver(receiver, [frame])
 
     def do_pause(self, name: str) -> None:

@@ -200,7 +200,9 @@ class NodeHost:
         counts = dispatcher.hear(name, sender.boot, header.clock, same)
         if not same and dispatcher.note_other_ring(name, header.digest, self.view.digest):
             self.send(sender, [self.view])
-        for message in frame.messages if counts else ():
+        if not counts:
+            return
+        for message in frame.messages:
             if isinstance(message, NodeReply):
                 self.coordinator.on_reply(name, message)
             elif isinstance(message, NodeRequest):
@@ -218,11 +220,13 @@ class NodeHost:
         session = int(client.name[1:])
         self.sessions[session] = lambda replies: self.send(client, replies)
         same = self.dispatcher.hear_client(header.clock) and header.digest == view.digest
-        asks = type(frame.messages[0]) is RingRequest
-        if asks or not (same or self._told_epochs.get(client.name) == view.epoch):
+        asks_for_ring = type(frame.messages[0]) is RingRequest
+        if asks_for_ring or not (same or self._told_epochs.get(client.name) == view.epoch):
             self._told_epochs[client.name] = view.epoch
             self.send(client, [RingState(list(view.as_wire()))])
-        for message in () if asks else frame.messages:
+        if asks_for_ring:
+            return
+        for message in frame.messages:
             if self.refusal is FailureCode.OVERLOADED and hasattr(message, "request_id"):
                 refused = messages.Refused(message.request_id, self.refusal, "", RETRY_AFTER_MS)
                 self.coordinator.output.answer(session, refused)
@@ -316,6 +320,7 @@ class NodeHost:
             self.wake_at = min(self.wake_at, recovery.announcer.wake_at or inf)
 
     def _let_out(self) -> Effects | None:
+        """Send the queued messages to peers and sessions; return the effects of the core."""
         output = self.coordinator.output
         out, self._answers = self._answers, {}
         if effects := output.take_effects():

@@ -71,6 +71,7 @@ class _Archive:
         self._tries: Final = Counter[Hashable]()
 
     def note(self, situation: Hashable, danger: int, way: _Way, length: int) -> None:
+        """Keep the first `length` steps as the way to a situation, unless one is shorter."""
         known = self.ways.get(situation)
         if known is None:
             known = self.ways[situation] = attrs.evolve(way)
@@ -101,6 +102,7 @@ class _ThemeSearch:
         self._archive: Final = _Archive()
 
     def play_next(self) -> Result:
+        """Play a new schedule or vary a known one; if it holds, archive its situations."""
         rng, archive = self._rng, self._archive
         if rng.random() < min(0.7, len(archive.ways) / 150):
             way = archive.choose(rng)
@@ -124,11 +126,13 @@ class _ThemeSearch:
 
         # Probes take time, and the invariants see all but the values of registers without them.
         is_quick = rng.randrange(6) and not world.setup.parts
-        probes = PROBES[: "registers" in way.troubles] if is_quick else PROBES
+        quick_probes = PROBES[:1] if "registers" in way.troubles else ()
+        probes = quick_probes if is_quick else PROBES
         broken = play_out(world, watched(self._vary(way, world)), probes)
         way = _Way(Schedule(world.setup, tuple(played)), way.troubles)
-        for situation, (danger, length) in () if broken else seen.items():
-            archive.note(situation, danger, way, length)
+        if not broken:
+            for situation, (danger, length) in seen.items():
+                archive.note(situation, danger, way, length)
         return way.schedule, broken
 
     def _vary(self, way: _Way, world: World) -> Iterator[Step]:

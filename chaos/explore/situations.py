@@ -69,13 +69,13 @@ class Situations(WorldPart):
         world, partition = self.world, PARTITION_OF[key]
         owners = [world.nodes[n] for n in world.view.rows[partition] if n in world.nodes]
         replicas = {node: node.record(key)[:STAMP_BYTES] for node in owners}
-        mute = {node for node in owners if node.voting.is_non_voting(partition)}
+        non_voting = {node for node in owners if node.voting.is_non_voting(partition)}
         for each in pending:
             if each.kind == "set" and (key, each.value) in self._facts.stamps:
-                yield from self._of_write(each, pending, replicas, mute)
+                yield from self._of_write(each, pending, replicas, non_voting)
         floor, newest = self._facts.floors.get(key, b""), max(replicas.values(), default=b"")
         if pending and any(k == key and stamp > newest for k, stamp in self._facts.holders):
-            yield ("lost", pending[0].caller[0], pending[0].level, len(owners) - len(mute)), 3
+            yield ("lost", pending[0].caller[0], pending[0].level, len(owners) - len(non_voting)), 3
         yield from self._of_old_register(key, pending, replicas)
         lags = sorted(world.view.epoch - node.view.epoch for node in world.nodes.values())
         if lags[-1]:
@@ -89,12 +89,14 @@ class Situations(WorldPart):
             (
                 replica < floor,
                 replica == newest,
-                node in mute,
+                node in non_voting,
                 bool(node.coordinator.replicas.promises.open),
             )
             for node, replica in replicas.items()
         )
-        empty = [node for node in mute if node.boot >> COUNTER_BITS > EPOCH_MS]  # after a restart
+        empty = [
+            node for node in non_voting if node.boot >> COUNTER_BITS > EPOCH_MS
+        ]  # after a restart
         is_split = "reply_bytes_max" in world.setup.options and any(
             node.voting.recovering_count == 1 for node in empty
         )
@@ -108,7 +110,7 @@ class Situations(WorldPart):
             is_thin = any(2 * len(lacking.intersection(each)) > len(each) for each in tables)
             is_synced = sum(node.is_lacking for node in owners) == len(empty)
             more = world.view.is_changing * (1 + (is_split or is_synced))
-            danger = bool(behind - mute) * (2 + is_thin * (1 + more))
+            danger = bool(behind - non_voting) * (2 + is_thin * (1 + more))
             yield ("thin" if is_thin else "behind", *states, marks, floor > LOWEST_BALLOT), danger
 
     def _of_old_register(
@@ -120,7 +122,9 @@ class Situations(WorldPart):
             retired = sum(bool(node.table.retired_registers.of(KEYS[key])) for node in replicas)
             if 0 < retired < len(replicas):
                 yield ("retired", retired), 6
-        for node, replica in replicas.items() if newest > LOWEST_BALLOT else ():
+        if newest <= LOWEST_BALLOT:
+            return
+        for node, replica in replicas.items():
             age_ms = node.coordinator.time.wall_ms - (hlc_of(newest) >> COUNTER_BITS)
             if node.coordinator.counters.register_adoptions and node.coordinator.pending:
                 yield ("late", "adopted", min(3, len(pending))), 5
@@ -136,7 +140,7 @@ class Situations(WorldPart):
         write: KeyOperation,
         pending: list[KeyOperation],
         replicas: Mapping[NodeHost, Stamp],
-        mute: set[NodeHost],
+        non_voting: set[NodeHost],
     ) -> _Found:
         world, facts = self.world, self._facts
         if write not in self._beginnings:
@@ -159,7 +163,9 @@ class Situations(WorldPart):
             kind, danger = "below", 1 + bool(holders) * (1 + has_reader + is_shaken)
         else:
             kind, danger = "open", bool(newer) * (1 + is_shaken) + bool(having)
-        states = sorted((e.name in holders, e in newer, e in mute, e in running) for e in replicas)
+        states = sorted(
+            (e.name in holders, e in newer, e in non_voting, e in running) for e in replicas
+        )
         is_register = max(replicas.values(), default=b"") > LOWEST_BALLOT
         marks = write.caller[0], world.nodes.get(write.caller) in replicas, has_reader, is_register
         yield (kind, *states, marks, min(2, world.view.epoch - epoch), is_shaken), danger

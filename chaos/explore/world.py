@@ -237,7 +237,9 @@ class World:
 
     def _continued(self, kind: str, caller: str, key: str) -> KeyOperation | None:
         """Return the caller's last `add`, or its last answered `claim`, if a kind needs one."""
-        for each in reversed(self.history) if kind in _CONTINUED else ():
+        if kind not in _CONTINUED:
+            return None
+        for each in reversed(self.history):
             is_own = each.kind == _CONTINUED[kind] and each.caller == caller and each.key == key
             if is_own and (each.kind == "add" or each.outcome == "ok"):
                 return each
@@ -257,8 +259,10 @@ class World:
         may_be_under_way = operation.outcome == "unknown" and operation.caller in self.clients
         if not may_be_under_way:
             operation.ended_ms = self.network.now * 1000
-        is_told = operation.action in ("get", "incr")
-        self._last_values[operation.key] = operation.result if is_told else operation.value or None
+        returns_value = operation.action in ("get", "incr")
+        self._last_values[operation.key] = (
+            operation.result if returns_value else operation.value or None
+        )
         for part in self.parts:
             part.ended(operation)
 

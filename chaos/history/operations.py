@@ -334,6 +334,7 @@ class History:
         return history
 
     def _check_counted(self, action: Action, key: str, value: str | None, amount: int) -> None:
+        """Note how a key is used, and raise if increments cannot be judged on it."""
         if action is Action.INCR:
             if amount < 1:
                 raise ValueError(f"the incr of {key!r} adds at least 1, not {amount}")
@@ -346,6 +347,7 @@ class History:
             raise ValueError(f"{key!r} is incremented: it takes only numbers of new_number()")
 
     def _invoked(self, at_s: float, batch: int) -> float:
+        """Return the moment of an invocation; the operations of a batch share one."""
         if batch and batch == self._batch:
             return self._batch_invoke_s
         moment_s = self.moment(at_s)

@@ -97,6 +97,7 @@ class _Search:
         }
 
     def run(self) -> SearchVerdict:
+        """Search depth first for a state in which all certain steps have taken effect."""
         visited: dict[tuple[int, int, HeldValue], list[int]] = {}
         """The uncertain steps that were used up, by the other parts of a state."""
         stack = [iter([self._settled((0, 0, 0, ABSENT))])]
@@ -125,13 +126,13 @@ class _Search:
     def _next(self, state: _State) -> Iterator[_State]:
         """Yield the states after one more certain step; first those without uncertain steps."""
         first, done, _, _ = state
-        window, least_s = self._window(first, done)
-        yield from self._after_one_of(window, state, least_s)
+        window, until_s = self._window(first, done)
+        yield from self._after_one_of(window, state, until_s)
         if self._others.steps:
-            yield from self._uncertain(state, window, least_s)
+            yield from self._uncertain(state, window, until_s)
 
     def _after_one_of(
-        self, indexes: Iterable[int], state: _State, least_s: float
+        self, indexes: Iterable[int], state: _State, until_s: float
     ) -> Iterator[_State]:
         """Yield the states after one of these certain steps, the most urgent first.
 
@@ -145,20 +146,20 @@ class _Search:
             step = self._certain[index]
             if step.writes and waiting and waiting != [index]:
                 continue  # one of them could never find the value again
-            if self._is_interchangeable(index, least_s):
+            if self._is_interchangeable(index, until_s):
                 is_delete = step.leaves is None
                 kind = (is_delete, step.need)
                 if kind in tried:
                     continue
                 tried.add(kind)
             step_bit = 1 << (index - first)
-            for held_after in step.after(held, least_s):
+            for held_after in step.after(held, until_s):
                 yield self._settled((first, done | step_bit, others_done, held_after))
 
-    def _is_interchangeable(self, index: int, least_s: float) -> bool:
+    def _is_interchangeable(self, index: int, until_s: float) -> bool:
         if self._is_mortal and self._certain[index].need is Need.NOT:
             return False  # whether it finds a value depends on when it began
-        return self._alike_from_s.get(index, math.inf) <= least_s < math.inf
+        return self._alike_from_s.get(index, math.inf) <= until_s < math.inf
 
     def _waiting(self, first: int, done: int, value: str | None) -> list[int]:
         """Return the remaining certain steps that need a value which never comes again."""
@@ -167,17 +168,17 @@ class _Search:
         return [
             index
             for index in self._needing.get(value, ())
-            if index >= first and not done >> index - first & 1
+            if index >= first and not (done >> (index - first)) & 1
         ]
 
-    def _uncertain(self, state: _State, window: list[int], least_s: float) -> Iterator[_State]:
+    def _uncertain(self, state: _State, window: list[int], until_s: float) -> Iterator[_State]:
         """Yield the states after some uncertain steps and a certain one that depends on them.
 
         In a chain of them, each depends on the one before it. Short chains come first.
         """
         first, done, others_done, start = state
         others = self._others
-        goals = self._depending(window, start, least_s)
+        goals = self._depending(window, start, until_s)
         needing = [self._certain[index] for index in goals]
         leading = others.leading_to(step.needed for step in needing if step.need is Need.IS)
         is_any_good = any(step.need is not Need.IS for step in needing)
@@ -189,22 +190,22 @@ class _Search:
             if not goals:
                 continue
             is_awaited = bool(self._waiting(first, done, held.value))
-            for index, after in others.moves(before, held, used, least_s):
+            for index, after in others.moves(before, held, used, until_s):
                 step = others.steps[index]
                 if step.writes and (is_awaited or not (is_any_good or after.value in leading)):
                     continue
                 used_now = others.use(index, used)
                 if self._is_new(tried.setdefault(after, []), used_now):
-                    helped = [at for at in goals if self._gains(at, step, held, after, least_s)]
-                    yield from self._after_one_of(helped, (first, done, used_now, after), least_s)
-                    chains.append((held, after, used_now, self._depending(goals, after, least_s)))
+                    helped = [at for at in goals if self._gains(at, step, held, after, until_s)]
+                    yield from self._after_one_of(helped, (first, done, used_now, after), until_s)
+                    chains.append((held, after, used_now, self._depending(goals, after, until_s)))
 
-    def _depending(self, indexes: Iterable[int], held: HeldValue, least_s: float) -> list[int]:
+    def _depending(self, indexes: Iterable[int], held: HeldValue, until_s: float) -> list[int]:
         """Return those of the certain steps for which an uncertain step before them may matter."""
         depending = []
         for index in indexes:
             step = self._certain[index]
-            if self._passes_on(step) or _is_barred(step, held, least_s):
+            if self._passes_on(step) or _is_barred(step, held, until_s):
                 depending.append(index)
         return depending
 
@@ -213,14 +214,14 @@ class _Search:
         return self._is_mortal and step.writes is (step.expiry is Expiry.KEEPS)
 
     def _gains(
-        self, index: int, other: SearchStep, held: HeldValue, left: HeldValue, least_s: float
+        self, index: int, other: SearchStep, held: HeldValue, left: HeldValue, until_s: float
     ) -> bool:
         """Whether an uncertain step from `held` to `left` cannot wait until after a certain one."""
         step = self._certain[index]
-        if _is_barred(step, held, least_s) or held.may_be_absent(least_s):
+        if _is_barred(step, held, until_s) or held.may_be_absent(until_s):
             return True
         if step.writes:
-            return other.writes or left.may_be_absent(least_s)
+            return other.writes or left.may_be_absent(until_s)
         return other.writes and other.expiry is Expiry.SETS
 
     def _settled(self, state: _State) -> _State:
@@ -230,13 +231,13 @@ class _Search:
             while done & 1:
                 first = first + 1
                 done = done >> 1
-            window, least_s = self._window(first, done)
+            window, until_s = self._window(first, done)
             agreeing = 0
             for index in window:
                 step = self._certain[index]
-                for left in () if step.changes else step.after(held, least_s):
+                for left in () if step.changes else step.after(held, until_s):
                     if left.is_expired is held.is_expired:
-                        agreeing |= 1 << index - first
+                        agreeing |= 1 << (index - first)
                         held = left
             if not agreeing:
                 return first, done, others_done, held
@@ -244,16 +245,16 @@ class _Search:
 
     def _window(self, first: int, done: int) -> tuple[list[int], float]:
         """Return the certain steps that may come next, and by when they must take effect."""
-        least_s = float("inf")
+        until_s = float("inf")
         window: list[int] = []
         for index in range(first, len(self._certain)):
             step = self._certain[index]
-            if step.invoke_s > least_s:
+            if step.invoke_s > until_s:
                 break
-            if not done >> index - first & 1:
+            if not (done >> (index - first)) & 1:
                 window.append(index)
-                least_s = min(least_s, step.end_s)
-        return window, least_s
+                until_s = min(until_s, step.end_s)
+        return window, until_s
 
 
 def _is_barred(step: SearchStep, held: HeldValue, until_s: float) -> bool:

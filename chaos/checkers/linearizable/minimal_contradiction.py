@@ -44,6 +44,7 @@ def minimal_contradiction(steps: Sequence[SearchStep]) -> list[SearchStep]:
 
 
 def _fewest(steps: Sequence[SearchStep], certain: list[SearchStep]) -> list[SearchStep]:
+    """Drop ever smaller groups of the certain steps, as long as a contradiction remains."""
     searches = 0
     size = len(certain) // 2
     while size and searches < SEARCHES_MAX:

@@ -167,7 +167,7 @@ def steps_of(operations: Sequence[Operation], clock_error_s: float) -> list[Sear
     possible = [one for one in operations if one.outcome is not OperationOutcome.FAILED]
     steps = []
     for one in possible:
-        if one.number not in vague and _counts(one):
+        if one.number not in vague and _makes_step(one):
             steps.append(_step(one))
         if _may_have_set_expiry(one, clock_error_s):
             steps.append(SearchStep(one, one.invoke_s, math.inf, is_certain=False, need=Need.NOT))
@@ -196,7 +196,8 @@ def _vague_conditions(operations: Sequence[Operation]) -> set[int]:
     }
 
 
-def _counts(one: Operation) -> bool:
+def _makes_step(one: Operation) -> bool:
+    """Whether an operation writes, or has an answer from more than one owner."""
     if one.is_write:
         return True
     is_told = one.is_answer or one.applied is not None
@@ -209,7 +210,7 @@ def _may_have_set_expiry(one: Operation, clock_error_s: float) -> bool:
         return False
     if one.found is False:  # also the answer if the expiry that it gave has passed meanwhile
         return _earliest_s(one, clock_error_s) <= one.complete_s
-    return not _counts(one)
+    return not _makes_step(one)
 
 
 def _step(one: Operation) -> SearchStep:

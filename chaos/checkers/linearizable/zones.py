@@ -53,11 +53,11 @@ class _Zone:
     last: SearchStep
 
     @property
-    def f_s(self) -> float:
+    def first_end_s(self) -> float:
         return -math.inf if self.first is None else self.first.end_s
 
     @property
-    def s_s(self) -> float:
+    def last_invoke_s(self) -> float:
         return self.last.invoke_s
 
     @property
@@ -71,13 +71,15 @@ class Zones:
 
     def __init__(self, steps: Sequence[SearchStep]) -> None:
         """Arrange the steps of one key."""
-        self._recurs: Final = any(
+        self._absence_recurs: Final = any(
             (step.writes and step.leaves is None) or step.is_mortal for step in steps
         )
         self._writers: Final[dict[str | None, SearchStep]] = {
             step.leaves: step for step in steps if step.writes and step.leaves is not None
         }
-        self.is_exact: Final = not self._recurs and all(step.need is not Need.NOT for step in steps)
+        self.is_exact: Final = not self._absence_recurs and all(
+            step.need is not Need.NOT for step in steps
+        )
         """Whether the absence of a contradiction proves that there is an order."""
         self._seen: Final[dict[str | None, list[SearchStep]]] = {}
         self._replaced: Final[dict[str | None, list[SearchStep]]] = {}
@@ -92,7 +94,7 @@ class Zones:
             taken.add(id(step))
             if step.writes and step.leaves is not None:
                 self._seen.setdefault(step.leaves, [])
-            if step.need is not Need.IS or (step.needed is None and self._recurs):
+            if step.need is not Need.IS or (step.needed is None and self._absence_recurs):
                 return
             at = self._replaced if step.writes else self._seen
             at.setdefault(step.needed, []).append(step)
@@ -125,7 +127,8 @@ class Zones:
         return _conflict(zones)
 
     def _follows(self, writer: SearchStep) -> bool:
-        return writer.need is Need.IS and (writer.needed is not None or not self._recurs)
+        """Whether a write continues a chain: it has replaced a value that occurs only once."""
+        return writer.need is Need.IS and (writer.needed is not None or not self._absence_recurs)
 
     def _zone(self, value: str | None, visited: set[str | None]) -> _Zone | Contradiction:
         """Return the zone of the chain that begins with a value."""
@@ -159,19 +162,19 @@ def _conflict(zones: Iterable[_Zone]) -> Contradiction | None:
     forward: list[_Zone] = []
     backward: list[_Zone] = []
     for zone in zones:
-        if zone.f_s < zone.s_s:
+        if zone.first_end_s < zone.last_invoke_s:
             forward.append(zone)
         else:
             backward.append(zone)
     forward.sort(key=_beginning)
     for one, other in pairwise(forward):
-        if other.f_s < one.s_s:
+        if other.first_end_s < one.last_invoke_s:
             return _of_two(one, other)
-    begun_s = [zone.f_s for zone in forward]
+    begun_s = [zone.first_end_s for zone in forward]
     for zone in backward:
         # Forward zones are disjoint: only the last that began before s can hold all of [s, f].
-        at = bisect.bisect_left(begun_s, zone.s_s) - 1
-        if at >= 0 and zone.f_s < forward[at].s_s:
+        at = bisect.bisect_left(begun_s, zone.last_invoke_s) - 1
+        if at >= 0 and zone.first_end_s < forward[at].last_invoke_s:
             return _of_two(forward[at], zone)
     return None
 
@@ -210,7 +213,7 @@ def _shown(zone: _Zone) -> str:
 
 
 def _beginning(zone: _Zone) -> float:
-    return zone.f_s
+    return zone.first_end_s
 
 
 def _invocation(step: SearchStep) -> float:

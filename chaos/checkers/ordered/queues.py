@@ -75,7 +75,9 @@ def not_put_back(
         is_refused = last.error.startswith(("ERR ", "CLUSTERDOWN ", "LOADING ", "EXECABORT "))
         is_refused |= pop.error == HUNG_UP
         is_known = last.node == pop.node or _follows_records(pop, pops)
-        return pop.is_dropped or (pop.confirmed_s > 0 and is_known and (has_crashed or is_refused))
+        return pop.is_dropped or (
+            _is_redeliverable(pop) and is_known and (has_crashed or is_refused)
+        )
 
     found = []
     for of_queue in _by_key(transactions):
@@ -86,10 +88,15 @@ def not_put_back(
         undone = [*filter(is_undone, unknown)]
         seen = {_element(one): one for one in of_queue[::-1] if one.is_ok}
         missing = [one for element, one in seen.items() if element and element not in popped]
-        if len(missing) > len(unknown) - len(undone) and any(p.confirmed_s > 0 for p in pops):
+        if len(missing) > len(unknown) - len(undone) and any(map(_is_redeliverable, pops)):
             text = f"too many elements were not put back: {', '.join(map(_element, missing))}"
             found.append(contradiction(QUEUES, text, *missing, *undone))
     return found
+
+
+def _is_redeliverable(pop: RecordedTransaction) -> bool:
+    """Whether `--resp-redeliver` applies to a pop. Others have a negative `confirmed_s`."""
+    return pop.confirmed_s > 0
 
 
 def _follows_records(pop: RecordedTransaction, pops: Sequence[RecordedTransaction]) -> bool:
@@ -97,7 +104,7 @@ def _follows_records(pop: RecordedTransaction, pops: Sequence[RecordedTransactio
     records = [
         each.receipt
         for each in pops
-        if each is not pop and each.confirmed_s > 0 and each.invoke_s < pop.complete_s
+        if each is not pop and _is_redeliverable(each) and each.invoke_s < pop.complete_s
     ]
     return all(x and x.is_ok and x.complete_s < pop.invoke_s for x in records)
 
@@ -196,7 +203,7 @@ class _Queue:
     def _lost(
         self, missing: list[tuple[RecordedTransaction, RecordedTransaction]]
     ) -> Iterator[Violation]:
-        """Give each element, the most urgent first, the possible unknown pop that ends first."""
+        """Yield missing elements that no unknown pop explains. Each pop explains only one."""
         unknown = [pop for pop in reversed(self._pops) if pop.outcome is OperationOutcome.UNKNOWN]
         ends: list[float] = []
         for push, proof in sorted(missing, key=lambda each: each[1].complete_s):

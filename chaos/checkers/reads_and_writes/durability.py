@@ -40,7 +40,10 @@ def check(history: KeyHistory) -> list[Violation]:
         if conflict.operation.is_write and number not in reported:
             reported.add(number)
             found.append(_lost_at_once(conflict))
-    found += [_lost(loss) for loss in conflicts(history, operations, weight_of_write, _final)]
+    found += [
+        _lost(loss)
+        for loss in conflicts(history, operations, weight_of_write, _share_of_final_read)
+    ]
     found += [_lost_at_one(write, read) for write, read in _missed(history)]
     return found
 
@@ -54,13 +57,13 @@ def _missed(history: KeyHistory) -> Iterator[tuple[Operation, Operation]]:
     if any(one.effect_end_s + ALONE_S > last.invoke_s for one in writes[:-1]):
         return
     for read in history.operations:
-        is_final = _final(read) == EVERY_OWNER and read.outcome is OperationOutcome.OK
+        is_final = _share_of_final_read(read) == EVERY_OWNER and read.outcome is OperationOutcome.OK
         is_later = read.invoke_s > last.complete_s  # clients may go on during the final reads
         if is_final and is_later and read.value != last.value and history.outlives(last, read):
             yield last, read
 
 
-def _final(operation: Operation) -> int:
+def _share_of_final_read(operation: Operation) -> int:
     is_final = operation.final and operation.action is Action.GET
     return share_of(operation) if is_final else 0
 

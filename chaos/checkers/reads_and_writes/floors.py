@@ -40,7 +40,8 @@ from chaos.history.operations import Action, Operation, OperationOutcome
 Number = Callable[[Operation], int]
 """Returns a number of owners: 1 one, 2 a majority, 3 all; 0: the operation is ignored."""
 
-_SCALE: Final = 4
+_OVERLAP_SUM: Final = 4
+"""Two groups of owners overlap if their `Number`s add up to at least this."""
 
 
 @attrs.frozen
@@ -95,7 +96,7 @@ class _Floors:
 
     def __init__(self, history: KeyHistory) -> None:
         self._history = history
-        self._by_weight: list[Floor | None] = [None] * _SCALE
+        self._by_weight: list[Floor | None] = [None] * _OVERLAP_SUM
 
     def lift(self, weight: int, floor: Floor) -> None:
         known = self._by_weight[weight]
@@ -109,7 +110,7 @@ class _Floors:
     def under(self, share: int, operation: Operation) -> Floor | None:
         """Return the highest floor for an operation that asks `share` owners."""
         highest: Floor | None = None
-        for weight in range(_SCALE - share, _SCALE):
+        for weight in range(_OVERLAP_SUM - share, _OVERLAP_SUM):
             floor = self._by_weight[weight]
             if floor is None or (highest is not None and floor.rank <= highest.rank):
                 continue

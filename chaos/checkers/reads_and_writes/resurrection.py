@@ -19,18 +19,18 @@ def check(history: KeyHistory) -> list[Violation]:
     """Return every read of a value that had been deleted or had expired before the read began."""
     found: list[Violation] = []
     if history.deletes:
-        found += map(_deleted, conflicts(history, history.operations, _delete, answers))
-    found += _after_the_end(history)
+        found += map(_deleted, conflicts(history, history.operations, _weight_of_delete, answers))
+    found += _reads_after_expiry(history)
     return found
 
 
-def _after_the_end(history: KeyHistory) -> list[Violation]:
+def _reads_after_expiry(history: KeyHistory) -> list[Violation]:
     found: list[Violation] = []
     for read in history.operations:
         if not read.is_answer or read.outcome is not OperationOutcome.OK:
             continue
         if read.found:
-            found += _found_over(history, read)
+            found += _found_expired(history, read)
         elif read.value is not None:
             write = history.sets.get(read.value)
             if write is not None and history.must_have_ended(write, read):
@@ -38,7 +38,7 @@ def _after_the_end(history: KeyHistory) -> list[Violation]:
     return found
 
 
-def _found_over(history: KeyHistory, touch: Operation) -> list[Violation]:
+def _found_expired(history: KeyHistory, touch: Operation) -> list[Violation]:
     """Return the violation of a touch that found a value although all written ones had expired."""
     writes = history.sets_before(touch)
     if not writes or history.may_be_there(touch):
@@ -47,7 +47,7 @@ def _found_over(history: KeyHistory, touch: Operation) -> list[Violation]:
     return [_ended(last, touch)]
 
 
-def _delete(operation: Operation) -> int:
+def _weight_of_delete(operation: Operation) -> int:
     return weight_of(operation) if operation.action is Action.DELETE else 0
 
 

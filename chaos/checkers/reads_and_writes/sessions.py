@@ -8,7 +8,7 @@ The connections of Redis clients are judged by `own_writes`.
 """
 
 from chaos.checkers.key_history import KeyHistory, is_of_register
-from chaos.checkers.levels import ONE_OWNER, weight_of_write
+from chaos.checkers.levels import EVERY_OWNER, ONE_OWNER, weight_of_write
 from chaos.checkers.phrases import answer_of, done
 from chaos.checkers.reads_and_writes.floors import Conflict, conflicts
 from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
@@ -47,11 +47,11 @@ def _is_read_at_one(operation: Operation) -> bool:
 def _seen(operation: Operation) -> int:
     """Weigh an operation as if all owners held its result: a session remembers all it has seen."""
     is_known = operation.outcome is OperationOutcome.OK and operation.action not in LIFE
-    return 3 if is_known else 0
+    return EVERY_OWNER if is_known else 0
 
 
 def _checked(operation: Operation) -> int:
-    return 1 if _is_read_at_one(operation) else 0
+    return ONE_OWNER if _is_read_at_one(operation) else 0
 
 
 def _is_own_later_write(conflict: Conflict, session: list[Operation]) -> bool:

@@ -22,7 +22,7 @@ seconds, and the leader asks for room every second. Pages that a returning owner
 wait five seconds more, for a sweep."""
 
 
-def _demand(done: RecordedTransaction) -> RecordedTransaction:
+def _require_ok(done: RecordedTransaction) -> RecordedTransaction:
     if not done.is_ok:
         raise Unavailable(str(done))
     return done
@@ -40,7 +40,7 @@ async def run_alone(client: OrderedClient, *command: str) -> None:
     Raises:
         ClusterError: it has failed; so do the other functions here.
     """
-    _demand(await client.send(Sending([Piece([command])], PLAIN)))
+    _require_ok(await client.send(Sending([Piece([command])], PLAIN)))
 
 
 async def write_watched(client: OrderedClient) -> None:
@@ -50,26 +50,30 @@ async def write_watched(client: OrderedClient) -> None:
     if reads is None:
         raise Unavailable(f"{' and '.join(keys)} cannot be read")
     appends = [client.keys.append(key, client.new_element()) for key in keys]
-    _demand(await client.send(Sending([reads, *appends])))
+    _require_ok(await client.send(Sending([reads, *appends])))
 
 
 async def read_everything(client: OrderedClient) -> None:
     """Read all keys in one transaction, and empty all queues."""
-    _demand(await client.send(Sending(client.keys.read_all())))
+    _require_ok(await client.send(Sending(client.keys.read_all())))
     await empty_queues(client)
 
 
 async def empty_queues(client: OrderedClient, prefix: str = "") -> None:
     """Pop all elements of the queues whose names have a prefix."""
     for queue in list(client.keys.queues):
-        while queue.startswith(prefix) and _demand(await client.pop(queue)).steps[0].elements:
+        if not queue.startswith(prefix):
+            continue
+        while _require_ok(await client.pop(queue)).steps[0].elements:
             pass
 
 
 async def unacknowledged(client: OrderedClient) -> list[str]:
     """Return the recorded tasks that kombu would restore."""
     answers = list[list[str]]()
-    _demand(await client.send(Sending([Piece([["HKEYS", UNACKED]], (), answers.extend)], PLAIN)))
+    _require_ok(
+        await client.send(Sending([Piece([["HKEYS", UNACKED]], (), answers.extend)], PLAIN))
+    )
     return answers[0]
 
 
@@ -81,7 +85,7 @@ async def push(client: OrderedClient, queue: str, count: int = 1) -> list[str]:
         pushes = [Sending([client.keys.push(queue, each)], PLAIN) for each in elements]
         last = await client.send(*pushes)
         if not last.error.startswith("OOM ") or trio.current_time() >= until:
-            _demand(last)
+            _require_ok(last)
             return elements
         await trio.sleep(LEAVE_S)
 

@@ -85,7 +85,7 @@ class OrderedClient:
         self.rng: Final = rng
         self.timeout_s: Final = timeout_s
         self._recorder: Final = recorder
-        self._selected = 0
+        self._greeted_connection = 0
         self._elements = 0
         self._popped: RecordedTransaction | None = None
         """The last transaction on this connection, if it is a pop that may be undone."""
@@ -115,11 +115,11 @@ class OrderedClient:
             ClusterError: that has failed.
         """
         await self.link.open(node, self.link.ports)
-        if self._selected != self.link.count:
+        if self._greeted_connection != self.link.count:
             self._popped = None
             self._served.clear()
             await self._prepare(self._greeting())
-            self._selected = self.link.count
+            self._greeted_connection = self.link.count
 
     def _greeting(self) -> Command:
         """The first command of a connection. Like libraries, it does not select database 0."""
@@ -128,6 +128,7 @@ class OrderedClient:
         return ["SELECT", number] if number else ["CLIENT", "SETINFO", "LIB-NAME", "chaos"]
 
     async def _prepare(self, command: Command) -> None:
+        """Send a command; unless it is answered with OK, close the connection and raise."""
         (answer,) = await self.link.ask([command], self.timeout_s)
         if answer != "OK":
             await self.link.close()

@@ -331,4 +331,5 @@ def _type_of(key: str) -> str:
 
 
 def _is_mirrored(queue: str) -> bool:
+    """Whether a queue is pushed on the left: those of tasks, and those with an even number."""
     return queue.startswith(TASKS) or queue.endswith(tuple("02468"))

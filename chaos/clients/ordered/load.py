@@ -106,7 +106,7 @@ class OrderedWorker:
         self._client: Final = client
         self._keys: Final = client.keys
         self._rng: Final = client.rng
-        self._own: KeyGroup | None = None
+        self._own_group: KeyGroup | None = None
 
     async def work(self, stopping: trio.Event) -> None:
         """Call until the event is set. Half of the calls wait for a rush, so that they meet."""
@@ -215,8 +215,8 @@ class OrderedWorker:
 
     async def _group(self) -> None:
         """Write the own group once more, or end it. A group of one key ends by its expiry."""
-        group = self._own or self._keys.new_group(self._rng.randint(1, 3))
-        self._own = None
+        group = self._own_group or self._keys.new_group(self._rng.randint(1, 3))
+        self._own_group = None
         ends = len(group.written) > self._rng.randrange(GROUP_WRITES)
         value = GONE if ends else self._client.new_element()
         write = self._keys.overwrite(group, value, self._padding())
@@ -227,7 +227,7 @@ class OrderedWorker:
         if done.is_ok and expires:
             done.outcome = OperationOutcome.UNKNOWN  # it takes effect at some later time
         elif done.is_ok and not ends:
-            self._own = group
+            self._own_group = group
             if len(group.written) == 1:  # others may read it from its first write on
                 self._keys.groups.append(group)
 
@@ -256,6 +256,7 @@ class OrderedWorker:
             await client.link.close()
 
     async def _leave(self) -> None:
+        """Block on a queue without a timeout, and hang up after a moment."""
         with trio.move_on_after(self._rng.uniform(0.0, 0.3)):
             await self._client.pop(self._queue("queue"), 0)
 

@@ -132,7 +132,9 @@ class RedisLink:
 
         None also if it was cut exactly between two commands: no server can tell it from two.
         """
-        for at, answer in enumerate(() if self._is_divided else answers):
+        if self._is_divided:
+            return None
+        for at, answer in enumerate(answers):
             starts = REPEATED_ANYWHERE if at else REPEATED_ANYWHERE + REPEATED_IF_FIRST
             if isinstance(answer, ErrorReply) and answer.text.startswith(starts):
                 return answer

@@ -39,7 +39,7 @@ class Absence(WorldPart):
     def _others(self, absent: str) -> list[str]:
         return [name for name in self.world.names if name != absent]
 
-    def _cut_off(self, how: str, absent: str) -> Iterator[Step]:
+    def _on_all_links(self, how: str, absent: str) -> Iterator[Step]:
         """Play `suspect` or `trust` between a node and all others."""
         for name in self._others(absent):
             yield from ((how, name, absent), (how, absent, name))
@@ -50,7 +50,9 @@ class Absence(WorldPart):
         missing = rng.choice(others)
         yield from [("suspect", absent, missing)] * rng.randrange(2)
         yield from self._call(rng, [absent], "set")
-        leaves = [("kill", absent)] if not rng.randrange(5) else [*self._cut_off("suspect", absent)]
+        leaves = (
+            [("kill", absent)] if not rng.randrange(5) else [*self._on_all_links("suspect", absent)]
+        )
         begins = ("ring", rng.choice(others), "void" + absent[1])
         yield from [*leaves, begins] if rng.randrange(3) else [begins, *leaves]
         if rng.randrange(4):
@@ -96,13 +98,13 @@ class Absence(WorldPart):
         yield "start", absent
         if not rng.randrange(3):
             yield from self._call(rng, [absent])
-        yield from self._cut_off("trust", absent)
+        yield from self._on_all_links("trust", absent)
         yield from self._call(rng, [absent], "get")
         driver, second = rng.sample(others, 2)
         is_second_away = not rng.randrange(3)
         if is_second_away:
             yield from self._call(rng, others, "set")
-            yield from self._cut_off("suspect", second)
+            yield from self._on_all_links("suspect", second)
         if rng.randrange(4):
             yield from self._take_place(rng, absent)
         else:  # as nodes of 0.5.0 do
@@ -131,12 +133,12 @@ class Absence(WorldPart):
         """Let a write span the return, and the others purge its delete before they hear of that."""
         others = self._others(absent)
         yield "start", absent
-        yield from self._cut_off("trust", absent)
+        yield from self._on_all_links("trust", absent)
         yield from (("hold", name, absent, "1") for name in others)  # the stamps are read first
         yield "set", absent, "x", "Q"
         yield from (("hold", absent, name) for name in others)
         yield "ring", absent, "return"
-        yield from self._cut_off("suspect", absent)
+        yield from self._on_all_links("suspect", absent)
         holders = [name for name in self.world.owners_of("x") if name != absent]
         digits = "".join(name[1] for name in holders)
         yield from (("get", holders[0], "x", "Q"), ("delete", holders[0], "x", "Q"))
