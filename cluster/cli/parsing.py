@@ -83,14 +83,14 @@ class Command:
         dashes_at = arguments.index("--") if "--" in arguments else len(arguments)
         options, operands = self._parser(add_help=False), self._parser(add_help=False)
         flags = []
-        places = []
+        operand_details = []
         for names, details in self.arguments:
             if names[0].startswith("-"):
                 options.add_argument(*names, **details)
                 flags.append(names[0])
             else:
                 operands.add_argument(*names, **details)
-                places.append(details)
+                operand_details.append(details)
         options.add_argument(*HELP, action="store_true", help="show this help and exit")
         self._add_shared(options)
         if any(
@@ -110,10 +110,14 @@ class Command:
             hint = f"; write {self.after_dashes} after --, as in: -- {name}"
             raise ConfigError(f"{self.name}: there is no option {name}{near or hint}")
         words += arguments[dashes_at + 1 :]
-        takes_any_number = any(each.get("nargs") in ("+", "*") for each in places)
-        if len(words) > len(places) and not takes_any_number:
-            word = f"{words[len(places)]!r:.80}"
-            why = f"{word} is one word too many" if places else f"takes options only, not {word}"
+        takes_any_number = any(each.get("nargs") in ("+", "*") for each in operand_details)
+        if len(words) > len(operand_details) and not takes_any_number:
+            word = f"{words[len(operand_details)]!r:.80}"
+            why = (
+                f"{word} is one word too many"
+                if operand_details
+                else f"takes options only, not {word}"
+            )
             advice = (
                 f"; {self.instead}" if self.instead else f" (try hypercache {self.name} --help)"
             )

@@ -36,8 +36,8 @@ def run(
     """
     if arguments.run is None:
         module = importlib.import_module(f"cluster.cli.commands.{arguments.command}")
-        return _alone(module.run, arguments)
-    context = _encryption(options)
+        return _run_in_trio(module.run, arguments)
+    context = _tls_context(options)
     trust = None if context is None else ClientTrust(context)
     streams = plugin_of(StreamTransport, "--transport", options.transport)
     shell = Shell(
@@ -53,10 +53,10 @@ def run(
         open_input=_standard_input,
         wall_s=time.time,  # noqa: TID251 - a program for people, never simulated
     )
-    return _alone(command, shell, arguments)
+    return _run_in_trio(command, shell, arguments)
 
 
-def _encryption(options: ClientOptions) -> ssl.SSLContext | None:
+def _tls_context(options: ClientOptions) -> ssl.SSLContext | None:
     """Return the TLS settings for connections; None: they are plain."""
     if options.tls_ca is None:
         if options.tls_cert or options.tls_key:
@@ -69,7 +69,7 @@ def _encryption(options: ClientOptions) -> ssl.SSLContext | None:
     return dialling_context(files)
 
 
-def _alone(main: Callable[..., Awaitable[int]], *arguments: Any) -> int:
+def _run_in_trio(main: Callable[..., Awaitable[int]], *arguments: Any) -> int:
     """Run a program with trio; raise its `BrokenPipeError` by itself, not in a group."""
     try:
         return trio.run(main, *arguments)

@@ -171,7 +171,7 @@ class _Results(Generic[P]):
         self._function = function
         self._keys = CallKeys(function) if key_of is None else None
         self.key_of = key_of or cast("CallKeys", self._keys).key_of
-        self._is_kept = True
+        self._can_make_keys = True
         """Whether keys can be made for this function; if not, it is called each time."""
         self._look_for_flaw()
         self._cache = cache
@@ -183,7 +183,7 @@ class _Results(Generic[P]):
     def _look_for_flaw(self) -> None:
         """Log a warning if no key distinguishes the function from others."""
         if self._keys is not None and self._keys.flaw:
-            self._is_kept = False
+            self._can_make_keys = False
             warn(f"{self._name} is called each time, without its cache: {self._keys.flaw}")
 
     def get(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
@@ -239,7 +239,7 @@ class _Results(Generic[P]):
             except ClusterError as error:
                 raise _OwnError(error) from error  # the function has failed, not its cache
 
-        wanted = self._wanted(args, kwargs, load) if self._is_kept else None
+        wanted = self._wanted(args, kwargs, load) if self._can_make_keys else None
         if wanted is None:
             return await call()
         try:
@@ -264,7 +264,7 @@ class _Results(Generic[P]):
             warn(f"{self._name} is called without its cache: {error}")
             return None
         self._look_for_flaw()  # again: it may use a function defined later
-        if not self._is_kept:
+        if not self._can_make_keys:
             return None
 
         async def refresh() -> Any:

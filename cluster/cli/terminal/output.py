@@ -21,7 +21,7 @@ from cluster.errors import BatchError, ClusterError, ConfigError, Unavailable
 _NOT_IN_JSON: Final = re.compile("[\x7f-\x9f\u2028-\u202e\u2066-\u2069]")
 """Characters that JSON allows unescaped, although they control terminals or end lines for some
 readers."""
-_OF_A_VALUE: Final = re.compile(r"[^\n\t]+")
+_TEXT_BETWEEN_TABS_AND_NEWLINES: Final = re.compile(r"[^\n\t]+")
 _RECURSION: Final = 4_000
 """Enough for the deepest value that msgpack reads: 1,024 levels with two calls each."""
 
@@ -126,7 +126,7 @@ class Printer:
         elif self.for_people:
             data = value if isinstance(value, bytes) else value.encode()
             text = data.decode(errors="surrogateescape")
-            self.line(_OF_A_VALUE.sub(lambda match: harmless(match[0]), text))
+            self.line(_TEXT_BETWEEN_TABS_AND_NEWLINES.sub(lambda match: harmless(match[0]), text))
         else:
             write(self.data, value if isinstance(value, bytes) else value.encode() + b"\n")
 

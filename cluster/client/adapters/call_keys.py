@@ -74,7 +74,7 @@ class CallKeys:
         """Whether the part of the key that distinguishes the function from others is known."""
         self._wrapper: Signature | None = None
         """The own signature of the outermost wrapper that may tell spellings apart."""
-        self._rests: dict[int, tuple[Any, ...]] = {}
+        self._remaining_values: dict[int, tuple[Any, ...]] = {}
         """The values of the remaining parameters, by the number of arguments given by position."""
         try:
             self._signature = _signature_of(self._function)
@@ -103,7 +103,7 @@ class CallKeys:
                 f"{self._name}: more than {DEFAULTS_MAX} arguments have their default value below "
                 "another decorator: leave them all out, or give `key`"
             )
-        named = max(0, self._leading(given) - len(args))
+        named = max(0, self._count_positional(given) - len(args))
         return self._key(text + _text_of_spelling(named, spelled_out))
 
     def key_to_load(self, /, *args: Any, **kwargs: Any) -> str:
@@ -140,14 +140,14 @@ class CallKeys:
 
     def _values_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
         """Return the value of each parameter. Binding is slow, so its outcome is remembered."""
-        if not kwargs and len(args) in self._rests:
-            return args + self._rests[len(args)]
+        if not kwargs and len(args) in self._remaining_values:
+            return args + self._remaining_values[len(args)]
         call = self._signature.bind(*args, **kwargs)
-        is_remembered = not kwargs and len(args) == self._leading(set(call.arguments))
+        is_remembered = not kwargs and len(args) == self._count_positional(set(call.arguments))
         call.apply_defaults()
         values = tuple(call.arguments.values())
         if is_remembered:
-            self._rests[len(args)] = values[len(args) :]
+            self._remaining_values[len(args)] = values[len(args) :]
         return values
 
     def _describe(
@@ -170,7 +170,7 @@ class CallKeys:
         defaults = [each.name for each in parameters if _is_default(each, texts[each.name])]
         return ", ".join(texts.values()), defaults, given
 
-    def _leading(self, given: set[str]) -> int:
+    def _count_positional(self, given: set[str]) -> int:
         """Return how many of these parameters a call can give by position."""
         for at, each in enumerate(self._signature.parameters.values()):
             if each.kind not in _POSITIONAL or each.name not in given:
@@ -182,7 +182,7 @@ class CallKeys:
         most = len(defaults) if len(defaults) <= DEFAULTS_MAX else 0
         for count in range(most + 1):
             for spelled_out in combinations(defaults, count):
-                leading = self._leading(given.difference(defaults).union(spelled_out))
+                leading = self._count_positional(given.difference(defaults).union(spelled_out))
                 yield from (_text_of_spelling(named, spelled_out) for named in range(leading + 1))
 
     def _text_as_given(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:

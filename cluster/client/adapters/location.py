@@ -60,7 +60,7 @@ class Location:
             raise ConfigError("a shared node is the whole location, and has a token of its own")
         self._client = self._connect(nodes) if self._shared is None else Timeout(_STARTING)
         self._store: Final = FrameworkStore(self._client, options.get("timeout", TIMEOUT_S_DEFAULT))
-        self._mistake = ""
+        self._config_error = ""
 
     def begin_call(self) -> FrameworkStore:
         """Return the store. The wait for a shared node counts for the timeout of the call.
@@ -83,8 +83,8 @@ class Location:
                 done.wait()  # `start` has a deadline
                 self._store.begin_call()
             done.wait(self._store.left_s)
-        if self._mistake:
-            raise ConfigError(self._mistake)
+        if self._config_error:
+            raise ConfigError(self._config_error)
         return self._store
 
     def _check(self, shared: Startable) -> None:
@@ -95,12 +95,12 @@ class Location:
             if reached_by != self._reached_by:
                 # Values are unpickled: whoever else gets this port must not pass for the node.
                 self._client = self._connect([node.address], token=node.token, mutual_auth=True)
-            self._reached_by, self._mistake = reached_by, ""
+            self._reached_by, self._config_error = reached_by, ""
             self._store.use(self._client)
         except (ConfigError, TypeError) as error:  # the second: `connect` has no such option
-            self._mistake = str(error)
+            self._config_error = str(error)
         except ClusterError as error:
-            self._mistake = ""
+            self._config_error = ""
             self._store.use(error)
         finally:
             self._checked_until = host.now() + CHECK_EVERY_S

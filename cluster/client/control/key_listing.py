@@ -127,7 +127,7 @@ class KeyListing:
         wanted = {"prefix_b64": prefix, "match_b64": match}
         self._wanted: Final = {name: b64encode(v).decode() for name, v in wanted.items() if v}
         self._with_claims: Final = with_claims
-        self._old_owners: Final = set[str]()
+        self._owners_without_claims: Final = set[str]()
         self._ring: Any = None
         self._limit_max = LONG_PAGE_KEYS_MAX
 
@@ -196,13 +196,13 @@ class KeyListing:
 
     async def _keys_of(self, **arguments: Any) -> Any:
         """Ask an owner for its keys. Nodes up to release 0.3.0 cannot list claims."""
-        if self._with_claims and arguments["node"] not in self._old_owners:
+        if self._with_claims and arguments["node"] not in self._owners_without_claims:
             try:
                 return await self._control("keys", claims=True, **arguments)
             except InvalidValue as error:
                 if error.detail != FailureDetail.UNKNOWN_ARGUMENT:
                     raise
-                self._old_owners.add(arguments["node"])
+                self._owners_without_claims.add(arguments["node"])
         return await self._control("keys", **arguments)
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
@@ -257,9 +257,9 @@ def place_of(cursor: str | None) -> Place:
     """
     if cursor is None:
         return END
-    turn, _, position = cursor.rpartition("/")
+    prefix_index, _, position = cursor.rpartition("/")
     try:
         partition, key = (position or "0.").split(".")
-        return int(turn or "0"), int(partition, base=16), bytes.fromhex(key)
+        return int(prefix_index or "0"), int(partition, base=16), bytes.fromhex(key)
     except ValueError:
         raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}") from None

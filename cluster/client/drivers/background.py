@@ -42,7 +42,7 @@ def result_of(method: Coroutine[Any, Any, R]) -> R:
 
 
 class _Event:
-    """An `Occasion` for threads."""
+    """A `OneShotEvent` for threads."""
 
     def __init__(self, background: "Background") -> None:
         self._background = background
@@ -63,7 +63,7 @@ class _Event:
         self._event.set()
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event; see `Occasion.wait`."""
+        """Wait for the event; see `OneShotEvent.wait`."""
         self._background.will_wake(self)
         return self._background.has_ended or self._event.wait(timeout_s)
 

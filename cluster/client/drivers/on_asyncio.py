@@ -40,7 +40,7 @@ _PEER_CLOSED: Final[int] = getattr(select, "POLLRDHUP", 0)
 
 
 class _Event:
-    """An `Occasion` for tasks of asyncio."""
+    """A `OneShotEvent` for tasks of asyncio."""
 
     __slots__ = ("_event", "is_set", "set")
 
@@ -50,7 +50,7 @@ class _Event:
         self.set: Final = event.set
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event; see `Occasion.wait`."""
+        """Wait for the event; see `OneShotEvent.wait`."""
         with contextlib.suppress(TimeoutError):
             async with asyncio.timeout(timeout_s):
                 await self._event.wait()
@@ -88,7 +88,7 @@ class _Block(AbstractContextManager["_Block"]):
 
 
 class _AsyncioConnection(asyncio.Protocol):
-    """A connection to an address; see `Exchange`."""
+    """A connection to an address, which passes its events to `ClientConnections`."""
 
     def __init__(self, driver: "AsyncioDriver", address: str) -> None:
         self._connections = driver.connections
@@ -131,10 +131,10 @@ class _AsyncioConnection(asyncio.Protocol):
             return
         if self._connections.received(self.address, data):
             # The tasks that were answered run first, since they were scheduled before this.
-            asyncio.get_running_loop().call_soon(self._let_leave)
+            asyncio.get_running_loop().call_soon(self._send_held_back)
         self._driver.set_timer()
 
-    def _let_leave(self) -> None:
+    def _send_held_back(self) -> None:
         self._connections.send_held_back(self.address)
         self._driver.set_timer()
 
@@ -327,7 +327,7 @@ class AsyncioDriver:
     # ---------------------------------------------------------------- time and callers
 
     def set_timer(self) -> None:
-        """Set the timer to the time of the exchange's next `tick`; called after every event."""
+        """Set the timer for the next `ClientConnections.tick`; called after every event."""
         self._news.set()
         wake_at = min(self.connections.actions.wake_at, self.core.calls.due_at)
         if wake_at < self._wakes_at and not self._closed:
@@ -445,15 +445,15 @@ class AsyncioDriver:
     async def _places(self, address: str) -> list[SocketAddress]:
         answer: asyncio.Future[LookupResult] = self._loop.create_future()
 
-        def tell(found: LookupResult) -> None:
+        def set_answer(found: LookupResult) -> None:
             if not answer.done():
                 answer.set_result(found)
 
-        def told(found: LookupResult) -> None:
+        def pass_to_loop(found: LookupResult) -> None:
             with contextlib.suppress(RuntimeError):  # the loop has ended meanwhile
-                self._loop.call_soon_threadsafe(tell, found)
+                self._loop.call_soon_threadsafe(set_answer, found)
 
-        find(*parse_address(address), then=told)
+        find(*parse_address(address), then=pass_to_loop)
         found = await answer
         if isinstance(found, OSError):
             raise found

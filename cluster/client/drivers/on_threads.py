@@ -201,9 +201,8 @@ class ThreadsDriver:
         caller = CallingThread()
         operation.waiter = caller
         threads = self._threads
-        is_nested = (
-            threads.leader_thread == caller.id
-        )  # a signal handler has interrupted the leader
+        # If this thread leads already, a signal handler has interrupted its call.
+        is_nested = threads.leader_thread == caller.id
         try:
             threads.enqueue(operation)  # before the checks, so that a sender or `close` finds it
             if not threads.has_sender or is_nested or self._ending is not None:
@@ -290,7 +289,7 @@ class ThreadsDriver:
             raise
 
     def _close(self) -> None:
-        """Do what is left of closing. Nothing is, if another call is closing or has closed."""
+        """Close, or finish an interrupted close; do nothing if it is closing or closed."""
         with self._lock:
             if self._ending is None:
                 self._end_session()

@@ -55,7 +55,7 @@ class _TrioConnection(WholeFrames):
 
 
 class _Event:
-    """An `Occasion` for tasks."""
+    """A `OneShotEvent` for tasks."""
 
     __slots__ = ("_event", "is_set", "set")
 
@@ -65,7 +65,7 @@ class _Event:
         self.set: Final = event.set
 
     async def wait(self, timeout_s: float) -> bool:
-        """Wait for the event; see `Occasion.wait`."""
+        """Wait for the event; see `OneShotEvent.wait`."""
         with trio.move_on_after(timeout_s):
             await self._event.wait()
         return self.is_set()
@@ -174,7 +174,7 @@ class TrioDriver:
         return trio.lowlevel.wait_task_rescheduled(abort)  # noqa: ASYNC105 - as above
 
     def follow(self, absent: frozenset[str], boots: Mapping[str, int]) -> None:
-        """Route by what the node that this client runs in knows; see `ClientCore.follow`."""
+        """Give a node's own client that node's view of the members; see `ClientCore.follow`."""
         self.core.follow(absent, boots, self.now())
         self._wake()
 
@@ -247,7 +247,7 @@ class TrioDriver:
                 while True:
                     self._notice_fork()
                     self._connections.tick()
-                    self._wind()
+                    self._set_timer()
                     self._worker = trio.lowlevel.current_task()
                     await trio.lowlevel.wait_task_rescheduled(self._stop_waiting)
 
@@ -262,7 +262,7 @@ class TrioDriver:
         self._worker = None
         return trio.lowlevel.Abort.SUCCEEDED
 
-    def _wind(self) -> None:
+    def _set_timer(self) -> None:
         """Have `_work` wake when the client needs it; called after every event."""
         wake_at = self._connections.actions.wake_at
         if wake_at < self._wakes_at:
@@ -327,14 +327,14 @@ class TrioDriver:
         if self._by_address.get(address) is state:
             del self._by_address[address]
             self._connections.lost(address, reason)
-            self._wind()
+            self._set_timer()
 
     async def _read(self, address: str, state: _TrioConnection, connection: Connection) -> None:
         """Pass on what arrives, until the connection ends or the client has closed it."""
         connections = self._connections
         connections.opened(address)
         while True:
-            self._wind()
+            self._set_timer()
             frame = await connection.receive()
             self._notice_fork()
             if self._by_address.get(address) is not state:
@@ -355,7 +355,7 @@ class TrioDriver:
             state.unsent = None
             if self._by_address.get(address) is state:
                 self._connections.writable(address)
-                self._wind()
+                self._set_timer()
 
 
 @trio.lowlevel.enable_ki_protection

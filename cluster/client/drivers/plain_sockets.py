@@ -189,7 +189,7 @@ class PlainSockets:
     ) -> None:
         """Handle the events of a wait, and pass them to `ClientConnections`."""
         if self._found:
-            self._take_found()
+            self._handle_lookups()
         for connection, what in happened:
             if self._by_address.get(connection.address) is not connection:
                 continue
@@ -230,7 +230,7 @@ class PlainSockets:
 
     # ---------------------------------------------------------------- inside
 
-    def _take_found(self) -> None:
+    def _handle_lookups(self) -> None:
         """Handle the results of lookups."""
         while self._found:
             connection, found = self._found.popleft()

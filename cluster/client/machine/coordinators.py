@@ -80,8 +80,8 @@ class Coordinators:
         self._steady: dict[str, ClientLink] = {}
         self._gone: set[str] = set()
         """Nodes that could be asked before, but cannot now."""
-        self._keeps_one = False
-        self._blind_until = -inf
+        self._uses_own_order = False
+        self._ignores_takeovers_until = -inf
         """Until then keys may have been taken over from this client's own earlier coordinator."""
         self._shared: dict[bytes, None] = {}
         self._shared_before: dict[bytes, None] = {}
@@ -99,15 +99,15 @@ class Coordinators:
         """Set the nodes that can be asked."""
         steady = {link.node_id: link for link in _keeping_up(links, now) if link.is_steady(now)}
         lost = self._steady.keys() - steady.keys()
-        keeps_one = now >= self.together_until and all(
+        use_own_order = now >= self.together_until and all(
             link.request_tag_max >= TELLS_FROM_TAG for link in links
         )
         has_any_returned = not self._gone.isdisjoint(steady)
-        begins_to_keep_one = keeps_one and not self._keeps_one
-        if lost or has_any_returned or begins_to_keep_one:  # keys get other coordinators
-            self._blind_until = now + TRACE_S if self._asked else now
+        begins_own_order = use_own_order and not self._uses_own_order
+        if lost or has_any_returned or begins_own_order:  # keys get other coordinators
+            self._ignores_takeovers_until = now + TRACE_S if self._asked else now
         self._gone = (self._gone | lost) - steady.keys()
-        self._links, self._steady, self._keeps_one = links, steady, keeps_one
+        self._links, self._steady, self._uses_own_order = links, steady, use_own_order
 
     def of(self, key: bytes, owners: Sequence[str], tried: Sequence[int] = ()) -> ClientLink | None:
         """Return the node to ask for a key; None if there is none yet.
@@ -117,7 +117,7 @@ class Coordinators:
             owners: the owners of the key, in the order of the ring.
             tried: boots of the nodes that must not be asked again.
         """
-        if self._keeps_one and key not in self._shared and key not in self._shared_before:
+        if self._uses_own_order and key not in self._shared and key not in self._shared_before:
             self._asked += 1
             owners = self._orders.get(owners) or self._ordered(owners)
         if self.expected and not tried and owners and owners[0] in self.expected:
@@ -150,7 +150,7 @@ class Coordinators:
         Returns:
             Whether all keys go to other nodes from now on.
         """
-        if not self._keeps_one or now < self._blind_until:
+        if not self._uses_own_order or now < self._ignores_takeovers_until:
             return False
         self.share(keys)
         self._contended = self._contended * min(1.0, JUDGED / (self._asked or 1)) + len(keys)

@@ -312,7 +312,7 @@ class ClientCore:
         self._connector.dial(now)
 
     def follow(self, absent: frozenset[str], boots: Mapping[str, int], now: float) -> None:
-        """Route by what the node that this client runs in knows; an idle client cannot see that.
+        """Give a node's own client that node's view of the members, which an idle client lacks.
 
         Args:
             absent: the members that the node cannot reach. They get no new requests, but stay

@@ -120,7 +120,7 @@ class ClientLink:
     heard_count: int = 0
     """How many messages have arrived."""
     reading: int = 0
-    """The clock reading in that frame; 0: there was none."""
+    """The clock reading in the last frame; 0: there was none."""
     request_tag_max: int = 0
     """The highest tag of requests that the node knows."""
     takes_any_keys: bool = False
@@ -134,7 +134,7 @@ class ClientLink:
     to_inquire: list[int] = attrs.field(factory=list)
     """The ids of the requests that the node should be asked about; see `in_flight.inquiries`."""
     told_unreached: list[str] = attrs.field(factory=list)
-    """The members that the last such request has named; see `Links.unreached`."""
+    """The members that the last request for the ring has named; see `Links.unreached`."""
     failed_at: float = -inf
     """When a request last timed out at the node, or the node reached too few owners for one."""
     is_degraded: bool = False
@@ -155,7 +155,7 @@ class ClientLink:
     """Until when other nodes are asked first, because this one was late."""
     lagging_until: float = -inf
     lag_s: float = 0.0
-    """The node's longest time without an answer while it lags, which it does until then."""
+    """The node's longest time without an answer while it lags, up to `lagging_until`."""
     times_late: int = 0
     """How often the node was late since it last answered in time."""
 

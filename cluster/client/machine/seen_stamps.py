@@ -155,7 +155,7 @@ class SeenStamps:
         return not self._may_be_gone(mark)
 
     def is_stale(self, mark: bytes, record: bytes | None) -> bool:
-        """Whether a read that began at this mark has to ask on after the answer of one owner."""
+        """Whether a read that began at this mark must ask further owners after this answer."""
         return self.is_older(mark, record) or (record is not None and _comes_back(record, mark))
 
     def conclude(self, key: bytes, mark: bytes, record: bytes | None) -> bytes | None:

@@ -223,7 +223,8 @@ class SilenceJudge:
 
     def hold_writes(self, link: ClientLink, now: float) -> bool:
         """Decide whether writes wait for a sign of life of a quiet node, and plan a probe if so."""
-        if len(self._links.up) == 1 or not link.tells_ring:  # They could not move, or it is mute.
+        # With one node, writes cannot move elsewhere. A node without a ring answers no probe.
+        if len(self._links.up) == 1 or not link.tells_ring:
             return False
         others_lag = any(x.lag_at(now) for x in self._links.up.values() if x is not link)
         if others_lag or now < self._links.busy_until:

@@ -180,6 +180,7 @@ class Bundles:
             del self._by_id[bundle.request_id]
 
     def _leave(self, bundle: Bundle) -> Request:
+        """Register a bundle under a new id and return its request; a lone member goes as it is."""
         members = bundle.members
         if len(members) == 1:
             request: Request = bundle.first
