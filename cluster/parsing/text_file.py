@@ -54,11 +54,11 @@ def text_of(data: bytes, path: str) -> str:
             raise ConfigError(
                 f"{path}: line {bad_line} is not in {encoding.upper()}; save the file as UTF-8"
             ) from None
-        text = _BYTE.sub(_letter, text)
+        text = _BYTE.sub(_as_windows_1252, text)
     return text
 
 
-def _letter(byte: re.Match[str]) -> str:
+def _as_windows_1252(byte: re.Match[str]) -> str:
     return byte[0].encode(errors="surrogateescape").decode("cp1252", "replace")
 
 

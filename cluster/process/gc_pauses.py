@@ -58,7 +58,7 @@ class FullCollections:
 
     def note(self, phase: str, info: dict[str, Any]) -> None:
         """Take the start or the end of a collection, as `gc.callbacks` get it."""
-        if not info["generation"]:
+        if info["generation"] == 0:  # a young collection
             return
         now_s = self._cpu_s()
         if phase == "start":

@@ -92,8 +92,8 @@ _STAMP_FOLLOWS: Final = b"\0"
 _ABSENT: Final = _STAMP_FOLLOWS + bytes(STAMP_BYTES)
 _FORMAT: Final = 1
 _HEAD: Final = bytes((BYTES, _FORMAT))
-_SIZE: Final = 4
-_LARGE: Final = 8
+_UINT32_BYTES: Final = 4
+_UINT64_BYTES: Final = 8
 
 
 class CallError(CoreError):
@@ -118,11 +118,15 @@ def body_of_calls(calls: Sequence[Call], value_max: int, version: bytes | None =
         value_max: most bytes of a value.
         version: that the key must have for a transaction, empty for any; None: no transaction.
     """
-    parts = [_HEAD, value_max.to_bytes(_LARGE, "big"), len(calls).to_bytes(_SIZE, "big")]
+    parts = [
+        _HEAD,
+        value_max.to_bytes(_UINT64_BYTES, "big"),
+        len(calls).to_bytes(_UINT32_BYTES, "big"),
+    ]
     for call in calls:
-        parts.append(len(call).to_bytes(_SIZE, "big"))
+        parts.append(len(call).to_bytes(_UINT32_BYTES, "big"))
         for word in call:
-            parts += (len(word).to_bytes(_SIZE, "big"), word)
+            parts += (len(word).to_bytes(_UINT32_BYTES, "big"), word)
     if version is not None:
         parts += (_TRANSACTION, version)
     return b"".join(parts)
@@ -137,7 +141,7 @@ def calls_of_body(body: bytes) -> tuple[list[Call], int, bytes | None]:
     """
     if not body.startswith(_HEAD):
         raise CallError("the calls have a format that this release does not know")
-    at = len(_HEAD) + _LARGE
+    at = len(_HEAD) + _UINT64_BYTES
     value_max = int.from_bytes(body[len(_HEAD) : at], "big")
     calls, at = _calls_from(body, at)
     for call in calls:
@@ -154,10 +158,10 @@ def _calls_from(body: bytes, at: int) -> tuple[list[Call], int]:
 
     def size() -> int:
         nonlocal at
-        at += _SIZE
+        at += _UINT32_BYTES
         if at > len(body):
             raise CallError("the calls are not complete")
-        return int.from_bytes(body[at - _SIZE : at], "big")
+        return int.from_bytes(body[at - _UINT32_BYTES : at], "big")
 
     def word() -> bytes:
         nonlocal at
@@ -182,8 +186,8 @@ def _calls_from(body: bytes, at: int) -> tuple[list[Call], int]:
 
 def limited(body: bytes, value_max: int) -> bytes:
     """The same calls, with their limit for the value lowered to this one if it is higher."""
-    end = len(_HEAD) + _LARGE
-    largest = min(body[len(_HEAD) : end], value_max.to_bytes(_LARGE, "big"))
+    end = len(_HEAD) + _UINT64_BYTES
+    largest = min(body[len(_HEAD) : end], value_max.to_bytes(_UINT64_BYTES, "big"))
     return body if body.startswith(largest, len(_HEAD)) else _HEAD + largest + body[end:]
 
 
@@ -269,7 +273,7 @@ def version_of(record: bytes | None, wall_ms: int) -> bytes:
     if record is None or is_watermark(record):
         return _ABSENT
     if rec.is_visible(record, wall_ms):
-        return unchanged(record, wall_ms) + rec.expiry_of(record).to_bytes(_LARGE, "big")
+        return unchanged(record, wall_ms) + rec.expiry_of(record).to_bytes(_UINT64_BYTES, "big")
     stamp = rec.stamp_of(record)
     return _ABSENT if record == rec.absent(stamp) else _ABSENT + stamp
 

@@ -178,7 +178,7 @@ class KeyCell:
         """
         self._arguments = arguments
         if not self._is_packed and not self._fits(len(self._unpacked or ()) + len(arguments)):
-            _ = self.body
+            _ = self.body  # reading it packs the collection
         unpacked = None if self._is_packed else self._unpacked
         return self._body, unpacked, self.expiry_ms, self.is_changed
 
@@ -376,7 +376,7 @@ def long_double_in(string: bytes, error: str) -> Decimal:
     """Read a decimal number exactly. Redis reads increments and timeouts as `long double`.
 
     Raises:
-        CommandError: with this string, if it is no number, or overflows or underflows that type.
+        CommandError: with the text `error`, if it is no number or does not fit that type.
     """
     if len(string) > _LONG_DOUBLE_CHARS_MAX or _IGNORED_BY_DECIMAL.search(string):
         raise no_float(string, error)

@@ -9,8 +9,13 @@ from cluster.redis.core.commands.answers import Answer
 from cluster.redis.core.commands.cell import CommandError, integer
 from cluster.redis.core.commands.interface import Value
 
-_MS: Final = 1000
-_UNITS: Final = {b"EX": (_MS, True), b"PX": (1, True), b"EXAT": (_MS, False), b"PXAT": (1, False)}
+_MS_PER_S: Final = 1000
+_UNITS: Final = {
+    b"EX": (_MS_PER_S, True),
+    b"PX": (1, True),
+    b"EXAT": (_MS_PER_S, False),
+    b"PXAT": (1, False),
+}
 """Milliseconds of each unit, and whether the time counts from now."""
 
 INVALID_TIME: Final = "ERR invalid expire time in '{}' command"
@@ -86,7 +91,7 @@ def _expire(cell: Value, arguments: Sequence[bytes], unit: bytes, command: str) 
         or ("LT" in options and old_expiry_ms and expiry_ms >= old_expiry_ms)
     ):
         return 0
-    cell.expire_at(max(1, expiry_ms))
+    cell.expire_at(max(1, expiry_ms))  # 0 would mean never
     return 1
 
 
@@ -115,7 +120,7 @@ def persist(cell: Value, _: Sequence[bytes]) -> Answer:
 def ttl(cell: Value, _: Sequence[bytes]) -> Answer:
     """TTL key."""
     left_ms = _left_ms(cell)
-    return left_ms if left_ms < 0 else (left_ms + _MS // 2) // _MS
+    return left_ms if left_ms < 0 else (left_ms + _MS_PER_S // 2) // _MS_PER_S
 
 
 def pttl(cell: Value, _: Sequence[bytes]) -> Answer:
@@ -133,7 +138,7 @@ def expiretime(cell: Value, _: Sequence[bytes]) -> Answer:
     """EXPIRETIME key."""
     end_ms = pexpiretime(cell, ())
     assert isinstance(end_ms, int)
-    return end_ms if end_ms < 0 else end_ms // _MS
+    return end_ms if end_ms < 0 else end_ms // _MS_PER_S
 
 
 def pexpiretime(cell: Value, _: Sequence[bytes]) -> Answer:

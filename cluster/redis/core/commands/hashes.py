@@ -202,7 +202,7 @@ def srem(cell: Value, arguments: Sequence[bytes]) -> Answer:
 
 
 def without(cell: Value, members: Named[Any], names: Sequence[bytes]) -> int:
-    """Remove members of the collection of a key; returns how many it had."""
+    """Remove members of the collection of a key; returns how many were removed."""
     before = len(members)
     for name in names:
         members.pop(name, None)

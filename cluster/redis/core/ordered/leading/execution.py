@@ -311,7 +311,7 @@ class Executor:
         awaited: list[tuple[bytes, str]],
         database: Database,
     ) -> bool:
-        """Whether a pop is executed now. A new one also is for empty keys, to learn of errors."""
+        """Whether a pop is executed now. A new pop runs even on empty keys, to find errors."""
         is_last = transaction.kind is TransactionKind.POP_LAST
         is_new = transaction.kind is not TransactionKind.POP_AGAIN and ticket not in self.waiters
         for each in awaited:

@@ -239,7 +239,7 @@ class DatabaseLeader:
             if batch.transactions:
                 self._senders.add(node)
         for node, batch in self._under_way.items():
-            if self._is_long():  # it may have answered no repeat meanwhile
+            if self._is_long():  # `take` then tells the node that its batch is under way
                 self.take(node, batch)
             self._host.record_wait(batch.number, "execution", max(began, self._scheduler.now))
         term.note_stall(began)
@@ -614,7 +614,7 @@ class _Term:
     def _swept(self) -> Flow[list[bytes]]:
         """The keys of a sweep that are unused, once a commit that begins now has succeeded.
 
-        Who has written a listed page had taken over before the list was made. So it is this leader,
+        The writer of a listed page took over before the list was made. So it is this leader,
         or one that can never commit again.
         """
         listed, self._space.listed = self._space.listed, None
