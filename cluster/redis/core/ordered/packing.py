@@ -22,12 +22,12 @@ def packed(items: Sequence[bytes]) -> bytes:
 
 
 def packed_pieces(items: Sequence[bytes]) -> list[bytes]:
-    """The same in pieces, without a copy of the items."""
+    """Write a list in pieces, without a copy of the items."""
     return [struct.pack(f">{len(items) + 1}I", len(items), *map(len, items)), *items]
 
 
 def nested_pieces(items: Sequence[Sequence[bytes]]) -> list[bytes]:
-    """The same for items that are in pieces themselves."""
+    """Write a list in pieces, given items that are in pieces themselves."""
     lengths = [sum(map(len, each)) for each in items]
     return [struct.pack(f">{len(items) + 1}I", len(items), *lengths), *chain(*items)]
 

@@ -432,7 +432,7 @@ class Rows:
         return b"".join(self._written.values())
 
     def changes(self, steps_max: float = inf) -> dict[bytes, bytes | None]:
-        """The first of them, as far as `TreeRewrite` should take them at a time."""
+        """Return the first changes of the tail for a `TreeRewrite`; they count as being saved."""
         assert not self._undo, "no transaction is open"
         first = dict[bytes, bytes | None]()
         for key in self._changes:

@@ -114,7 +114,7 @@ class Snapshot:
         return SnapshotKeys([key_in(row) for _, row in rows], after)
 
     def sizes(self, cursor: bytes) -> Loading[tuple[list[tuple[int, bytes]], bytes | None]]:
-        """The next keys after their bytes, as MEMORY USAGE estimates them; and the next cursor.
+        """The next pairs of size (as by MEMORY USAGE) and key, and the next cursor.
 
         Each collection costs a page, so only the `KEYS_AHEAD` with most members are measured.
         """

@@ -301,7 +301,7 @@ def used_databases(scheduler: FlowScheduler) -> Flow[list[int]]:
 
 
 def recent_heads(scheduler: FlowScheduler, host: OrderedHost) -> Flow[dict[int, Head]]:
-    """The same with a recent head of each, as a rule by one read that disturbs no leader."""
+    """A recent head of each used database, as a rule by one read that disturbs no leader."""
     heads = dict[int, Head]()
     for database, record in (yield from _registers(scheduler)).items():
         store = DatabaseStore(scheduler, host, database)

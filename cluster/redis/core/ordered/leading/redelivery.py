@@ -35,7 +35,7 @@ _TIMES: Final = b"\0t"
 _ELEMENTS: Final = b"\0e"
 """Each pop has a row below both prefixes, so that looking for late ones reads no elements."""
 _TASKS: Final = b"\0k"
-"""That of a task has a third, with a `_Task`. It outlives a confirmation, for late records."""
+"""A task's pop has a third row, with a `_Task`. It outlives a confirmation, for late records."""
 _RETURNED: Final = b"/"
 """Begins the name of the rows of a task that was put back. Their command only looks for it."""
 

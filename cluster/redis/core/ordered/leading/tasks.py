@@ -25,7 +25,7 @@ def tag_of(push: list[bytes]) -> int:
 
 
 def recorded_by(transaction: Transaction) -> int:
-    """The same for the task that a transaction records."""
+    """The hash of the tag of the task that a transaction records; 0: it records none."""
     match transaction.commands:
         case [[zadd, _, _, tag], [hset, _, field, _]] if transaction.kind is TransactionKind.WHOLE:
             if (zadd.lower(), hset.lower(), tag) == (b"zadd", b"hset", field):
