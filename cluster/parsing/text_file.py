@@ -63,6 +63,7 @@ def _as_windows_1252(byte: re.Match[str]) -> str:
 
 
 def _joined(text: str) -> str:
+    """Remove a byte order mark, and turn all line ends into line feeds."""
     return text.removeprefix("\ufeff").replace("\r\n", "\n").replace("\r", "\n")
 
 

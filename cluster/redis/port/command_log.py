@@ -264,6 +264,7 @@ class CommandLog:
         call.chain = 0
 
     def _is_listed(self, now: float, took_s: float) -> bool:
+        """Whether a slow call goes into the slow lists. Each second begins a new count."""
         if self._second != int(now):
             self._second, self._listed = int(now), 0
         return self._listed < SLOW_PER_S or took_s > self.slow.floor_s
@@ -298,6 +299,7 @@ class CommandLog:
             ))  # fmt: skip
 
     def _sample(self, call: RunningCall) -> None:
+        """Report the keys of an occasional call to the front door, to find hot keys."""
         self._until_noted -= 1
         if not self._until_noted:
             self._until_noted, used = self._distances.next_wait(), [*call.keys()]

@@ -158,6 +158,7 @@ class Rows:
         return self.steps_left
 
     def _pace(self, steps: int) -> None:
+        """Count steps against the present slice, and pause if it is used up."""
         self._slice_left -= steps
         if self._slice_left < 0 and self._pause:
             self._slice_left = self._slice_steps

@@ -144,6 +144,7 @@ class DatabaseStore:
             raise StoreFailedError(_REPLACED)
 
     def _again(self, ask: Callable[[], Flow[Any]]) -> Flow[Any]:
+        """Make a request; repeat it for `REPEAT_S` while nodes are unavailable or overloaded."""
         until = self._scheduler.now + REPEAT_S
         while True:
             try:

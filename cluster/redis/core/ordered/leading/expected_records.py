@@ -52,11 +52,13 @@ def is_recorded(rows: Rows, queue: int) -> bool:
 
 
 def _workers(rows: Rows, worker: int) -> dict[int, int]:
+    """The states of all workers in the row of this worker, by their hashes."""
     numbers = unpacked_numbers(rows.get(_row_of(_WORKERS, worker)) or b"")
     return dict(zip(numbers[::2], numbers[1::2], strict=True))
 
 
 def _set_state(rows: Rows, worker: int, state: int) -> None:
+    """Put a worker's state first in its row; a full row loses its last worker."""
     others = [x for each in _workers(rows, worker).items() if each[0] != worker for x in each]
     numbers = [worker, state, *others][: 2 * _WORKERS_IN_ROW]
     rows.put(_row_of(_WORKERS, worker), packed_numbers(numbers))

@@ -72,6 +72,7 @@ class QueueWatch:
         tree.rows.on_keep.append(self._note)
 
     def _note(self, rows: Mapping[bytes, bytes | None]) -> None:
+        """Take changed rows, renew the copies for trends, and limit the number of queues."""
         if self._scheduler.now >= self._newer[0] + TREND_S:
             is_old = self._scheduler.now >= self._newer[0] + 2 * TREND_S
             self._older = (
@@ -131,6 +132,7 @@ class QueueWatch:
         return DatabaseQueues(self._database, waiting is not None, tuple(queues), gap)
 
     def _lengths(self, rows: Mapping[bytes, bytes]) -> dict[Awaited, int]:
+        """The length of each queue that has not expired, by its key and type."""
         return {
             (key_in(row), _TYPES[row[:1]]): _length(row)
             for row in rows.values()

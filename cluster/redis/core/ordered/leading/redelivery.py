@@ -135,6 +135,7 @@ def put_back(rows: Rows, database: Database, wall_ms: int) -> tuple[int, int]:
 
 
 def _undo(rows: Rows, database: Database, name: bytes, wall_ms: int) -> bool:
+    """Forget a late pop, and push its element back. Returns whether there was a push to run."""
     push, task = rows.get(_ELEMENTS + name), rows.get(_TASKS + name)
     _forget(rows, name)
     rows.delete(_TASKS + name)

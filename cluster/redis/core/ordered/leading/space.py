@@ -104,6 +104,7 @@ class DatabaseSpace:
             self._scheduler.nudge()
 
     def _remove(self) -> Flow[None]:
+        """Remove the keys of unused pages from the store when their time has come."""
         unused = self._unused
         while True:
             if not unused or unused[0][0] > self._scheduler.now:
@@ -132,6 +133,7 @@ class DatabaseSpace:
                 self.sweep_soon()
 
     def _look_for_room(self) -> Flow[None]:
+        """While this node leads a full database, ask for room, and sweep ever more rarely."""
         sweep_s, sweep_at = FULL_SWEEP_S, inf
         while True:
             if not (self.is_full and self._is_leading):

@@ -172,6 +172,7 @@ class Waiters:
         return by_node
 
     def _drop_late(self, now: float) -> None:
+        """Drop all pops of a node that has missed a turn, and each pop that is not renewed."""
         while next(iter(self._woken.values()), inf) <= now:
             self.drop(next(iter(self._woken))[0])
         while self._all and next(iter(self._all.values())).asked_at + UNHEARD_S <= now:
