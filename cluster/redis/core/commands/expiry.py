@@ -119,8 +119,12 @@ def persist(cell: Value, _: Sequence[bytes]) -> Answer:
 
 def ttl(cell: Value, _: Sequence[bytes]) -> Answer:
     """TTL key."""
-    left_ms = _left_ms(cell)
-    return left_ms if left_ms < 0 else (left_ms + _MS_PER_S // 2) // _MS_PER_S
+    return _in_seconds(_left_ms(cell))
+
+
+def _in_seconds(answer_ms: int) -> int:
+    """Round to the nearest second, as Redis does. `ABSENT` and `NEVER` stay as they are."""
+    return answer_ms if answer_ms < 0 else (answer_ms + _MS_PER_S // 2) // _MS_PER_S
 
 
 def pttl(cell: Value, _: Sequence[bytes]) -> Answer:
@@ -138,7 +142,7 @@ def expiretime(cell: Value, _: Sequence[bytes]) -> Answer:
     """EXPIRETIME key."""
     end_ms = pexpiretime(cell, ())
     assert isinstance(end_ms, int)
-    return end_ms if end_ms < 0 else end_ms // _MS_PER_S
+    return _in_seconds(end_ms)
 
 
 def pexpiretime(cell: Value, _: Sequence[bytes]) -> Answer:

@@ -5,6 +5,14 @@ import pytest
 from tests.redis.core.commands.run import WALL_MS, Key
 
 
+def test_the_time_of_expiry_is_rounded_to_the_nearest_second():
+    key = Key()
+    key("SET v PXAT 4000000000499")
+    assert key("EXPIRETIME") == 4_000_000_000
+    key("SET v PXAT 4000000000500")
+    assert key("EXPIRETIME") == 4_000_000_001
+
+
 def test_times_to_live():
     key = Key()
     assert [key(word) for word in ("TTL", "PTTL", "EXPIRETIME", "EXPIRE 5", "PERSIST")] == [
