@@ -196,7 +196,8 @@ class Records:
 
         async def look(names: Sequence[str]) -> None:
             nonlocal back
-            back += len(await self._cache.get_many(names, timeout=BATCH_TIMEOUT_S))
+            found = await self._cache.get_many(names, timeout=BATCH_TIMEOUT_S)
+            back += len(found)
 
         await _in_batches(self.kept, read)
         await _in_batches(self.deleted, look)

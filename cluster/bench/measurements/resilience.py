@@ -199,8 +199,8 @@ async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
         steps = await longest_step(stage, before)
         stride = max(1, len(written) // SAMPLE)
         missing = await stage.missing_at_victim(written[::stride])
+        note = "" if drained else f"{await stage.hints()} were left"
     took_s = drained_s - resumed_s
-    note = "" if drained else f"{await stage.hints()} were left"
     note = (note + failed_writes(missed, written)).removeprefix("; ")
     return [
         *figures,
