@@ -216,9 +216,8 @@ class NodeProcess:
             out.seek(self._out_start_bytes)
             lines = out.read().decode(errors="replace").splitlines(keepends=True)
         for line in lines:
-            first, *rest = line.split()
-            if first == word and line.endswith("\n"):
-                fields = dict(part.split("=", 1) for part in rest if "=" in part)
+            if line.startswith(f"{word} ") and line.endswith("\n"):
+                fields = dict(part.split("=", 1) for part in line.split() if "=" in part)
                 if fields.get("node") == self.id:
                     return fields
         return None

@@ -35,6 +35,7 @@ listener = socket.create_server((options.bind.split(":")[0], int(options.bind.sp
 ws = "{}:{}".format(*listener.getsockname())
 http = "off" if options.http == "off" else "127.0.0.1:1"
 print("seeds", *options.seed, flush=True)
+print(flush=True)
 print("listening node=someone-else ws=1.1.1.1:1 http=off", flush=True)
 print(f"listening node={options.node_id} ws={ws} http={http}", flush=True)
 print("hello from", options.node_id, file=sys.stderr, flush=True)
