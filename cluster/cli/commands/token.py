@@ -126,7 +126,7 @@ def _entry(arguments: argparse.Namespace, sha256: str) -> str:
 def _quoted(text: str) -> str:
     """Quote a text for TOML."""
     escaped = text.replace("\\", "\\\\").replace('"', '\\"')
-    return '"' + "".join(c if c.isprintable() else f"\\u{ord(c):04x}" for c in escaped) + '"'
+    return '"' + "".join(c if c.isprintable() else f"\\U{ord(c):08x}" for c in escaped) + '"'
 
 
 def _check(text: str) -> None:

@@ -34,7 +34,7 @@ async def test_a_token_and_all_that_nodes_need_are_made_at_once(tmp_path, capsys
         "--prefix",
         'a"\\b',
         "--prefix",
-        "é",
+        "é\U000e0001",
         "--expires",
         "2090-01-01",
     )
@@ -44,7 +44,7 @@ async def test_a_token_and_all_that_nodes_need_are_made_at_once(tmp_path, capsys
     web, ops = (rules.tokens[hint_of(digest_of(each))] for each in (first, second.out.strip()))
     assert web.identity.scopes == {Scope.READ, Scope.WRITE}
     assert ops.identity.scopes == {Scope.READ, Scope.ADMIN}
-    assert ops.identity.key_prefixes == (b'a"\\b', "é".encode())
+    assert ops.identity.key_prefixes == (b'a"\\b', "é\U000e0001".encode())
     assert ops.expires_ms > 0
     assert stat.S_IMODE(path.stat().st_mode) == 0o640, "who could read it still can"
     assert stat.S_IMODE((tmp_path / "peer.secret").stat().st_mode) == 0o600
