@@ -93,7 +93,3 @@ class ResendTimeouts:
             peer.silent_since = now
             if self.wait_s(node) < self._most_s:
                 peer.doubled += 1
-
-    def forget(self, node: NodeId) -> None:
-        """Forget an unreachable peer: when it is back it may be as quick as any."""
-        self._slow.pop(node, None)

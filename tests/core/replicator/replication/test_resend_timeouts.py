@@ -55,13 +55,10 @@ def test_where_others_are_answered_what_is_repeated_was_lost():
         assert known.wait_s("n2") == LEAST_S
 
 
-def test_a_peer_that_is_quick_again_or_was_away_is_taken_for_one():
+def test_a_peer_that_is_quick_again_gets_the_shortest_timeout():
     known = times()
     for number in range(9):
         known.asked_again("n2", 10.0 * number)
     assert known.wait_s("n2") == MOST_S
     known.answered("n2", 0.001)
-    assert known.wait_s("n2") == LEAST_S
-    known.answered("n2", 3.0)
-    known.forget("n2")
     assert known.wait_s("n2") == LEAST_S
