@@ -64,7 +64,7 @@ class Kind(enum.StrEnum):
     RESTART = "restart"
     """The supervisor will start the next incarnation; `waited` is the backoff."""
     STOP = "stop"
-    """An incarnation has ended: outcome normal, killed, start_failed or the error's type."""
+    """An incarnation has ended: outcome normal, killed, or the error's type."""
     NOTE = "note"
     """A record of the application, for what travels inside batches."""
     CALL = "call"
