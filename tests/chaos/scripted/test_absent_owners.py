@@ -11,7 +11,7 @@ from cluster.client.machine.silence import SilenceJudge
 from cluster.gateway.own_client import OwnDriver
 from tests.chaos.scripted.kit import REDIS, shows
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 @contextmanager

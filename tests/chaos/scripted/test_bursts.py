@@ -9,7 +9,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.replicator.paxos.outcomes import StepOutcomes
 from tests.chaos.scripted.kit import REDIS, shows
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 def replaced_guesses_are_given_up():

@@ -8,7 +8,7 @@ from chaos.history.violation import CACHED_RESULTS
 from tests.chaos.cached import bugs
 from tests.chaos.scripted.kit import REDIS, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 @shows(

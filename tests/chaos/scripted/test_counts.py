@@ -13,7 +13,7 @@ from cluster.redis.port.records import key_counts
 from tests.chaos.planted.redis_bugs import bitfield_forgets_other_bits, setbit_forgets_other_bits
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, during, shows
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 def pfadd_forgets_earlier_elements():

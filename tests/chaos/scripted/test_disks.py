@@ -19,7 +19,7 @@ from cluster.services.journal.memory_files import _File
 from tests.chaos.planted import disk_bugs as bugs
 from tests.chaos.scripted.kit import attempt, client_at, during, shows
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 shows_on_disks = partial(shows, data_dir="disk")
 SAVED_S = 1.5

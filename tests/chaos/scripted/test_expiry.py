@@ -11,7 +11,7 @@ from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.planted.expiry import expiry_bugs as bugs
 from tests.chaos.scripted.kit import REDIS, attempt, client_at, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 @shows(

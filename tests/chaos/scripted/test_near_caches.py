@@ -8,7 +8,7 @@ from chaos.history.violation import NEAR_READS
 from tests.chaos.planted import near_bugs as bugs
 from tests.chaos.scripted.kit import client_at, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 @shows({bugs.leases_that_begin_with_the_answer: NEAR_READS})

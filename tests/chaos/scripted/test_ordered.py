@@ -19,7 +19,7 @@ from tests.chaos.ordered import ordered_bugs as bugs
 from tests.chaos.planted.redis_bugs import bitfield_forgets_other_bits, setbit_forgets_other_bits
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, during, lose, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 shows_in_order = partial(shows, sites=["ordered_small_pages"], **REDIS)
 LISTS = [f"list-{number}" for number in range(12)]

@@ -10,7 +10,7 @@ from cluster.config.redis_ports import PortKind
 from tests.chaos.scripted.test_ordered import append, clients, shows_in_order
 from tests.redis.port.talk import ORDERED_PORT
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 def the_ordered_port_begins_at_17():

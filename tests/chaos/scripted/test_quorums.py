@@ -14,7 +14,7 @@ from cluster.core.storage.clock import boot_of
 from tests.chaos.planted import bugs
 from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 def a_replicator_that_always_forgets():

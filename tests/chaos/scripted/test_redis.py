@@ -20,7 +20,7 @@ from chaos.history import violation
 from tests.chaos.planted import redis_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, REDIS, attempt, client_at, lose, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 NO_CHANCE = SimpleNamespace(random=lambda: 0.0, choice=max, randint=max, getrandbits=lambda _: 1)
 """With these draws, each transaction ends with a PUBLISH, and scripts are sent by EVAL."""

@@ -7,7 +7,7 @@ from tests.chaos.kit.playing import NO_IDLING
 from tests.chaos.planted import bugs
 from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows, under_way
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 @shows({bugs.reads_without_agreement: LINEARIZABLE}, **NO_REPAIR)

@@ -11,7 +11,7 @@ from tests.chaos.planted import ring_bugs as bugs
 from tests.chaos.scripted.kit import NO_REPAIR, attempt, client_at, during, lose, shows
 from tests.core.ring_keeper import left_out
 
-pytestmark = pytest.mark.swarm
+pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 KEYS = [f"k{number}" for number in range(8)]
 ONE_REPLICA = {"nodes": 1, "replication_factor": 1, **NO_REPAIR}

@@ -17,7 +17,7 @@ from cluster.client import connect
 from cluster.launch import launch_cluster
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 PAGE = (Path(__file__).parents[3] / "docs" / "operating" / "backups.md").read_text()
 _, SECTION = PAGE.split("\n## Clone a cluster\n")

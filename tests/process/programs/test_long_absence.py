@@ -18,7 +18,7 @@ from tests.process.cluster.test_rolling_upgrade import (
 from tests.process.kit.breaking import page, wait_until
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 OPTIONS = (
     *UNHURRIED,
@@ -71,8 +71,8 @@ async def has_purged_the_logouts(node):
     ("absent_release", "waits_for_purge"),
     [
         ("earlier", False),
-        pytest.param("earlier", True, marks=pytest.mark.nightly),
-        pytest.param("this", True, marks=pytest.mark.nightly),
+        ("earlier", True),
+        ("this", True),
     ],
 )
 async def test_a_killed_node_returns_by_itself_after_its_replicas_became_void(
@@ -114,7 +114,6 @@ async def test_a_killed_node_returns_by_itself_after_its_replicas_became_void(
         assert "Traceback" not in node.log_path.read_text()
 
 
-@pytest.mark.nightly
 async def test_the_last_release_follows_a_return_by_name_and_opens_the_disks_afterwards(tmp_path):
     lay_out(tmp_path, LAST_RELEASE)
     earlier = tmp_path / "earlier"
