@@ -120,7 +120,8 @@ class ChannelListener:
             return
         self._waiting.append(message)
         self._reservation.share(message)
-        if message.holders == 1 and not self._kept.make_room(self._reservation):  # once for all
+        # Listeners share the bytes, so only the first one makes room for them.
+        if message.holders == 1 and not self._kept.make_room(self._reservation):
             self.lose_room()
         self._heard.set()
 
@@ -239,7 +240,7 @@ class Channels:
     def deliver_to(
         self, is_for: Callable[[ChannelListener], bool] | None, channel: bytes, message: bytes
     ) -> int:
-        """Do the same for the listeners that a function accepts; None accepts all."""
+        """Like `deliver`, but only to the listeners that `is_for` accepts; None accepts all."""
         count, written = 0, dict[int, SharedBytes]()
         is_sharded = is_shard(channel)
         head = (b"smessage", client_name(channel)) if is_sharded else (b"message", channel)
@@ -268,7 +269,7 @@ class Channels:
         if number <= self.number_of(origin):
             return 0
         self.skip_to({origin: number - 1})
-        self._note(origin, number)
+        self._note_number(origin, number)
         newest_ms, newest_origin = self._newest
         is_overtaken = at_ms <= newest_ms - self._overtaken_ms
         if is_overtaken and origin != newest_origin:
@@ -299,7 +300,7 @@ class Channels:
             self.cut_off(MISSED)
         for origin, number in numbers.items():
             if number > self.number_of(origin):
-                self._note(origin, number)
+                self._note_number(origin, number)
 
     def cut_off(self, why: str) -> None:
         """Cut off all listeners."""
@@ -307,7 +308,8 @@ class Channels:
             for listener in listeners:
                 listener.cut_off(why)
 
-    def _note(self, origin: str, number: int) -> None:
+    def _note_number(self, origin: str, number: int) -> None:
+        """Remember the highest number of a boot; the least recent boot makes room for it."""
         self._numbers.pop(origin, None)
         self._numbers[origin] = number
         if len(self._numbers) > ORIGINS_MAX:
@@ -320,7 +322,11 @@ class Channels:
         return len(self._by_name) - self._shard_count
 
     def survey(self, pattern: bytes | None, names: Sequence[bytes]) -> "Subscriptions":
-        """The subscriptions at this node; see `Publisher.survey`."""
+        """Return some subscriptions at this node.
+
+        These are the listeners of the channels that match `pattern`, or else of `names`. Without
+        either, they are the patterns that clients listen to.
+        """
         if pattern is not None:
             matching = filter(glob(pattern), self._by_name)
             names = [name for name in matching if is_shard(name) == is_shard(pattern)]
@@ -333,9 +339,13 @@ class Channels:
 
     def answer(self, given: Arguments) -> Any:
         """Answer the topic `publish` or `channels`; raises `ClusterError` for bad arguments."""
-        return self._told(given) if given.topic == "publish" else self._asked(given)
+        return (
+            self._answer_publish(given)
+            if given.topic == "publish"
+            else self._answer_channels(given)
+        )
 
-    def _told(self, given: Arguments) -> Any:
+    def _answer_publish(self, given: Arguments) -> Any:
         """Pass on the messages of another node, or one without a number."""
         try:
             if not given.has("origin"):
@@ -351,12 +361,13 @@ class Channels:
         origin = given.text("origin")
         return {"heard": [self.deliver_in_order(origin, *each) for each in messages]}
 
-    def _asked(self, given: Arguments) -> Any:
+    def _answer_channels(self, given: Arguments) -> Any:
         """The highest known numbers of messages; with `names`, what `survey` finds, in base64."""
         if not given.has("names"):
             numbers = dict([*self._numbers.items()][-ORIGINS_MAX // 2 :])
             return {"numbers": numbers, "age_s": self._now() - self._began_at}
         try:
+            # Each name follows a comma, so the first item is none.
             names = [from_base64(each) for each in str(given.given["names"]).split(",")[1:]]
             found = self.survey(given.raw("pattern") if given.has("pattern_b64") else None, names)
         except (ValueError, CommandError):

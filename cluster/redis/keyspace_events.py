@@ -134,6 +134,7 @@ class KeyspaceEvents:
             self._news.unpark_all()
 
     async def _take(self, database: int, committed: EventsCommitted) -> None:
+        """Deliver the events of a commit if they are next; after a gap, cut off the subscribers."""
         chain = self._chains.setdefault(database, EventChain())
         link = chain.add(committed.previous, committed.mark)
         if link is ChainLink.AFTER_GAP:
@@ -177,6 +178,7 @@ class KeyspaceEvents:
         self._give_up(survey.marks)
 
     async def _check(self) -> None:
+        """Cut off the subscribers if the heads show that events may be missing; see the module."""
         survey = await self._survey()
         if survey is None:
             await trio.sleep(LATE_S)

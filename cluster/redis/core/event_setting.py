@@ -39,7 +39,7 @@ def is_on(setting: EventSetting) -> bool:
 
 
 def bits_of(setting: EventSetting | None) -> int:
-    """Write a setting, or the lack of one, as a number of 15 bits."""
+    """Write a setting as 15 bits: the lowest is set, and each other is a letter. None is 0."""
     if setting is None:
         return 0
     return 1 | sum(2 << _BITS.index(letter) for letter in setting)

@@ -47,7 +47,7 @@ def _execute(
     """Execute the calls of a step; returns the record after it, and one with the answers.
 
     If the calls have written, the second has stamp and expiry of the first, so that a client knows
-    when the key may be absent.
+    when the key may be absent. The second is None if the key fails its condition or version.
     """
     visible = held if held is not None and rec.is_visible(held, wall_ms) else None
     if condition and condition != unchanged(visible, wall_ms):
@@ -56,6 +56,7 @@ def _execute(
     if version and not has_version(held, version, wall_ms):
         return held, None
     outcome = execute(calls, cell_of(held, wall_ms, value_max, stamp), is_sent=True)
+    # Only a transaction has a version. It changes nothing if one of its calls meets a limit.
     if version is not None and (limit := limit_in(outcome.answers)):
         return held, rec.make(_UNWRITTEN, answer_body([discarded(limit)]))
     answers = answer_body(outcome.answers)

@@ -172,7 +172,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._list_keys: Final = list_keys
         self._reachable: Final[dict[str, None]] = {}
         """The reachable nodes that know ordered databases."""
-        self._earlier: Final[dict[str, None]] = {}
+        self._without_ordered: Final[dict[str, None]] = {}
         """Reachable nodes that would take the data of the databases for ordinary keys."""
         self._without_groups: Final = set[str]()
         """Reachable nodes of 0.2.0. They may lead at any moment, so no consumer group is made."""
@@ -189,7 +189,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         self._has_closer = False
         self._wary_until: Final[dict[str, float]] = {}
         """By node that has come or left cleanly; "" stands for all that were lost otherwise."""
-        self._open = 0
+        self._open_transactions = 0
         """Transactions without an outcome."""
         self._backlog: Final = LeaderBacklog()
         self._ended: Final[list[EndedTransaction]] = []
@@ -201,7 +201,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     @cached_property
     def _core(self) -> OrderedDatabases:
         environment, limits = self._node.environment, self._limits
-        self._session_id = int.from_bytes(environment.entropy(_ID_BYTES)) | 1
+        self._session_id = int.from_bytes(environment.entropy(_ID_BYTES)) | 1  # never 0
         if environment.buggify("ordered_small_pages", 1.0):
             limits = attrs.evolve(limits, **BUGGIFIED)
         rng = random.Random(environment.entropy(2 * _ID_BYTES))  # noqa: S311 - for unique names
@@ -262,7 +262,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         return self._core.used if self._session_id else {}
 
     def _may_lead(self) -> bool:
-        return self._has_port and not self._is_draining and not self._earlier
+        return self._has_port and not self._is_draining and not self._without_ordered
 
     async def started(self, ctx: _Context) -> None:
         """Ask for the peers that can be reached, and for the ring."""
@@ -278,6 +278,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._check_timer.restart(ctx, CHECK_AFTER_S)
 
     def _on_check(self, ctx: _Context, check: _Check) -> None:
+        """Look for databases without a leader, but only if any database may be in use."""
+
         async def look() -> None:
             try:
                 held = await ask(self._node.refs.replicator, GetReplicatorStatistics(), inf)
@@ -438,8 +440,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def _refusal_by_peers(self, run: RunTransaction) -> ClusterError | None:
         """Return the error for a transaction that a node of an earlier release rules out."""
         names = (words[0].lower() for words in run.transaction.commands)
-        if self._earlier or (self._without_groups and b"xgroup" in names):
-            node = min(self._earlier or self._without_groups)
+        if self._without_ordered or (self._without_groups and b"xgroup" in names):
+            node = min(self._without_ordered or self._without_groups)
             why = f"{node} runs an earlier release, upgrade all nodes first"
             return Unavailable(f"ordered database {run.database}: {why}: nothing was done")
         return None
@@ -466,11 +468,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             return asker is None or asker.open
 
         def end(outcome: TransactionOutcome) -> None:
-            self._open -= 1
+            self._open_transactions -= 1
             pending.end = _end_again  # a cycle would keep its values until a rare collection
             then(outcome, pending.blocked_s)
 
-        self._open += 1
+        self._open_transactions += 1
         pending = PendingTransaction(
             run.transaction,
             end,
@@ -499,6 +501,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             sender.drain()
 
     def _on_read_head(self, ctx: _Context, read: ReadHead) -> None:
+        """Answer with the last commit. For a backup, first ask the leader to keep its pages."""
         reply = ctx.answer_later(read)
         flow = self._core.store(read.database).read_head()
         if not (read.keep_s or read.backup):
@@ -540,6 +543,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._core.common.start(answer())
 
     def _read(self, reply: Reply[R], flow: Flow[R]) -> None:
+        """Start a flow, and answer with its result or its failure."""
+
         def answer() -> Flow[None]:
             try:
                 reply.send((yield from flow))
@@ -564,22 +569,28 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._node.log("warning", f"{heard.sender} has sent {error}", peer=heard.sender)
 
     def _on_up(self, ctx: _Context, up: PeerUp) -> None:
-        if (
-            up.node_id not in self._reachable
-        ):  # it may have forgotten the records that it has failed
+        # A node that returns may have forgotten which tasks its clients could not record.
+        if up.node_id not in self._reachable:
             self._wary_until[up.node_id] = ctx.now()
-        (self._without_groups.discard if up.tag_max else self._without_groups.add)(up.node_id)
-        (self._outdated.discard if up.knows_void else self._outdated.add)(up.node_id)
+        if up.tag_max:  # 0 up to release 0.2.0
+            self._without_groups.discard(up.node_id)
+        else:
+            self._without_groups.add(up.node_id)
+        if up.knows_void:  # false up to release 0.4.0
+            self._outdated.discard(up.node_id)
+        else:
+            self._outdated.add(up.node_id)
         if up.has_ordered:
-            self._earlier.pop(up.node_id, None)
+            self._without_ordered.pop(up.node_id, None)
             self._reachable[up.node_id] = None
         else:
             self._on_down(ctx, up.node_id)  # it may have led a database before it was downgraded
-            self._earlier[up.node_id] = None
+            self._without_ordered[up.node_id] = None
 
     def _on_down(self, ctx: _Context, node: str, *, has_left: bool = False) -> None:
+        """Forget a peer, distrust pops for `WARY_S`, and plan a check of the leaders."""
         self._reachable.pop(node, None)
-        self._earlier.pop(node, None)
+        self._without_ordered.pop(node, None)
         self._without_groups.discard(node)
         self._forget_outdated_strangers()
         now = self._node.environment.now()
@@ -592,11 +603,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
 
     def _forget_outdated_strangers(self) -> None:
         members = [each.id for each in self._ring.view.members] if self._ring.view else []
-        self._outdated.intersection_update([*members, *self._reachable, *self._earlier])
+        self._outdated.intersection_update([*members, *self._reachable, *self._without_ordered])
 
     def settled(self, ctx: _Context) -> None:
         """Do all that can be done, and send the output."""
-        while self._session_id:
+        while self._session_id:  # without a session, there is no core yet
             for node, parts in self._core.run().items():
                 if node in self._reachable:
                     self._send_parts(node, parts)
@@ -612,7 +623,11 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
                 for each in ended.transactions or ():
                     hops.carry(each.chain, "outcome")
             self._tell_port(ended)
-        if self._drained and not self._open and not any(x.is_leaving for x in self._used.values()):
+        if (
+            self._drained
+            and not self._open_transactions
+            and not any(x.is_leaving for x in self._used.values())
+        ):
             self._drained.send(None)
             self._drained = None
 
@@ -629,6 +644,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             port.tell_control(message)
 
     def _send_requests(self, ctx: _Context, taken: Sequence[FlowRequest]) -> None:
+        """Pass each request of the flows to a task, the Redis port or the replicator."""
         requests = list[Any]()
         for each in taken:
             if isinstance(each, ListKeys):
@@ -666,6 +682,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             self._scheduler.close()
 
     def _log_and_arm(self, ctx: _Context) -> None:
+        """Write the core's log lines, and set its timer. The first slices start `_close_at_end`."""
         if self._counts.slices and not self._has_closer:
             self._has_closer = True
             ctx.start_task(self._close_at_end, name="closer")

@@ -21,7 +21,7 @@ def as_coroutine(function: Callable[[Callable[[Any], None]], T]) -> Generator[An
     def pause(value: Any) -> None:
         yielded.put(value)
         if not may_go_on.get():
-            may_go_on.put(False)
+            may_go_on.put(False)  # so that later pauses raise, too
             raise GeneratorExit
 
     thread = Thread(target=lambda: yielded.put(outcome.capture(function, pause)), daemon=True)

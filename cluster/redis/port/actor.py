@@ -137,6 +137,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._connections_max: Final = connections_max
         self._certificates: Final = certificates
         self._open: Final = services.reports.connections
+        """By number: the stream of each connection, or None while its own task is busy."""
         self._answering: Final[dict[PipelineStream, None]] = {}
         """The connections that have not sent their last answer yet."""
         self._clients: Final = services.reports.clients
@@ -232,6 +233,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         await self._stopped.wait()
 
     async def _serve(self) -> None:
+        """Accept connections until the port stops, and then give them a limited time to end."""
         try:
             async with trio.open_nursery() as timer:
                 async with trio.open_nursery() as connections:
@@ -382,6 +384,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         return refusal
 
     async def _converse(self, kind: PortKind, stranger: _Stranger, stream: RespStream) -> None:
+        """Set up the state of a client, answer its commands, and close its connection."""
         number = stranger.number
 
         def is_connected() -> bool:
@@ -526,6 +529,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 if left is None and not pipeline.held_bytes:
                     break
                 data = b""
+                # The connection was idle, so `lone_commands` has served it, and left these.
                 parsed = left or Parsed([])
             is_late = self._lone.has_stalled(self._services.reports.log.now())
             if is_late and parsed.commands and not pipeline.is_open():

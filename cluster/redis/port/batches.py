@@ -219,7 +219,7 @@ class CommandBatch:
 
     @property
     def may_have_written(self) -> bool:
-        """Whether `run` may have changed a key."""
+        """Whether `run` may have changed a key: not every write got an error that clients retry."""
         steps = self._steps.values()
         return any(not all(map(is_repeated, step.answers)) for step in steps if step.is_write)
 
@@ -307,7 +307,9 @@ class CommandBatch:
         if self._left_out:
             return None
         return [
-            job[0].answers[job[1]] if type(job) is tuple else answer_of(job) for job in self._jobs
+            # The first case is `answer_of` for a `Place`, without the cost of a call.
+            job[0].answers[job[1]] if type(job) is tuple else answer_of(job)
+            for job in self._jobs
         ]
 
     def calls(self) -> Iterator[Call]:
@@ -332,16 +334,20 @@ class CommandBatch:
         jobs, batches = self._jobs, deque[tuple[CommandBatch, int | None]]()
         if len(jobs) > READS_AT_ONCE:
             for at in range(0, len(jobs), READS_AT_ONCE):
-                batches.append((self._again(jobs[at : at + READS_AT_ONCE], False)[0], None))
+                shorter, _ = self._again(jobs[at : at + READS_AT_ONCE], is_apart=False)
+                batches.append((shorter, None))
         else:
-            batches += (self._again([job], True) for job in jobs)
+            batches += (self._again([job], is_apart=True) for job in jobs)
         jobs.clear()
         self._steps.clear()
         while batches:
             yield batches.popleft()  # so that its answer is not held any longer than needed
 
     def _again(self, jobs: Sequence[Job], is_apart: bool) -> tuple["CommandBatch", int]:
-        """A batch that answers some commands; only the keys that were just read are read again."""
+        """Return a new batch for some commands, and about how many bytes it answers.
+
+        Written keys keep their answers. All other keys are read again.
+        """
         batch = CommandBatch(
             self._store, self._value_max, self._wall_ms, self._reader, is_apart=is_apart
         )
@@ -492,7 +498,8 @@ class CommandBatch:
 def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[int, bytes] | None:
     """The time to live and the new value of a key, if they do not depend on the old value.
 
-    The step has its answers then, too, or if its only command fails.
+    In that case, or if the only command fails, this also sets `step.answers`. A time to live of 0
+    means none.
     """
     call = step.calls[0]
     if len(call) == _PLAIN and len(step.calls) == 1 and call[0] in _SETS_ALWAYS:

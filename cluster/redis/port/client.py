@@ -74,7 +74,7 @@ class RespClient:
         self.subscriptions: Final = subscriptions
         self.is_connected: Final = is_connected
         self.kill: Final = kill
-        self._shown: tuple[bytes, bytes] | None = None
+        self._credentials: tuple[bytes, bytes] | None = None
         """User and password that it has authenticated with."""
         self._asking: Final = trio.Lock()
         """Held while the password is checked again: commands and messages may both need that."""
@@ -107,7 +107,7 @@ class RespClient:
         self.database = self.port.databases[0]
         self.name = b""
         self.principal = None
-        self.reads_own, self._shown = reads_own, None
+        self.reads_own, self._credentials = reads_own, None
         names, access_control = self._certificate_names, self._access_control
         if names or access_control.authority.accepts_anonymous():
             with suppress(Unauthorized, Overloaded, Unavailable):
@@ -138,12 +138,12 @@ class RespClient:
         if not is_open and user not in (DEFAULT_USER, principal.identity.name.encode()):
             raise CommandError(REFUSED)
         self._admit(principal)
-        self._shown = user, password
+        self._credentials = user, password
 
     @property
     def has_password(self) -> bool:
-        """Whether it has authenticated by a password, see `stay`."""
-        return self._shown is not None
+        """Whether it has authenticated by a password, see `reauthenticate`."""
+        return self._credentials is not None
 
     async def reauthenticate(self) -> None:
         """Check the password again if the token verifier's answer about it has expired.
@@ -154,14 +154,15 @@ class RespClient:
             return
         async with self._asking:
             try:
-                if self._shown is not None and self._has_expired():
-                    await self.authenticate(*self._shown)
+                if self._credentials is not None and self._has_expired():
+                    await self.authenticate(*self._credentials)
             except Unavailable:
                 pass  # the next command asks again
             except (CommandError, Overloaded):
-                self._shown = None  # commands are refused from now on
+                self._credentials = None  # commands are refused from now on
 
     def _has_expired(self) -> bool:
+        """Whether the identity of its password is no longer valid, even without any scope."""
         return self.has_password and self.principal is not None and not self.principal.may(())
 
     def _admit(self, principal: Principal) -> None:

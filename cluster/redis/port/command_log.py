@@ -134,6 +134,7 @@ class RunningCall:
                 outcome = _OUTCOMES.get(each.partition(b" ")[0])
                 if outcome or all(command.name != "CLIENT" for command in self.counts):
                     message, reason = self.last_error
+                    # The cluster's last reason applies only if this answer quotes that error.
                     self.fail(outcome or "error", reason if message in each else "")
 
     def keys(self) -> Iterator[tuple[bytes, bool]]:

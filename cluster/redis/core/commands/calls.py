@@ -171,16 +171,16 @@ def _calls_from(body: bytes, at: int) -> tuple[list[Call], int]:
             raise CallError("the calls are not complete")
         return body[at - length : at]
 
-    count, left = size(), WORDS_MAX
+    count, words_left = size(), WORDS_MAX
     if not 0 < count <= CALLS_MAX:
         raise CallError(f"a request has 1 to {CALLS_MAX} commands on a key, not {count}")
     calls = list[Call]()
     for _ in range(count):
-        words = size()
-        left -= words
-        if left < 0:
+        word_count = size()
+        words_left -= word_count
+        if words_left < 0:
             raise CallError(f"commands on a key have at most {WORDS_MAX} words in one step")
-        calls.append([word() for _ in range(words)])
+        calls.append([word() for _ in range(word_count)])
     return calls, at
 
 

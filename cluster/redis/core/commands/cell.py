@@ -183,8 +183,9 @@ class KeyCell:
         return self._body, unpacked, self.expiry_ms, self.is_changed
 
     def restore(self, before: CellState) -> None:
-        """Become as before a command."""
+        """Undo a failed command, given the state that `begin` has returned."""
         body, unpacked, self.expiry_ms, self.is_changed = before
+        # If the body is untouched, the collection that was read from it stays valid.
         if unpacked is not None or not self._is_packed or self._body is not body:
             self._unpacked = unpacked
         self._body, self._is_packed = body, unpacked is None
@@ -326,8 +327,8 @@ def check_upgraded(feature: str, outdated: Iterable[str]) -> None:
     """Raise `CommandError` if there are nodes whose release lacks a feature."""
     if nodes := sorted(outdated):
         why = f"{nodes[0]} runs release 0.4.0 or an earlier one"
-        string = f"ERR {feature} need an upgrade of all nodes: {why}"
-        raise CommandError(Problem(string, is_limit=True))
+        text = f"ERR {feature} need an upgrade of all nodes: {why}"
+        raise CommandError(Problem(text, is_limit=True))
 
 
 def patched_size(string: bytes | bytearray, patches: Patches, value_max: int) -> int:
@@ -386,8 +387,8 @@ def long_double_in(string: bytes, error: str) -> Decimal:
         raise no_float(string, error) from None
     if number.is_nan():
         raise CommandError(error)
-    is_exact = number.is_zero() or number.is_infinite()
-    if not (is_exact or _LONG_DOUBLE_MIN < number.copy_abs() <= _LONG_DOUBLE_MAX):
+    always_fits = number.is_zero() or number.is_infinite()
+    if not (always_fits or _LONG_DOUBLE_MIN < number.copy_abs() <= _LONG_DOUBLE_MAX):
         raise CommandError(error)
     return number
 

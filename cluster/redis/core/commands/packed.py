@@ -140,7 +140,7 @@ def collection_of(body: bytes) -> Collection:
     """
     data, finished = memoryview(body)[1:], list[Any]()
 
-    def only(found: Any, *_: bytes) -> Any:
+    def refuse_nested(found: Any, *_: bytes) -> Any:
         if finished:
             raise NoCollectionError("it is nested")  # the rest could take long
         finished.append(found)
@@ -150,10 +150,13 @@ def collection_of(body: bytes) -> Collection:
         raise NoCollectionError("it is empty")
     try:
         _reader(data).skip()  # else msgpack would allocate whatever lengths are announced
-        found = msgpack.unpackb(data, list_hook=only, object_hook=only, ext_hook=only)
+        found = msgpack.unpackb(
+            data, list_hook=refuse_nested, object_hook=refuse_nested, ext_hook=refuse_nested
+        )
     except (ValueError, msgpack.OutOfData):
         raise NoCollectionError("it is damaged, or has other values than Redis does") from None
     types = set(map(type, found.values())) if type(found) is dict else None
+    # All values of a dict need the same type, so none may remain after this `pop`.
     kind = _BY_VALUES.get(types.pop()) if types else List
     if kind is None or types or set(map(type, found)) != {bytes}:
         raise NoCollectionError("it holds other values than Redis does")
@@ -169,6 +172,7 @@ def items_in(body: bytes) -> int:
     if body[0] == MSGPACK:
         for read in (msgpack.Unpacker.read_map_header, msgpack.Unpacker.read_array_header):
             with suppress(ValueError, msgpack.OutOfData):
+                # The header follows the encoding byte, and has at most five bytes.
                 return int(read(_reader(memoryview(body)[1:6])))
     raise NoCollectionError("it is neither a list nor a dict")
 

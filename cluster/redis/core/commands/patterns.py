@@ -44,13 +44,13 @@ def glob(pattern: bytes) -> Callable[[bytes], bool]:
                 char = pattern[at : at + 1]
                 at += 1
             segments[-1] += re.escape(char)
-    first, *others = segments
+    expression, *others = segments
     if others:
         # Each part between two stars may match at its first place, so nothing is tried twice.
         *middle, last = others
-        first += b"".join(b"(?>.*?%s)" % each for each in middle if each)
-        first += b"(?>.{%d,})(?<=%s)" % (width, last) if last else b".*"
-    found = re.compile(first, re.DOTALL).fullmatch
+        expression += b"".join(b"(?>.*?%s)" % each for each in middle if each)
+        expression += b"(?>.{%d,})(?<=%s)" % (width, last) if last else b".*"
+    found = re.compile(expression, re.DOTALL).fullmatch
     return lambda key: found(key) is not None
 
 

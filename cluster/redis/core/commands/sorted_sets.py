@@ -319,7 +319,8 @@ def _by_name(
     members = _sorted(cell)
     if low == b"+":
         return ()
-    start = low[1:] + b"\0" * low.startswith(b"(")  # the next name
+    # A name with a zero byte appended is the next possible name.
+    start = low[1:] + b"\0" * low.startswith(b"(")
     stop = None if high == b"+" else high[1:] + b"\0" * high.startswith(b"[")
     return members.by_name(start, stop, is_reversed=is_reversed)
 
@@ -378,6 +379,7 @@ def zcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
 def zlexcount(cell: Value, arguments: Sequence[bytes]) -> Answer:
     """ZLEXCOUNT key min max."""
     found = _by_name(cell, *arguments)
+    # An ordinary database gives a list. An ordered one need not read all members to count them.
     if isinstance(found, Sized):
         return len(found)
     ends = [*islice(found, 1), *islice(_by_name(cell, *arguments, is_reversed=True), 1)]

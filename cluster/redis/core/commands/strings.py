@@ -191,6 +191,7 @@ def added(string: bytes, amount: bytes) -> bytes:
     if not (increment.is_finite() and before.is_finite()):
         raise CommandError(NOT_FINITE)
     total = increment + before
+    # A `Decimal` has 28 digits, so large numbers have no room for all 17 after the point.
     rounded = total.quantize(_FRACTION) if total.adjusted() < 10 else total  # noqa: PLR2004 - 28 digits
     digits = f"{rounded:f}"
     digits = digits.rstrip("0").rstrip(".") if "." in digits else digits

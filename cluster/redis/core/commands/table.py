@@ -303,6 +303,7 @@ def _counted(at: int, words: Sequence[bytes]) -> Sequence[bytes]:
 
 
 def _stored(words: Sequence[bytes]) -> Sequence[bytes]:
+    """The keys of `command destination numkeys key [key ...]`."""
     return [words[1], *_counted(2, words)]
 
 
@@ -310,7 +311,7 @@ def _streams(words: Sequence[bytes]) -> Sequence[bytes]:
     """The first half of the words after the option STREAMS."""
     at = 1
     while at < len(words) and (option := words[at].upper()) != b"STREAMS":
-        at += {b"NOACK": 1, b"GROUP": 3}.get(option, 2)
+        at += {b"NOACK": 1, b"GROUP": 3}.get(option, 2)  # the option and its arguments
     rest = words[at + 1 :]
     return rest[: len(rest) // 2]
 
@@ -810,7 +811,11 @@ def plan_of(command: RedisCommand, words: Sequence[bytes]) -> CommandPlan:
 
 
 def kind_of(word: bytes, words: Sequence[bytes] = (), options_at: int = 2) -> CommandKind:
-    """The kind in a plan, given a command's `word`; by default, `words` is a call without a key."""
+    """The kind of a call, given its command's `word`.
+
+    Only that of SET depends on its options, which begin at `words[options_at]`. The default fits a
+    call without its key.
+    """
     if word != b"set" or len(words) <= options_at:
         return _KINDS.get(word, OTHER)
     options = {*map(bytes.upper, words[options_at:])}

@@ -118,6 +118,7 @@ class CopyLine:
         return True
 
     def _has_turn(self, database: int, more_bytes: int, budget_bytes: int) -> bool:
+        """Whether a database is first in line, or all before it have begun and its work fits."""
         line = [*self._wanted]
         ahead = line[: line.index(database)]
         is_next = all(self._taken.get(each) == self._wanted[each] for each in ahead)

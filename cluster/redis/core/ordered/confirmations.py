@@ -40,7 +40,9 @@ CHECK_EVERY_S: Final = 1.0
 class _DeliveredPop:
     """A pop that counts as confirmed at `due_at`, unless it needs more time.
 
-    `ended_at` is when its client has gone on or left, and `check` the number of the next check.
+    `tag` is the hash of its task's tag; 0: the element is no task. A record of the task is awaited
+    until `record_until`. `ended_at` is when its client has gone on or left; inf: not yet. `check`
+    is the number of the check that all nodes have to answer for it; 0: it needs none.
     `has_receipt` says that the Redis port has passed the element to a connected client.
     """
 
@@ -141,6 +143,7 @@ class PopConfirmations:
             self._end(pop)
 
     def _end(self, pop: _DeliveredPop) -> None:
+        """Note that the client of a pop is done with it, and plan a check if a record is likely."""
         pop.ended_at = self._scheduler.now
         if pop.expected >= TaskRecords.LIKELY:
             pop.check = self._check + 1
@@ -166,7 +169,11 @@ class PopConfirmations:
         self._due_at = self._scheduler.now
 
     def take(self) -> tuple[list[int], list[int], list[int]]:
-        """Return tickets for a batch: confirmed by clients, by time, and those that need more."""
+        """Return three lists of tickets for a batch.
+
+        These are the pops that clients have confirmed, those that count as confirmed by their age,
+        and those that need more time. Other due pops are left out, so the leader undoes them.
+        """
         now, delivered = self._scheduler.now, self._delivered
         aged = list[int]()
         renewed = [each for each in self._late if each in delivered]
@@ -195,11 +202,13 @@ class PopConfirmations:
         self._confirmed += confirmed
 
     def _is_wary(self, pop: _DeliveredPop) -> bool:
+        """Whether a lost node may have kept the client of a pop from recording; see `WARY_S`."""
         until = max(self._host.wary_until.values(), default=-inf)
         since = pop.delivered_at if pop.check else pop.due_at - CONFIRM_S
         return since < until
 
     def _is_safe(self, pop: _DeliveredPop) -> bool:
+        """Whether no node was lost lately, and all have answered the pop's check, if it has one."""
         return not self._is_wary(pop) and not (pop.check and self._unheard(pop.check))
 
     # ------------------------------------------------------------------ records at other nodes
@@ -230,7 +239,10 @@ class PopConfirmations:
             self._host.outbox.send(node, self._database, RecordsChecked([number, *tags]))
 
     def on_checked(self, node: NodeId, number: int = 0, *tags: int) -> None:
-        """Take an answer. The pops of these tasks are left to their records."""
+        """Take a node's answer to a check, with the tags of the records that are under way there.
+
+        The check confirms no pop of these tasks: their records decide.
+        """
         if self._checked.get(node, 0) < number <= self._check:
             self._checked[node] = number
             self.doubt({pop.tag for pop in self._delivered.values() if pop.check} & {*tags})
@@ -238,4 +250,5 @@ class PopConfirmations:
                 self._confirm_ended()
 
     def _unheard(self, check: int) -> list[NodeId]:
+        """The nodes that have answered neither this check nor a later one."""
         return [node for node in self._host.members() if self._checked.get(node, 0) < check]

@@ -148,6 +148,7 @@ class OrderedDatabases:
             sender.heard(node, is_long=True)
 
     def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
+        """Handle a message for this node, or relay it. A probe that cannot be relayed fails."""
         if not isinstance(message, Relayed):
             self._take(node, database, message, DIRECT)
         elif message.target == self._host.node:
@@ -161,6 +162,7 @@ class OrderedDatabases:
             self._host.outbox.send(node, database, Relayed(message.target, node, answer))
 
     def _take(self, node: NodeId, database: int, message: OrderedMessage, relay: NodeId) -> None:
+        """Handle a message of a node that has come by this relay, or `DIRECT`."""
         sender = self.used.get(database)
         leader = sender.leader if sender and sender.leader and not sender.leader.has_ended else None
         if isinstance(message, TransactionBatch):
@@ -177,7 +179,8 @@ class OrderedDatabases:
         elif isinstance(message, LeadInstead):
             is_willing = self._host.may_lead() and self._shared.declines_until <= self.scheduler.now
             has_room = self._host.limits.value_max >= message.value_max
-            if is_willing and has_room and self._host.has_lua >= message.has_lua:
+            runs_scripts_too = self._host.has_lua >= message.has_lua
+            if is_willing and has_room and runs_scripts_too:
                 self.sender(database).route.lead_instead(node)
         elif isinstance(message, EventsCommitted):
             self._host.on_events(database, message)

@@ -95,6 +95,7 @@ def parts_of(database: int, message: OrderedMessage) -> list[OrderedPart]:
 
 
 def _cut(pieces: Sequence[bytes]) -> Iterator[bytes]:
+    """Join pieces, and cut them into parts of `PART_BYTES`; the last one may be shorter."""
     rest = bytearray()
     for piece in pieces:
         for start in range(0, len(piece), PART_BYTES):
@@ -130,7 +131,7 @@ def _items_of(message: OrderedMessage) -> list[list[bytes]]:
     tag = _TAGS[type(message)]
     fields = attrs.astuple(message, recurse=False)
     numbers = packed_numbers((tag, *(fields[0] if isinstance(message, _LISTS) else fields)))
-    if tag > _EVENTS:
+    if tag > _EVENTS:  # tags rise from release to release; see the module
         return [[_IGNORED], [_IGNORED], [numbers]]
     return [[numbers]] if tag < _RELAYED else [[_IGNORED], [numbers]]
 
@@ -154,6 +155,7 @@ def _message_in(items: list[memoryview], *, is_relayed: bool = False) -> Ordered
         return batch
     if tag == _COMMITTED:
         number, last, *more = numbers
+        # Earlier releases send fewer numbers.
         term, is_unsaved = more[:2] or (0, 0)
         keeps_scripts = any(more[2:3])
         outcomes = [*map(outcome_in, items)]
@@ -206,7 +208,7 @@ def _transaction_in(data: memoryview) -> Transaction:
         bool(redelivers),
         keep_ms,
         term * PLACES_OF_A_LEADER + count,
-        any(more[:1]),
+        any(more[:1]),  # `redelivers_tasks`, if the sender's release has it
     )
 
 
@@ -230,7 +232,7 @@ def outcome_in(data: memoryview) -> TransactionOutcome:
     """Read what `outcome_pieces` has written."""
     numbers, *items = map(bytes, unpacked(data))
     ending, count, *more = unpacked_numbers(numbers)
-    if more:
+    if more:  # `expected`, and then the position and cause of each error
         for position, cause in zip(more[1::2], more[2::2], strict=False):
             if cause <= max(ErrorCause):  # a later release may know more
                 items[position] = WrittenError(items[position], ErrorCause(cause))
@@ -274,6 +276,7 @@ class PartJoiner:
             raise UnpackError(f"no message about an ordered database: {error}") from None
 
     def _joined(self, sender: NodeId, part: OrderedPart) -> bytes | None:
+        """Keep a part; returns the bytes of its message once all parts are there."""
         known = self._unfinished.get(slot := (sender, part.database))
         if known is None or known.checksum != part.checksum:
             known = self._unfinished[slot] = _UnfinishedMessage(part.checksum)

@@ -165,6 +165,7 @@ class Rows:
             self._pause(None)
 
     def _in_tree(self, read: Callable[..., T], *arguments: Any) -> T:
+        """Call `read` with the root and these arguments, and again after each missing page."""
         while True:
             try:
                 return read(self.root, *arguments)
@@ -172,6 +173,7 @@ class Rows:
                 self._wait_for(missing)
 
     def _wait_for(self, missing: MissingPagesError) -> None:
+        """Pause until a page is loaded; raises `missing` unless the transaction runs in slices."""
         if self._pause is None:
             try:
                 raise missing
@@ -223,6 +225,7 @@ class Rows:
         """The rows from one key up to another, which is left out. Do not write meanwhile."""
         gaps = self._gaps
         edge = stop if reverse else start
+        # Skip the deleted rows that an earlier scan from this edge has passed.
         gap_start, gap_stop = gaps.get((edge, reverse), (edge, edge))
         if reverse:
             stop = gap_start
@@ -296,7 +299,11 @@ class Rows:
         for key in [*self._uncounted.irange(start, stop)]:
             is_stored = self._in_tree(self._cache.get, key) is not None
             differing = self._removed if is_stored else self._added
-            (differing.add if is_stored == (self.get(key) is None) else differing.discard)(key)
+            exists = self.get(key) is not None
+            if exists == is_stored:
+                differing.discard(key)
+            else:
+                differing.add(key)
             self._uncounted.remove(key)
         return [x.bisect_left(stop) - x.bisect_left(start) for x in (self._added, self._removed)]
 
@@ -340,6 +347,7 @@ class Rows:
         self._note_change(key)
 
     def _note_change(self, key: bytes) -> None:
+        """Drop what `count` and `scan` remember about a key."""
         if self._uncounted is not None:
             self._uncounted.add(key)
         if self._gaps:
@@ -438,7 +446,8 @@ class Rows:
         first = dict[bytes, bytes | None]()
         for key in self._changes:
             first[key] = self._changes[key]
-            if (steps_max := steps_max - 1 - len(self._written[key]) // STEP_BYTES) < 0:
+            steps_max -= 1 + len(self._written[key]) // STEP_BYTES
+            if steps_max < 0:
                 break
         self._being_saved = set(first)
         return first

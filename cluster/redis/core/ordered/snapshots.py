@@ -102,7 +102,7 @@ class Snapshot:
         return max(0, end_ms - self._wall_ms)
 
     def verify(self, pages_max: int) -> Loading[None]:
-        """Need all pages above the leaves, and so many others: the same ones in later commits."""
+        """Load all pages above the leaves, and a sample of `pages_max` that changes little."""
         ids = yield from _loading(lambda: self._cache.reachable(self._rows.root))
         if some := sorted(ids, key=hash_of)[:pages_max]:
             yield some
@@ -146,19 +146,21 @@ class Snapshot:
     ) -> Loading[SnapshotPage]:
         """The next pieces: of at most this weight together, unless a single member has more."""
         rows, after = yield from self._key_rows(cursor, is_wanted)
-        first, at = _PLACE.unpack_from(cursor.ljust(_PLACE.size, b"\0"))
-        pieces, left = list[KeyPiece](), weight_max
+        cursor_digest, at = _PLACE.unpack_from(cursor.ljust(_PLACE.size, b"\0"))
+        pieces, weight_left = list[KeyPiece](), weight_max
         for index, (digest, row) in enumerate(rows):
             if not index % KEYS_AHEAD:
                 yield from self._load_ahead([row for _, row in rows[index : index + KEYS_AHEAD]])
-            start, at = (cursor[_PLACE.size :], at) if digest == first else (b"", 0)
-            piece, rest = yield from _loading(partial(self._piece, row, start, at, weight_max))
-            left -= piece.weight
-            if pieces and left < 0:
+            start, at = (cursor[_PLACE.size :], at) if digest == cursor_digest else (b"", 0)
+            piece, next_member = yield from _loading(
+                partial(self._piece, row, start, at, weight_max)
+            )
+            weight_left -= piece.weight
+            if pieces and weight_left < 0:
                 return SnapshotPage(pieces, digest)
             pieces.append(piece)
-            if rest:
-                return SnapshotPage(pieces, _PLACE.pack(digest, piece.end) + rest)
+            if next_member:
+                return SnapshotPage(pieces, _PLACE.pack(digest, piece.end) + next_member)
         return SnapshotPage(pieces, after)
 
     def _key_rows(
@@ -185,6 +187,7 @@ class Snapshot:
         return 0 < int(layout.HEAD.unpack_from(row)[1]) <= self._wall_ms
 
     def _load_ahead(self, rows: Sequence[bytes]) -> Loading[None]:
+        """Ask at once for the next missing page of each collection among these rows of keys."""
         missing = dict[PageId, None]()
         for row in rows:
             try:
@@ -198,6 +201,7 @@ class Snapshot:
     def _member_rows(self, row: bytes, start: bytes) -> Iterator[Row]:
         """The members of a collection from one on: the ends of their row keys, and their rows."""
         prefix = layout.MEMBER + layout.number_bytes(layout.CONTENT.unpack(_content_of(row))[0])
+        # The members of lists and streams have no names.
         prefix += b"" if row[:1] in b"lx" else layout.BY_NAME
         for key, value in self._rows.scan(prefix + start, layout.after(prefix)):
             yield key[len(prefix) :], value

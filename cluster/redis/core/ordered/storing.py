@@ -85,8 +85,11 @@ class PageNames:
 
     def is_after(self, page_id: PageId, root: PageId) -> bool:
         """Whether this leader has named a page after a root, whose tree thus lacks it."""
-        name, top = int.from_bytes(page_id[:NAME_BYTES]), int.from_bytes(root[:NAME_BYTES])
-        return self._first < name <= self._last and not name <= top <= self._last
+        name = int.from_bytes(page_id[:NAME_BYTES])
+        root_name = int.from_bytes(root[:NAME_BYTES])
+        is_own = self._first < name <= self._last
+        is_root_as_new = name <= root_name <= self._last
+        return is_own and not is_root_as_new
 
 
 class DatabaseStore:
@@ -132,7 +135,7 @@ class DatabaseStore:
         reply = yield from self._again(
             lambda: self._change(AtomicKind.REPLACE, body, b"\0" + stamp)
         )
-        if not reply.stamps[0]:
+        if not reply.stamps[0]:  # the register had another stamp
             raise StoreFailedError(_REPLACED)
         new: Stamp = reply.stamps[0]
         return new
@@ -183,6 +186,7 @@ class DatabaseStore:
         while unread and (bytes_max > 0 or self.page_of(unread[0]) == ids[0]):
             keys, unread = unread[:READ_KEYS_MAX], unread[READ_KEYS_MAX:]
             reply = yield from self._read_parts(keys)
+            # The failures are the keys for which the reply had no room.
             unread = [keys[each.index] for each in reply.failures] + unread
             for key, record in zip(keys, reply.records, strict=True):
                 if value := self._value_in(record):
@@ -209,6 +213,7 @@ class DatabaseStore:
         return _checked_read((yield Read(request_id, level, deadline, keys)))
 
     def _has_all_values(self, reply: Any) -> bool:
+        """Whether each key has a value, apart from those that the reply had no room for."""
         wall_ms = self._scheduler.wall_ms
         found = [each for each in reply.records if each and rec.is_visible(each, wall_ms)]
         return len(found) + len(reply.failures) == len(reply.records)
@@ -221,7 +226,7 @@ class DatabaseStore:
             for page_id, data in pages.items()
             for part, key in enumerate(self.keys_of(page_id))
         }
-        yield from self._write(values, 0)
+        yield from self._write(values, ttl_ms=0)
         self._host.counts.pages_written += len(pages)
 
     def remove(self, keys: Sequence[bytes]) -> Flow[None]:
@@ -344,10 +349,12 @@ def _checked_read(reply: Any) -> Any:
 
 
 def _is_left_out(failure: Any) -> bool:
+    """Whether a key has failed for lack of room in the reply, which the first one never does."""
     return failure.code is FailureCode.OVERLOADED and failure.index > 0
 
 
 def _checked(reply: Any) -> Any:
+    """Return a reply of the store, or raise its first failure as `StoreFailedError`."""
     failure = reply if isinstance(reply, Refused) else next(iter(reply.failures), None)
     if failure is not None:
         raise StoreFailedError(failure.message, failure.code)

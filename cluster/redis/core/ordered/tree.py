@@ -167,6 +167,7 @@ class PageCache:
             is_within_range = first < at < end - 1
             count = self._count(children[at], children) if is_within_range else 0
             key = b""
+            # Look into a child at an end of the range, or one in which the skip ends.
             if not count or skipped + count > rows_max:
                 count, key = self.skip(children[at], start, stop, rows_max - skipped)
             skipped += count
@@ -175,6 +176,7 @@ class PageCache:
         return skipped, b""
 
     def _count(self, page_id: PageId, siblings: Sequence[PageId]) -> int:
+        """The number of rows in the leaves below a page."""
         if page_id not in self._counts:
             page = self.page(page_id, siblings)
             below = (self._count(each, page.values) for each in page.values)
@@ -252,6 +254,7 @@ class TreeRewrite:
         cache.require(root, keys)
         height = 0 if root == EMPTY else cache.page(root).height
         rows = self._changed(root, keys)
+        # Write level after level, until a single row points to the root.
         while rows and (len(rows) > 1 or not height):
             rows = self._paged(rows, height)
             height += 1

@@ -89,12 +89,12 @@ def _hint_on_prefixes(client: RespClient, principal: Principal, plan: CommandPla
 def unknown(words: Sequence[bytes]) -> Problem:
     """The answer to a command that is not supported."""
     name = words[0][:TEXT_CHARS_MAX].decode(errors="replace")
-    first = ""
+    quoted = ""
     for word in words[1:]:
-        if len(first) >= TEXT_CHARS_MAX:
+        if len(quoted) >= TEXT_CHARS_MAX:
             break
-        first += f"'{word[: TEXT_CHARS_MAX - len(first)].decode(errors='replace')}' "
+        quoted += f"'{word[: TEXT_CHARS_MAX - len(quoted)].decode(errors='replace')}' "
     return Problem(
-        f"ERR unknown command '{name}', with args beginning with: {first}",
+        f"ERR unknown command '{name}', with args beginning with: {quoted}",
         cause=ErrorCause.UNKNOWN_COMMAND,
     )

@@ -142,7 +142,7 @@ class ClientSubscriptions:
                 await self._send_waiting()
                 return error.problem
             if not name.startswith(self._checked_prefixes):
-                self._checked_prefixes = ()
+                self._checked_prefixes = ()  # so that `_may_listen` checks all names again
             self._confirm(word, name, is_sharded=is_sharded)
             if not number % HANDLED_AT_ONCE:
                 await trio.lowlevel.checkpoint()
@@ -193,7 +193,7 @@ class ClientSubscriptions:
                 self._count_filtered(-1)
 
     def _count_filtered(self, change: int) -> None:
-        """Count such subscriptions. With any of them, the client subscribes to keyspace events."""
+        """Add to `_filtered_count`. While that is above 0, the client gets keyspace events."""
         self._filtered_count += change
         if self._filtered_count:
             self._publisher.events.subscribers[self._listener] = self._client.port

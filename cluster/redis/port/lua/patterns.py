@@ -57,6 +57,8 @@ _ITEM: Final = re.compile(
     rb"|%%(?P<again>\d)|(?P<one>(?:%%[^bf]|%b|[^[%%]))(?P<times>[-*+?]?)" % (_SET, _SET),
     re.DOTALL,
 )
+_SEARCH: Final = "-", b"."
+"""The item `.-` comes before each pattern. It stands for the search of a match's beginning."""
 _IN_SET: Final = re.compile(rb"%(.)|(.)-(.)|(.)", re.DOTALL)
 _SPECIALS: Final = re.compile(rb"[-^$*+?.([%]")
 
@@ -104,12 +106,12 @@ def _finder(members: frozenset[int], form: bytes) -> re.Pattern[bytes]:
     return re.compile(form % (b"." if members == _EVERY else one), re.DOTALL)
 
 
-def _parsed(bridge: Bridge, pattern: bytes) -> list[_Item]:
-    """The items of a pattern, after one that stands for the search of its beginning.
+def _parts_of(bridge: Bridge, pattern: bytes) -> list[tuple[str, bytes]]:
+    """The `kind` and `text` of each item of a pattern.
 
     They end where the pattern is malformed, since Lua stops there with an error.
     """
-    parts = [("-", b".")]
+    parts = list[tuple[str, bytes]]()
     at = 0
     choices = 0
     while found := _ITEM.match(pattern, at):
@@ -125,17 +127,28 @@ def _parsed(bridge: Bridge, pattern: bytes) -> list[_Item]:
             choices += 1
         if choices > CHOICES_MAX:
             raise ScriptLimitError("the pattern is too much work: it has too many quantifiers")
+    return parts
+
+
+def _parsed(bridge: Bridge, pattern: bytes) -> list[_Item]:
+    """Parse a pattern. This goes backwards, since each item knows what may follow it."""
+    parts = [_SEARCH, *_parts_of(bridge, pattern)]
     items = list[_Item]()
     first = _EVERY  # the bytes with which the rest of the pattern may begin
     for kind, text in reversed(parts):
         bridge.spend()  # an item takes much longer than a value
-        members = _members(text) if len(kind) <= 1 or kind == "frontier" else frozenset(text[:1])
+        is_class = kind in ("", "+", "*", "-", "?", "frontier")
+        members = _members(text) if is_class else frozenset(text[:1])
         other = None if members == _EVERY else _finder(_EVERY - members, b"%b")
         items.append(_Item(kind, text, members, other, _finder(first, rb"%b|\Z")))
-        if kind in ("", "+", "balance", "end"):
-            first = frozenset() if kind == "end" else members
-        elif kind not in ("place", "open", "close"):
-            first = _EVERY if kind in ("again", "frontier") else first | members
+        if kind in ("", "+", "balance"):  # it takes at least one byte
+            first = members
+        elif kind in ("*", "-", "?"):  # it may take none
+            first = first | members
+        elif kind in ("again", "frontier"):
+            first = _EVERY
+        elif kind == "end":
+            first = frozenset()
     return items[::-1]
 
 

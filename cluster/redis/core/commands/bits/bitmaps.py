@@ -31,6 +31,7 @@ def offset_in(string: bytes, unit_bits: int = 1) -> int:
 
 
 def _bytes_around(bits: range) -> slice:
+    """The whole bytes in which these bits lie."""
     return slice(bits.start // BYTE_BITS, -(-bits.stop // BYTE_BITS))
 
 
@@ -173,7 +174,8 @@ def combined(operation: bytes, strings: Iterable[bytes], count: int) -> bytes:
     join = _OPERATIONS.get(operation.upper())
     if join is None:
         raise CommandError(SYNTAX)
-    result, size_bytes = -1 if join is and_ else 0, 0
+    result = -1 if join is and_ else 0  # -1 has all bits set
+    size_bytes = 0
     for string in strings:  # with the first byte as the lowest, short strings end in zeros
         result = join(result, int.from_bytes(string, "little"))
         size_bytes = max(size_bytes, len(string))

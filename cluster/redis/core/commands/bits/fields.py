@@ -56,6 +56,7 @@ class _Operation:
         return self.operand if is_signed else self.operand % (1 << 64)  # -1 is too large then
 
     def _fitted(self, number: int) -> int | None:
+        """Make a number fit the field, as `overflow` says; None if the operation fails."""
         if self.overflow == b"SAT":
             return min(max(number, self.numbers[0]), self.numbers[-1])
         if self.overflow == b"FAIL" and number not in self.numbers:

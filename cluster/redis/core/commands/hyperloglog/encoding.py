@@ -75,6 +75,7 @@ def sketch_in(string: bytes) -> bytes:
 
 def text_of(sketch: bytes, *, may_be_sparse: bool) -> bytes:
     """Write a sketch, without a cached count."""
+    # The sparse encoding has no code for ranks above 32.
     if may_be_sparse and not sketch.translate(None, delete=_SPARSE_RANKS):
         codes = [_code_of(run) for run, _ in _RUN.findall(sketch)]
         string = b"".join([_SPARSE, _REST_OF_HEAD, *codes])
@@ -85,6 +86,7 @@ def text_of(sketch: bytes, *, may_be_sparse: bool) -> bytes:
 
 @lru_cache(_CACHED_RUNS)
 def _run_of(code: bytes) -> bytes:
+    """The ranks of the buckets that an opcode of the sparse encoding stands for."""
     number = int.from_bytes(code)
     if number >= _LONG:
         return bytes(number - _LONG + 1)

@@ -28,6 +28,7 @@ _TERMS: Final = 64
 
 
 def _hash_of(element: bytes) -> int:
+    """MurmurHash64A, with the seed of Redis."""
     whole = len(element) - len(element) % _WORD.size
     state = _SEED ^ (len(element) * _FACTOR & _MASK)
     for (word,) in _WORD.iter_unpack(element[:whole]):

@@ -56,6 +56,7 @@ def _scan(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 @ON_ROWS.executes("randomkey")
 def _randomkey(keys: KeyRows, _: Sequence[bytes]) -> Answer:
+    """RANDOMKEY. It looks again if all keys that it has found were expired."""
     while True:
         found = layout.around(keys.rows, layout.KEY, keys.rng.randbytes(layout.DIGEST_BYTES))
         some = list(islice(_seen(keys, map(keys.without_string, found)), 1 + SPARE_CANDIDATES))

@@ -104,6 +104,7 @@ def _pop_many(
 
 
 def _pop_one(take: _Taker, keys: KeyRows, arguments: Sequence[bytes], *, is_first: bool) -> Answer:
+    """Take one member from the first key that has any. The last argument is the timeout."""
     for key in arguments[:-1]:
         for taken in take(keys.cell(key), 1, is_first):
             return [key, *taken] if isinstance(taken, list) else [key, taken]

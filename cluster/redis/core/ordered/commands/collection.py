@@ -30,6 +30,7 @@ class RowCollection:
         self._value_max: Final = value_max
         numbers: tuple[int, int, int, int] = layout.CONTENT.unpack(content)
         self._id, self._length, self._low, self._high = numbers
+        """The last two are the range of a list's positions, or the parts of a stream's last id."""
         self._prefix = layout.MEMBER + layout.number_bytes(self._id)
         """No rows have the id 0, which a collection has until its first member comes."""
 
@@ -54,6 +55,7 @@ class RowCollection:
 
     def duplicate(self) -> "RowCollection":
         """A collection with the same members in rows of its own."""
+        # The first 8 bytes are the id. With 0 there, the copy gets a new one.
         other = type(self)(self._rows, self._value_max, bytes(8) + self.content()[8:])
         for key, value in list(layout.below(self._rows, self._prefix)):
             other._put(key[len(self._prefix) :], value)  # noqa: SLF001 - of the same class

@@ -43,7 +43,7 @@ class _Source:
 
     def items(self) -> _Items:
         for name, score in self.members.items():
-            yield name, _number(self.weight * (1.0 if score is None else score))
+            yield name, _zero_if_nan(self.weight * (1.0 if score is None else score))
 
     def get(self, name: bytes) -> float | None:
         if isinstance(self.members, RowSet):
@@ -55,7 +55,7 @@ class _Source:
 _Operation: TypeAlias = Callable[[Sequence[_Source], _Join], _Items]
 
 
-def _number(score: float) -> float:
+def _zero_if_nan(score: float) -> float:
     return 0.0 if isnan(score) else score
 
 
@@ -63,7 +63,7 @@ def _union(sources: Sequence[_Source], join: _Join) -> _Items:
     found = dict[bytes, float]()
     for source in sorted(sources, key=len):  # as Redis does; the rounding of sums depends on it
         for name, score in source.items():
-            found[name] = _number(join(found[name], score)) if name in found else score
+            found[name] = _zero_if_nan(join(found[name], score)) if name in found else score
     return found.items()
 
 
@@ -75,7 +75,7 @@ def _intersection(sources: Sequence[_Source], join: _Join) -> _Items:
             score = other.get(name)
             if score is None:
                 break
-            total = _number(join(total, score))
+            total = _zero_if_nan(join(total, score))
         else:
             yield name, total
 
@@ -213,6 +213,7 @@ def _combination_in(
             combination.has_scores = True
         elif option == b"LIMIT":
             combination.limit = integer_from(0, values[0], _NEGATIVE_LIMIT)
+        # The only option left is AGGREGATE.
         elif values[0].upper() in _JOINS:
             combination.join = _JOINS[values[0].upper()]
         else:

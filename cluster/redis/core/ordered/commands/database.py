@@ -93,17 +93,17 @@ class Database:
         One that fails answers a `Problem`, and changes nothing but that expired keys are deleted.
         """
         keys = self._keys
-        mark, count = self._rows.mark(), len(self.changed)
+        mark, changed_before = self._rows.mark(), len(self.changed)
         keys.expired.clear()
         self._rows.begin_command(inf if command.name in _UNBUDGETED else self.bytes_max)
         try:
             return self._execute(command, words)
         except CommandError as error:
             self._rows.undo(mark)
-            while len(self.changed) > count:
+            while len(self.changed) > changed_before:
                 self.changed.popitem()
             for key in keys.expired.copy():  # the error may tell that they are gone
-                keys.cell(key)
+                keys.cell(key)  # reading an expired key deletes it again
             return error.problem
 
     def _execute(self, command: RedisCommand, words: Sequence[bytes]) -> Answer:
@@ -131,19 +131,21 @@ class Database:
     def upkeep(self, rows_max: int, due: list[bytes]) -> bool:
         """Delete so many rows of expired keys, and of garbage; returns whether more is due.
 
-        The caller keeps `due` from one step to the next.
+        `due` has the digests of expired keys. The caller keeps it from one step to the next.
         """
-        rows, left, count = self._rows, rows_max, -(-rows_max // KEY_ROWS)
-        due += [] if due else sorted(self._keys.due(DUE_MAX))
-        self._keys.expire(due[:count])
-        for key, _ in list(islice(layout.below(rows, layout.GARBAGE), left)):
+        rows, rows_left = self._rows, rows_max
+        keys_max = -(-rows_max // KEY_ROWS)  # rounded up
+        if not due:
+            due += sorted(self._keys.due(DUE_MAX))
+        self._keys.expire(due[:keys_max])
+        for key, _ in list(islice(layout.below(rows, layout.GARBAGE), rows_left)):
             members = layout.below(rows, layout.MEMBER + key[len(layout.GARBAGE) :])
-            left -= layout.delete_all(rows, islice(members, left))
-            if not left:
+            rows_left -= layout.delete_all(rows, islice(members, rows_left))
+            if not rows_left:
                 break
             rows.delete(key)
-            left -= 1
-        del due[:count]
+            rows_left -= 1
+        del due[:keys_max]
         return bool(due) or any(layout.below(rows, layout.GARBAGE))
 
     def next_expiry_ms(self) -> int:

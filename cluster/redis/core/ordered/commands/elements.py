@@ -49,8 +49,8 @@ class RowList(RowCollection):
         found = list(islice(self._from_end(is_left=is_left), count))
         self._remove(found)
         if found:
-            last = int.from_bytes(found[-1][0][len(self._prefix) :])
-            self._low, self._high = (last + 1, self._high) if is_left else (self._low, last)
+            position = int.from_bytes(found[-1][0][len(self._prefix) :])
+            self._low, self._high = (position + 1, self._high) if is_left else (self._low, position)
         return [element for _, element in found]
 
     def trim(self, places: range) -> None:
@@ -90,8 +90,9 @@ class RowList(RowCollection):
         return self._scan(start, stop, is_reversed=not is_left)
 
     def _at(self, places: range) -> list[tuple[bytes, bytes]]:
+        """The rows of the elements at these places."""
         start, stop, length = places.start, places.stop, self._length
-        if self._high - self._low == length:
+        if self._high - self._low == length:  # the list has no gaps
             return list(self._scan(number_bytes(self._low + start), number_bytes(self._low + stop)))
         if start <= length - stop:
             return list(islice(self._from_end(is_left=True), start, stop))

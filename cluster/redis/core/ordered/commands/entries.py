@@ -96,6 +96,7 @@ class RowStream(RowCollection):
         """How many notes a backup has: none if release 0.2.0 could have made this stream."""
         notes = self.notes
         count = len(notes.groups()) + notes.consumer_count() + notes.pending_count()
+        # The further note is the `StreamPast`.
         return count + 1 if count or (self.exists and not self.last_id) else 0
 
     def restore(self, note: Note) -> None:

@@ -81,7 +81,7 @@ def _xgroup(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if action == "destroy":
         return _destroy_group(keys, key, notes, name)
     if action != "create":
-        group_at(keys, key, name, NO_GROUP)
+        group_at(keys, key, name, NO_GROUP)  # raises if it is absent
     if action == "delconsumer":
         return _delete_consumer(keys, key, notes, name, rest[0])
     if action == "createconsumer":
@@ -203,6 +203,7 @@ def _deliver(stream: RowStream, group: StreamGroup, read: StreamRead, wall_ms: i
 
 
 def _deliver_again(stream: RowStream, read: StreamRead, after: int, wall_ms: int) -> list[Answer]:
+    """Give a consumer its pending entries behind the id `after`; deleted ones have no fields."""
     found = list[Answer]()
     for each in [*islice(stream.notes.pending(*read.reader, first=after + 1), read.count)]:
         if words := stream.entry(each.entry_id):
@@ -212,6 +213,7 @@ def _deliver_again(stream: RowStream, read: StreamRead, after: int, wall_ms: int
 
 
 def _hand_over(stream: RowStream, old: PendingEntry, to: bytes, at_ms: int, count: int) -> None:
+    """Make an entry pending at the consumer `to`, with the time and number of its deliveries."""
     stream.notes.put(PendingEntry(old.group, to, old.entry_id, at_ms, min(count, INTEGER_MAX)))
 
 

@@ -136,7 +136,7 @@ class KeyRows:
     def expire(self, digests: Sequence[bytes]) -> None:
         """Delete those of some keys that have expired."""
         for row in [*self._rows_without_string(digests)]:
-            self.cell_in(row)
+            self.cell_in(row)  # reading an expired key deletes it
 
     def _unless_expired(self, cell: "RowCell") -> "RowCell":
         """Delete a key whose time has come, so that no slower clock brings it back."""
@@ -302,7 +302,7 @@ class RowCell:
             other.keep(collection.duplicate() if is_copy else collection)
             other.expire_at(self.expiry_ms)
         if not is_copy:
-            self._collection = None
+            self._collection = None  # so that `end` leaves the rows of the members
             self.end()
 
     def _drop(self) -> None:
@@ -329,6 +329,7 @@ class RowCell:
             count = layout.add(rows, layout.KEY_COUNT, 1 if self.is_absent else -1)
             if rows.names is not None:
                 rows.names.add(key)
+                # Deleted keys stay in the index of names, so it is dropped once it is too large.
                 if len(rows.names) > min(2 * count + NAMES_MIN, NAMES_MAX):
                     rows.names = None
         if self.expiry_ms and self.expiry_ms != expiry_ms:

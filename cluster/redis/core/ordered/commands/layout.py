@@ -125,7 +125,7 @@ def sized_at(data: bytes, at: int = 0) -> tuple[bytes, int]:
 
 def sortable(score: float) -> bytes:
     """Bytes that have the order of the scores."""
-    bits = int.from_bytes(DOUBLE.pack(score + 0.0))
+    bits = int.from_bytes(DOUBLE.pack(score + 0.0))  # the sum turns -0 into 0
     return number_bytes(bits ^ (_ALL_BITS if bits & _SIGN else _SIGN))
 
 

@@ -189,7 +189,10 @@ class RowSortedSet(_RowNames[float]):
         return [*islice(found, places.start - before, places.stop - before)]
 
     def _from(self, entry: bytes) -> tuple[int, Iterator[Ranked]]:
-        """How many members lie before an entry of the index and its like, and all the others."""
+        """Return the number of members before an entry of the index, and the members from there on.
+
+        Long names with the same score and beginning as the entry belong to the second part.
+        """
         start = entry[: _SCORE_END + SHORT_BYTES]
         before = self._rows.count(self._prefix + BY_SCORE, self._prefix + start)
         return before, self._ranked(start, after(BY_SCORE), is_reversed=False)

@@ -211,6 +211,7 @@ class StreamNotes:
             group_prefix = self._key(_PENDING, group)
             start, end = (self._key(letter, *owner, entry_id=each) for each in (first, last))
             for key, row in self._rows.scan(start, end + b"\0", reverse=is_reversed):
+                # The rows of a consumer are empty: the note is in the row of its group.
                 yield note_in(unpacked(row)) if row else self._get(group_prefix + key[-ID_BYTES:])
 
     def written(self, start: bytes) -> Iterator[tuple[bytes, list[bytes]]]:

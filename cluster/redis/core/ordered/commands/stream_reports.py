@@ -47,6 +47,7 @@ def _xpending(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
 
 
 def _summary(stream: RowStream, group: bytes) -> Answer:
+    """The short form of XPENDING: the count, the first and last id, and each consumer's count."""
     notes = stream.notes
     if not (counts := notes.pending_counts(group)):
         return [0, None, None, NO_LIST]
@@ -135,6 +136,8 @@ def _stream(stream: RowStream, arguments: Sequence[bytes]) -> Answer:
 
 
 def _whole_group(stream: RowStream, group: StreamGroup, count: int | None) -> Answer:
+    """A group as XINFO STREAM FULL shows it, with up to `count` entries in each list."""
+
     def pending(*consumer: bytes) -> dict[bytes, Answer]:
         some: list[Answer] = [
             [id_text(each.entry_id), *([] if consumer else [each.consumer]), each.at_ms, each.count]

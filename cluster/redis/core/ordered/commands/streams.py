@@ -265,6 +265,7 @@ def read_in(arguments: Sequence[bytes], name: str = "xread") -> StreamRead:
 
 
 def _halves(words: Sequence[bytes], name: str) -> tuple[Sequence[bytes], Sequence[bytes]]:
+    """Divide the words after STREAMS into keys and ids."""
     half, odd = divmod(len(words), 2)
     if odd:
         text = (

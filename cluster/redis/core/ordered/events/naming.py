@@ -160,7 +160,9 @@ def _set(done: CommandEffects) -> Events:
 
 def _set_many(done: CommandEffects) -> Events:
     earlier = set[bytes]()
-    for key in done.words[1::2] if done.after else ():
+    if not done.after:  # MSETNX has found a key
+        return
+    for key in done.words[1::2]:
         if key not in earlier:
             yield from _if_new(done, key)
         earlier.add(key)
@@ -214,7 +216,7 @@ def _member_moved(done: CommandEffects) -> Events:
 
 
 def _popped_many(done: CommandEffects) -> Events:
-    """The end follows the keys. Only COUNT and its number may come after it."""
+    """LMPOP and its kin: the event depends on LEFT, RIGHT, MIN or MAX, which follows the keys."""
     has_count = done.words[-2].upper() == b"COUNT" and done.words[-1].isdigit()
     end = done.words[-3 if has_count else -1].upper()
     names = {b"LEFT": "lpop", b"RIGHT": "rpop", b"MIN": "zpopmin", b"MAX": "zpopmax"}

@@ -28,7 +28,7 @@ BACKUPS_MAX: Final = 256
 class _Backup:
     until_ms: int
     since: int = 0
-    """It needs none of the pages that so many first commits have freed."""
+    """The number of commits before it began. It needs no page that these have freed."""
 
 
 class KeptPages:
@@ -48,6 +48,7 @@ class KeptPages:
         self._backups: dict[tuple[bytes, PageId | None], _Backup] = {}
         """By name and root: a first request that is repeated may get two roots."""
         if head.keep_until_ms > scheduler.wall_ms:
+            # This one stands for the backups that began under earlier leaders.
             self._backups[b"", EMPTY] = _Backup(head.keep_until_ms)
         self._kept: dict[bytes, int] = {}
         """Keys, each with the number of the commit that has freed it."""
@@ -61,6 +62,7 @@ class KeptPages:
         if asked.keep_ms:
             is_listed = key in self._backups or len(self._backups) < BACKUPS_MAX
             new = _Backup(0, self._commits if begins and is_listed else 0)
+            # Backups beyond the limit share one entry without a root, which keeps all pages.
             backup = self._backups.setdefault(key if is_listed else (b"", None), new)
             until_ms = self._scheduler.wall_ms + min(asked.keep_ms, KEEP_MS_MAX)
             backup.until_ms = max(backup.until_ms, until_ms)
@@ -85,6 +87,7 @@ class KeptPages:
         freed = {key: self._commits for key in unused if key not in self._kept}
         running = {key: each for key, each in self._backups.items() if each.until_ms > began_ms}
         if len(running) < len(self._backups):
+            # A backup has ended, so all kept keys are judged again.
             freed, self._kept, self._backups = self._kept | freed, {}, running
         for (_, root), backup in running.items():
             for key, commit in freed.items():

@@ -90,13 +90,13 @@ class TransactionCalls:
         self._rows: Final = rows
         self._transaction: Final = transaction
         self._time_us: Final = time_us
-        self._own: tuple[bytes, ...] = ()
+        self._allowed_prefixes: tuple[bytes, ...] = ()
         """The prefixes of the keys that a restricted client may use."""
         if transaction.key_prefixes:
             prefix = b"redis-db%d:" % number
             within = Identity("", ALL_SCOPES, transaction.key_prefixes).within(prefix)
-            self._own = tuple(each.removeprefix(prefix) for each in within)
-        seen = () if b"" in self._own else self._own
+            self._allowed_prefixes = tuple(each.removeprefix(prefix) for each in within)
+        seen = () if b"" in self._allowed_prefixes else self._allowed_prefixes
         seed = host.rng.getrandbits(_SEED_BITS)
         keys = KeyRows(rows, scheduler.wall_ms, host.limits.value_max, seed, seen, host.outdated)
         self.database: Final = view_of(keys)
@@ -148,6 +148,7 @@ class TransactionCalls:
             return error.problem
 
     def _evaluate(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
+        """EVAL or EVAL_RO script numkeys [key ...] [arg ...]."""
         keys, arguments = keys_of_script(words[2:])
         writes = command.is_write
         full_at = self._rows.mark() if is_full else None
@@ -163,8 +164,10 @@ class TransactionCalls:
         return self._host.run_script(words[1], keys, arguments, call, seed, self._rows.spend)
 
     def _call_on_keys(self, command: RedisCommand, words: Words, *, is_full: bool) -> Answer:
+        """Execute a command, unless the client lacks the right to its keys, or memory is short."""
         if self._transaction.key_prefixes and not (
-            self._own and all(key.startswith(self._own) for key in command.keys_of(words))
+            self._allowed_prefixes
+            and all(key.startswith(self._allowed_prefixes) for key in command.keys_of(words))
         ):
             return self._forbidden()
         if is_full and needs_memory(words):
@@ -200,7 +203,7 @@ class TransactionCalls:
         return keyless_in_script(command.name, words, self._time_us)
 
     def _publish(self, command: RedisCommand, channel: bytes, message: bytes) -> Answer:
-        """Note a message, which the client's node publishes after the commit."""
+        """Note a message, which the client's node publishes after the commit; 0, or an error."""
         prefixes, value_max = self._transaction.key_prefixes, self._host.limits.value_max
         if prefixes and not channel.startswith(prefixes):
             return self._forbidden()

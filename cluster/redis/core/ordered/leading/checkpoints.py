@@ -76,11 +76,10 @@ class LoadedTree:
         self.is_in_use = False
 
     def loading(self, read: Callable[[], T], *, needs_all: bool = False) -> Flow[T]:
-        """Call a function until it misses no page, and return at once after that call.
+        """Call `read` until it misses no page, and load pages between the attempts.
 
-        Each attempt loads twice as many neighbours of the missing page, so long reads need few.
-        It does not if the missing pages are scattered, or a few keys would load all pages. A script
-        does not tell that. So on a guess, neighbours get only half of the memory for pages.
+        No other flow runs between the last call and the return. Neighbours of a missing page are
+        loaded with it, so that long reads need few attempts. With `needs_all`, all of them are.
 
         Raises:
             StoreFailedError: a page cannot be read.
@@ -96,9 +95,12 @@ class LoadedTree:
                     is_neighbour = missing.ids[0] in neighbours
                     if needs_all:
                         pages_max = len(missing.ids)
-                    elif not is_neighbour and self._is_crowded:
+                    elif is_neighbour:  # the read goes through the pages in order
+                        pages_max *= 2
+                    elif self._is_crowded:  # there is no room for a guess
                         pages_max = 1
-                    elif is_neighbour or (neighbours and not missing.others):
+                    elif neighbours and not missing.others:
+                        # A further miss, and no list of the needed pages, as for a script: guess.
                         pages_max *= 2
                     neighbours = missing.ids
                     ids = [*neighbours[:pages_max], *missing.others]
@@ -114,6 +116,7 @@ class LoadedTree:
 
     @property
     def _is_crowded(self) -> bool:
+        """Whether the loaded pages take more than half of what `CACHES_MAX` allows."""
         return self._cache.memory_bytes > CACHES_MAX // 2 * self._cache_bytes
 
     def _load(self, ids: Sequence[PageId]) -> Flow[None]:
@@ -121,10 +124,10 @@ class LoadedTree:
         if self._cache.memory_bytes > CACHES_MAX * self._host.limits.cache_bytes:
             raise StoreFailedError("it needs more pages at a time than a node loads")
         cache_bytes = self._cache_bytes
-        ends = [*accumulate(map(self._store.least_bytes, ids))]
-        count = max(bisect_right(ends, cache_bytes), 1)
-        if ends[count - 1] >= LARGE_WORK_BYTES:
-            yield from self._shared.wait_for_memory(self._store.database, ends[count - 1])
+        total_bytes = [*accumulate(map(self._store.least_bytes, ids))]
+        count = max(bisect_right(total_bytes, cache_bytes), 1)
+        if total_bytes[count - 1] >= LARGE_WORK_BYTES:
+            yield from self._shared.wait_for_memory(self._store.database, total_bytes[count - 1])
         pages = yield from self._store.load(ids[:count], cache_bytes)
         yield from self._shared.before_copy(pages.values())
         for page_id, data in pages.items():
@@ -141,19 +144,21 @@ class LoadedTree:
         Call it after any work: it also tells the budget what is still used.
         """
         if not self._loaders:
+            # A transaction in slices keeps most of its pages, but needs room to load further ones.
             caches = CACHES_MAX - 2 if self.rows.is_held else 1
             is_small = self._cache.memory_bytes <= CACHE_BYTES_MIN  # so the budget allows it
             size_bytes = self._host.limits.cache_bytes if is_small else self._cache_bytes
             self._cache.trim(caches * size_bytes)
-        self._count()
+        self._update_budget()
 
     def close(self) -> None:
         """Forget all pages, and leave the budget to others."""
         self._cache.trim(0)
         self.is_in_use = False
-        self._count()
+        self._update_budget()
 
-    def _count(self) -> None:
+    def _update_budget(self) -> None:
+        """Report the size of the cache, and give up the turn for large work unless it is in use."""
         budget, database = self._shared.budget, self._store.database
         if self._cache.memory_bytes != self._counted_bytes:
             self._counted_bytes = self._cache.memory_bytes
@@ -287,6 +292,7 @@ class Checkpoints(LoadedTree):
                 self.trim()
 
     def _checkpoint(self) -> Flow[None]:
+        """Write the first changes of the tail into new pages; raises `StoreFailedError`."""
         rows, store = self.rows, self._store
         root, clears, tail_rows = rows.root, rows.clears, rows.tail_rows
         all_changes = rows.changes(CHECKPOINT_STEPS)
@@ -300,12 +306,12 @@ class Checkpoints(LoadedTree):
             yield from self._shared.before_copy(filter(None, all_changes.values()))
             changes = yield from self._loaded_among(root, all_changes)
             if len(changes) < tail_rows:
-                self._changed_at = -inf
+                self._changed_at = -inf  # the rest is due at once
             new = TreeRewrite(self._cache, root, changes, self._page_bytes, self._names.new_id)
             self._writing = [*new.written]
             self._space.note_room((yield from store.has_room()), rows.tail_bytes)
             yield from store.save(new.written)
-            if rows.clears == clears:
+            if rows.clears == clears:  # else a FLUSHDB has made the new tree useless
                 rows.saved(new.root, changes)
                 self._replaced += new.replaced
                 self._space.reserve_bytes -= new.growth_bytes

@@ -156,6 +156,10 @@ class Executor:
             rows.allow(inf, inf)
 
     def _why_refused(self, limit: TooManyRowsError, calls: TransactionCalls) -> Problem:
+        """Return the error that names the limit which a transaction has met.
+
+        A lack of memory is counted, too.
+        """
         rows, limits = self._rows, self._host.limits
         if isinstance(limit, LimitMetError):
             return limit.problem
@@ -163,9 +167,12 @@ class Executor:
             text = f"ERR {TOO_LARGE} {limits.steps_max} steps here (--ordered-steps-max)"
             return Problem(text, cause=ErrorCause.ORDERED_STEPS_MAX)
         allowed_bytes = calls.database.bytes_max
-        answers_too_much = calls.answer_bytes > allowed_bytes == calls.answer_bytes_max
-        is_budgeted = answers_too_much or rows.command_bytes_max == allowed_bytes
-        if is_budgeted and allowed_bytes < limits.bytes_max:
+        # Some commands are exempt from the budget. They have a higher limit than `allowed_bytes`.
+        are_rows_budgeted = rows.command_bytes_max == allowed_bytes
+        are_answers_budgeted = calls.answer_bytes_max == allowed_bytes
+        answers_exceed_budget = are_answers_budgeted and calls.answer_bytes > allowed_bytes
+        is_memory_short = allowed_bytes < limits.bytes_max
+        if is_memory_short and (are_rows_budgeted or answers_exceed_budget):
             self._host.counts.refused_full += 1
             return why_beyond_budget(int(allowed_bytes))
         text = f"ERR {TOO_LARGE} {limits.bytes_max} bytes here (--ordered-bytes-max)"
@@ -182,7 +189,7 @@ class Executor:
             raise
         self._rows_written += rows.mark()
         self.has_changed |= rows.keep()
-        if rows.clears != clears:
+        if rows.clears != clears:  # FLUSHDB has changed all keys that existed
             self.waiters.changed(key for key, _ in self.waiters.counts())
             for key_hash in [each for each, (_, exists) in self._watched.items() if exists]:
                 del self._watched[key_hash]
@@ -206,6 +213,7 @@ class Executor:
     def _all(
         self, node: NodeId, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
     ) -> TransactionOutcome:
+        """Execute a pipeline or a transaction, and note if a worker records its task by that."""
         if transaction.kind is TransactionKind.PIPELINE:
             return self._held(
                 node, transaction, self._pipeline(transaction, calls, is_full=is_full)
@@ -213,14 +221,15 @@ class Executor:
         if transaction.watched and not self._is_unchanged(transaction.watched, calls.database):
             return TransactionOutcome(Ending.CHANGED)
         tag = tasks.recorded_by(transaction)
-        is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))  # it only moves
+        # The record of a held task only moves it, so a full database allows that.
+        is_full = is_full and not (tag and redelivery.is_held(self._rows, tag))
         if is_full and any(map(needs_memory, transaction.commands)):
             self._host.counts.refused_full += 1
             return TransactionOutcome(Ending.REFUSED, [WrittenError.of(FULL)])
         answers = [
             calls.written(calls.call(words, is_full=is_full)) for words in transaction.commands
         ]
-        if tag and answers[1].startswith(b":"):
+        if tag and answers[1].startswith(b":"):  # the HSET of the record has succeeded
             self._rows.allow(self._rows.steps_left, inf)  # large tasks must not make a record fail
             redelivery.note_record(self._rows, calls.database, tag)
         return TransactionOutcome(Ending.DONE, answers, calls.messages)
@@ -230,12 +239,13 @@ class Executor:
             known = self._watched.get(hash_of(key))
             if known is None or known[0] != token:
                 return False
-            database.exists(key)
+            database.exists(key)  # deletes it if it has expired, which is a change
         return not database.changed
 
     def _pipeline(
         self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
     ) -> TransactionOutcome:
+        """Execute commands until the pipeline has had its share of a commit; at least one."""
         rows, answers = self._rows, list[bytes]()
         share_left = rows.steps_left - SHARE_ROWS
         for words in transaction.commands:
@@ -258,6 +268,7 @@ class Executor:
     def _watch(
         self, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
     ) -> TransactionOutcome:
+        """WATCH key [key ...]: answer a token for each key, which holds until the key changes."""
         del calls, is_full
         keys, database, tokens = transaction.commands[0][1:], self._own_view(), list[bytes]()
         # First, since a key that has expired before WATCH is no change.
@@ -273,6 +284,7 @@ class Executor:
     def _pop(
         self, node: NodeId, transaction: Transaction, calls: TransactionCalls, *, is_full: bool
     ) -> TransactionOutcome:
+        """Try a blocking pop. If it gets nothing and may still wait, it joins the waiters."""
         (words,), ticket = transaction.commands, (node, transaction.ticket)
         command = command_of(words)
         answer: Any = None

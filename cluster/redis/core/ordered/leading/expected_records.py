@@ -23,19 +23,21 @@ the numbers between them, which count as `_RECORDS`."""
 
 
 def note_pop(rows: Rows, worker: int, *, has_returned: bool, is_transient: bool) -> TaskRecords:
-    """Return what to expect for a task, given the hash of its worker (0: RPOP).
+    """Note that a worker has popped a task; returns whether its record is to be expected.
 
-    A task that was put back needs no record, or one that ends each worker would return for ever.
+    `worker` is its hash, or 0 for RPOP, which has no worker. A task `has_returned` if it was put
+    back before. Then no record is required, or a task that kills each worker would return for ever.
+    It `is_transient` if its sender accepts its loss.
     """
     state = _workers(rows, worker).get(worker)
     is_recording = state is not None and state < _NO_RECORD
     if is_recording and not has_returned:
         return TaskRecords.REQUIRED
-    is_first = bool(worker) and state is None and not is_transient
-    if not (is_recording or is_first):
+    is_new_worker = bool(worker) and state is None and not is_transient
+    if not (is_recording or is_new_worker):
         return TaskRecords.UNKNOWN
-    _set_state(rows, worker, _NO_RECORD)
-    return TaskRecords.UNKNOWN if is_first and has_returned else TaskRecords.LIKELY
+    _set_state(rows, worker, _NO_RECORD)  # until `note_record` shows otherwise
+    return TaskRecords.UNKNOWN if is_new_worker and has_returned else TaskRecords.LIKELY
 
 
 def note_record(rows: Rows, queue: int, worker: int) -> None:

@@ -19,22 +19,27 @@ PAGES_MAX: Final = 128
 
 def missing_pages(rows: Rows, database: Database, commands: Sequence[Words]) -> list[PageId]:
     """Try the commands, and undo them. Returns the first page that each one, or each key, lacks."""
-    steps, found = [*islice(_steps_of(commands), STEPS_MAX + 1)], dict[PageId, None]()
+    steps = [*islice(_steps_of(commands), STEPS_MAX + 1)]
+    # The caller knows the page that a single step lacks.
+    if len(steps) == 1 or len(steps) > STEPS_MAX:
+        steps = []
+    found = dict[PageId, None]()
     with suppress(TooManyRowsError):  # which the transaction itself reports
-        for command, words in steps if 1 < len(steps) <= STEPS_MAX else ():
+        for command, words in steps:
             mark = rows.mark()
             try:
                 database.call(command, words)
             except MissingPagesError as missing:
                 rows.undo(mark)
-                found[missing.ids[0]] = None
+                found[missing.ids[0]] = None  # the further ids are only its neighbours
                 if len(found) == PAGES_MAX:
                     break
-    rows.undo(0)
+    rows.undo(0)  # all steps
     return [*found]
 
 
 def _steps_of(commands: Sequence[Words]) -> Iterator[tuple[RedisCommand, Words]]:
+    """Yield the valid commands on rows. One such as MGET or DEL gives a step for each key."""
     for words in commands:
         command = command_of(words)
         if command is None or not runs(command) or not command.takes(len(words)):

@@ -80,6 +80,7 @@ DISK_SHARE: Final = 0.6
 DISK_LOST_S: Final = 0.5
 """The own disk is slow if commits have waited so long for it alone, beyond that share of their
 time. One commit counts for at most a quarter of this."""
+_DISK_LOST_AT_ONCE_S: Final = DISK_LOST_S / 4
 DECLINE_S: Final = 300.0
 """For so long after that, the node declines to lead. Its clients would draw the lead back to it."""
 UNCHECKED_S: Final = 0.5
@@ -145,7 +146,7 @@ class DatabaseLeader:
         return None if term is None else term.queues.look(term.executor.waiters.counts(), until)
 
     def take(self, node: NodeId, batch: TransactionBatch) -> None:
-        """Take a batch for the next commit."""
+        """Take a batch for the next commit. If it is known already, tell its node so."""
         if batch.term and (self._term is None or batch.term != self._term.number):
             return  # its node sends it again, unbound
         known = self._waiting.get(node) or self._under_way.get(node)
@@ -162,6 +163,7 @@ class DatabaseLeader:
             )
 
     def _is_long(self) -> bool:
+        """Whether the present commit began `LONG_S` ago, and no request has failed since."""
         return self._shared.failed_at < self._began <= self._host.clock() - LONG_S
 
     def on_answers_held(self, node: NodeId, held: AnswersHeld) -> None:
@@ -185,6 +187,7 @@ class DatabaseLeader:
             self._scheduler.nudge()
 
     def _lead(self) -> Flow[None]:
+        """Take over, commit until that fails, and then tell all nodes that wait for this one."""
         why = ""
         try:
             stamp, head = yield from self._store.take_over()
@@ -219,6 +222,7 @@ class DatabaseLeader:
             self._host.outbox.send(node, self._database, NotLeading())
 
     def _commit_all(self, term: "_Term") -> Flow[None]:
+        """Commit whenever batches wait or work is due. Now and then, look for a better leader."""
         for commits in count(1):
             while not self._waiting and (due_at := term.due_at) > self._scheduler.now:
                 yield due_at
@@ -230,7 +234,11 @@ class DatabaseLeader:
                 self._hand_over(is_slow=is_slow)
 
     def _commit_waiting(self, term: "_Term", *, is_first: bool) -> Flow[None]:
-        """Execute, commit and answer the batches that wait. Nothing of them is kept afterwards."""
+        """Execute the batches that wait, commit them together, and answer them.
+
+        It also measures whether the own disk is slow. `is_first`: no commit of this term came
+        before, so traces show that the batches have waited for the takeover.
+        """
         self._under_way, self._waiting = self._waiting, {}
         outcomes = dict[NodeId, list[TransactionOutcome]]()
         began = self._began = self._trace_start(is_first=is_first)
@@ -242,16 +250,18 @@ class DatabaseLeader:
             if self._is_long():  # `take` then tells the node that its batch is under way
                 self.take(node, batch)
             self._host.record_wait(batch.number, "execution", max(began, self._scheduler.now))
-        term.note_stall(began)
+        term.postpone_upkeep_if_stalled(began)
         term.note_commit(sum(map(len, outcomes.values())))
         sent_at = self._host.clock()
-        self._shared.disk_s = 0.0
+        self._shared.disk_s = 0.0  # the store's reply to the commit sets it
         yield from term.commit(has_answers=self._needs_check(term, outcomes))
-        term.note_stall(began)
+        term.postpone_upkeep_if_stalled(began)
+        # A wait for the own disk beyond its share adds to the sum; a shorter one lowers it.
         lost_s = self._shared.disk_s - DISK_SHARE * (self._host.clock() - sent_at)
-        self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, DISK_LOST_S / 4))
-        for trace in [x for batch in self._shared.tracer.end(self._flow) for x in batch.traces]:
-            self._host.emit_commit(trace, began)
+        self._disk_lost_s = max(0.0, self._disk_lost_s + min(lost_s, _DISK_LOST_AT_ONCE_S))
+        for batch in self._shared.tracer.end(self._flow):
+            for trace in batch.traces:
+                self._host.emit_commit(trace, began)
         for node, batch in self._under_way.items():
             self._host.outbox.send(node, self._database, term.answer(node, batch, outcomes[node]))
         self._under_way = {}
@@ -265,6 +275,7 @@ class DatabaseLeader:
         return not all(_only_waits(self._under_way[node], outcomes[node]) for node in outcomes)
 
     def _trace_start(self, *, is_first: bool) -> float:
+        """Trace what the batches under way have waited for; returns the present time."""
         what = "the takeover" if is_first else "the commit before"
         self._shared.tracer.begin(self._flow, [*self._under_way.values()])
         for node, batch in self._under_way.items():
@@ -353,7 +364,7 @@ class _Term:
         )
         self._upkeep_at = scheduler.now + UPKEEP_S
         self.damage = ""
-        self._suspicion = ""
+        self._suspected_damage = ""
         """A page was missing. It is lost if the next commit shows that this node still leads."""
         self._clears, self._must_commit = 0, False
         space.begin()
@@ -368,7 +379,7 @@ class _Term:
         self._space.end()
         return self.executor.waiters.nodes
 
-    def note_stall(self, began: float) -> None:
+    def postpone_upkeep_if_stalled(self, began: float) -> None:
         """Put upkeep off if a commit began long ago; see `STALL_S`."""
         if self._scheduler.now >= began + STALL_S:
             self._upkeep_at = max(self._upkeep_at, self._scheduler.now + UPKEEP_S)
@@ -485,7 +496,7 @@ class _Term:
         try:
             row = yield from self._tree.loading(partial(self._rows.get, stored.row_key(node)))
         except LostPageError as error:
-            self._suspicion = str(error)
+            self._suspected_damage = str(error)
             return {}
         yield from self._shared.before_copy([row or b""])
         return stored.outcomes_in(row, number)
@@ -493,6 +504,7 @@ class _Term:
     def _run_all(
         self, node: NodeId, transactions: Sequence[Transaction]
     ) -> Flow[list[TransactionOutcome]]:
+        """Execute transactions until the batch has had its share; the rest ends as `LATER`."""
         outcomes: list[TransactionOutcome] = []
         answer_bytes = 0
         has_store_failed = False
@@ -505,7 +517,7 @@ class _Term:
             try:
                 outcome = yield from self._run(node, transaction)
             except LostPageError as error:
-                self._suspicion = str(error)
+                self._suspected_damage = str(error)
                 outcome = _refused(str(error))
             except StoreFailedError as error:
                 has_store_failed = True
@@ -531,9 +543,9 @@ class _Term:
             has_reserve=has_reserve,
         )
         outcome = yield from in_slices(self._scheduler, self._host, self._tree, run)
-        if self._rows.clears != self._clears:
+        if self._rows.clears != self._clears:  # after FLUSHDB, no lost page is needed
             self._clears = self._rows.clears
-            self.damage = self._suspicion = ""
+            self.damage = self._suspected_damage = ""
             self._tree.changed()
         return outcome
 
@@ -553,7 +565,7 @@ class _Term:
             self._tree.changed()
         yield from self._tree.shorten_tail(self._tail_bytes_max())
         unused = yield from self._swept()
-        suspicion, self._suspicion = self._suspicion or self._tree.damage, ""
+        suspicion, self._suspected_damage = self._suspected_damage or self._tree.damage, ""
         began_ms = self._scheduler.wall_ms
         if has_changed or self._must_commit or self._is_head_outdated():
             unused += self._tree.take_replaced()
@@ -627,8 +639,9 @@ class _Term:
             return []
 
     def _note(self, error: StoreFailedError, what: str) -> None:
+        """Suspect damage if a page is lost; log any other failure of the store."""
         if isinstance(error, LostPageError):
-            self._suspicion = str(error)
+            self._suspected_damage = str(error)
         else:
             self._host.outbox.log("warning", f"{what}: {error}")
 

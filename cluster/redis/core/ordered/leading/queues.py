@@ -64,7 +64,7 @@ class QueueWatch:
         self._rows: dict[bytes, bytes] = {}
         """The rows of their keys."""
         self._older, self._newer = [(scheduler.now, dict[bytes, bytes]()) for _ in range(2)]
-        """The same at two earlier times."""
+        """Two earlier times, each with a copy of `_rows` as it was then."""
         self._cursor = layout.KEY if tree.rows.root or tree.rows.tail_bytes else b""
         """Where the search goes on; empty: it is over."""
         self._has_forgotten = False
@@ -87,7 +87,8 @@ class QueueWatch:
             if row is None or row[:1] not in _TYPES:
                 self._rows.pop(key, None)
                 continue
-            if (self._cursor or self._has_forgotten) and key not in self._rows:  # it may be old
+            if (self._cursor or self._has_forgotten) and key not in self._rows:
+                # The queue may have existed unseen, so its length does not count as growth.
                 for _, earlier in (self._older, self._newer):
                     earlier.setdefault(key, row)
             self._rows[key] = row
@@ -99,6 +100,7 @@ class QueueWatch:
                 self._has_forgotten |= kept is self._rows
 
     def _search(self) -> None:
+        """Look for queues among the next `SEARCH_KEYS` keys."""
         if self._cursor and not self._tree.rows.is_held:  # another asker may have ended it
             scan = self._tree.rows.scan(self._cursor, layout.after(layout.KEY))
             rows = dict(islice(scan, SEARCH_KEYS))
@@ -110,7 +112,10 @@ class QueueWatch:
         self._tree.close()
 
     def look(self, waiting: Mapping[Awaited, int] | None, until: float) -> Flow[DatabaseQueues]:
-        """Search until some time, and return the queues. `waiting` is None without a leader."""
+        """Search for queues up to the time `until`, and return all that are known.
+
+        `waiting` has the number of blocked pops for each key and type; None: there is no leader.
+        """
         try:
             while self._cursor and self._scheduler.now < until:
                 yield from self._tree.loading(self._search)
@@ -120,16 +125,24 @@ class QueueWatch:
         except StoreFailedError as error:
             self._tree.trim()
             gap = str(error)
-        self._note({})
-        lengths, before = self._lengths(self._rows), self._lengths(self._older[1])
-        seconds, pops = max(1.0, self._scheduler.now - self._older[0]), waiting or {}
-        awaited = islice((each for each in pops if _PRIORITY not in each[0]), KEPT_MAX)
-        queues = [
-            QueueState(x[0], x[1], length, (length - before.get(x, 0)) / seconds, pops.get(x, 0))
-            for x, length in (dict.fromkeys([*before, *awaited], 0) | lengths).items()
-        ]
+        self._note({})  # renews the copies for trends
+        queues = self._states(waiting or {})
+        return DatabaseQueues(self._database, waiting is not None, queues, gap)
+
+    def _states(self, pops: Mapping[Awaited, int]) -> tuple[QueueState, ...]:
+        """The queues, the longest first. Those that are emptied or only awaited have length 0."""
+        earlier_at, earlier_rows = self._older
+        lengths, before = self._lengths(self._rows), self._lengths(earlier_rows)
+        seconds = max(1.0, self._scheduler.now - earlier_at)
+        awaited = islice(((key, kind) for key, kind in pops if _PRIORITY not in key), KEPT_MAX)
+        queues = []
+        for queue in dict.fromkeys([*before, *awaited, *lengths]):
+            key, kind = queue
+            length = lengths.get(queue, 0)
+            growth_per_s = (length - before.get(queue, 0)) / seconds
+            queues.append(QueueState(key, kind, length, growth_per_s, pops.get(queue, 0)))
         queues.sort(key=lambda each: (-each.length, -each.waiting, each.key))
-        return DatabaseQueues(self._database, waiting is not None, tuple(queues), gap)
+        return tuple(queues)
 
     def _lengths(self, rows: Mapping[bytes, bytes]) -> dict[Awaited, int]:
         """The length of each queue that has not expired, by its key and type."""
@@ -141,4 +154,5 @@ class QueueWatch:
 
 
 def _length(row: bytes) -> int:
-    return int(layout.CONTENT.unpack_from(row, -layout.CONTENT.size)[1])
+    _, length, _, _ = layout.CONTENT.unpack_from(row, -layout.CONTENT.size)
+    return int(length)

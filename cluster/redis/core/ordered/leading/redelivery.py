@@ -52,6 +52,7 @@ class _Task(NamedTuple):
 def undoing(pop: Words, answer: bytes) -> list[bytes]:
     """The command that undoes a pop, with the element as its last word; empty: there is none."""
     push = PUSHES.get(pop[0].lower())
+    # Only a string or list of RESP with a length holds an element; nil and errors do not.
     if push is None or not (answer.startswith((b"$", b"*")) and answer[1:2].isdigit()):
         return []
     taken: Any = decoded(answer)
@@ -70,7 +71,9 @@ def note_task(
 ) -> TaskRecords:
     """Note that a held pop has taken a task. Returns whether its record is to be expected."""
     connection = _name_of((node, pop.ticket // TICKETS_OF_A_CONNECTION))
-    queue, name = hash_of(push[1]), tasks.without_priority(push[1], pop.commands[0][1:-1])
+    key = push[1]
+    popped_keys = pop.commands[0][1:-1]  # between the command and its timeout
+    queue, name = hash_of(key), tasks.without_priority(key, popped_keys)
     worker = hash_of(connection + name) if pop.kind in POPS else 0
     has_returned = rows.get(_TIMES + _RETURNED + hash_of(packed(push)).to_bytes(8)) is not None
     rows.put(
@@ -90,27 +93,39 @@ def note_record(rows: Rows, database: Database, tag: int) -> None:
     """Forget the pop of a task that was recorded, or remove the task if it was put back.
 
     An exchange may copy a task to several lists. A record does not tell which copy it means, so
-    their pops wait until there is one for each. Lists that have had records come first.
+    their pops wait until there is one for each. If some of these lists have had records before,
+    only their copies count.
     """
     copies = {name: task for name, task in _tasks(rows).items() if task.tag == tag}
-    found = [name for name in copies if rows.get(_TIMES + name)]
-    found = [name for name in found if not name.startswith(_RETURNED)] or found
-    found = [x for x in found if expected_records.is_recorded(rows, copies[x].queue)] or found
-    count = 1 + min((copies[name].records for name in found), default=0)
-    if count >= len(found):
-        for name in copies if count >= len(copies) else found:
-            expected_records.note_record(rows, copies[name].queue, copies[name].worker)
-    for name in found:
-        if count < len(found):
+    unconfirmed = [name for name in copies if rows.get(_TIMES + name)]
+    held = [name for name in unconfirmed if not name.startswith(_RETURNED)]
+    candidates = held or unconfirmed
+    of_recorded_lists = [
+        name for name in candidates if expected_records.is_recorded(rows, copies[name].queue)
+    ]
+    meant = of_recorded_lists or candidates
+    record_count = 1 + min((copies[name].records for name in meant), default=0)
+    if record_count < len(meant):  # further records have to come, so this one is only counted
+        for name in meant:
             counted = copies[name]._replace(records=copies[name].records + 1)
             rows.put(_TASKS + name, packed_numbers(counted))
-            continue
+        return
+    recorded = copies if record_count >= len(copies) else meant
+    for name in recorded:
+        expected_records.note_record(rows, copies[name].queue, copies[name].worker)
+    for name in meant:
         if name.startswith(_RETURNED):
-            _, key, task, *_ = search = unpacked(rows.get(_ELEMENTS + name) or b"")
-            if isinstance(database.call(COMMANDS["lpos"], search), int):
-                database.call(COMMANDS["lrem"], (b"lrem", key, b"-1", task))
+            _remove_returned(rows, database, name)
         _forget(rows, name)
         rows.delete(_TASKS + name)
+
+
+def _remove_returned(rows: Rows, database: Database, name: bytes) -> None:
+    """Remove a task that was put back from its list, if the LPOS that `_undo` stored finds it."""
+    search = unpacked(rows.get(_ELEMENTS + name) or b"")
+    _, key, task, *_ = search
+    if isinstance(database.call(COMMANDS["lpos"], search), int):
+        database.call(COMMANDS["lrem"], (b"lrem", key, b"-1", task))
 
 
 def renew(rows: Rows, ticket: tuple[NodeId, int], wall_ms: int) -> None:
@@ -143,7 +158,7 @@ def _undo(rows: Rows, database: Database, name: bytes, wall_ms: int) -> bool:
         return False
     words = unpacked(push)
     database.call(COMMANDS[words[0].decode()], words)  # fails if the key has another type now
-    if task:
+    if task:  # a late record may still remove it from the list
         name = _RETURNED + hash_of(push).to_bytes(8)
         search = [b"lpos", *words[1:], b"rank", b"-1", b"maxlen", b"%d" % LATE_RECORD_PLACES]
         rows.put(_TIMES + name, (wall_ms + LATE_RECORD_MS).to_bytes(8))

@@ -40,6 +40,7 @@ def _sliced(
     tree: Checkpoints,
     run: Callable[[], TransactionOutcome],
 ) -> Flow[TransactionOutcome]:
+    """Run a transaction as a coroutine; between its slices, pause or load missing pages."""
     outcomes, failures = list[TransactionOutcome](), list[StoreFailedError]()
 
     def run_held(suspend: Pause) -> None:
@@ -57,7 +58,7 @@ def _sliced(
             try:
                 raise missing
             finally:
-                del missing  # as in `Rows`
+                del missing  # a cycle with its traceback would keep the values of all frames
 
     assert host.as_coroutine is not None, "else no transaction needs slices"
     with closing(host.as_coroutine(run_held)) as coroutine:

@@ -47,6 +47,7 @@ class DatabaseSpace:
         self._host: Final = host
         self._store: Final = store
         self._unused: Final = deque[tuple[float, bytes]]()
+        """When to remove which key, the earliest first."""
         self._sweep_at = inf
         self._is_leading = False
         self.is_full = False
@@ -121,6 +122,7 @@ class DatabaseSpace:
             yield from self._scheduler.sleep(REMOVE_AFTER_S)
 
     def _list(self) -> Flow[None]:
+        """While this node leads, put the keys of all pages into `listed` for each sweep."""
         while True:
             if not self._is_leading or self._sweep_at > self._scheduler.now:
                 yield self._sweep_at if self._is_leading else inf

@@ -121,7 +121,9 @@ class Waiters:
         """Forget a pop, if it waits."""
         had_turn = self._woken.pop(ticket, None) is not None
         waiter = self._all.pop(ticket, None)
-        for each in dict.fromkeys(waiter.awaited) if waiter else ():
+        if waiter is None:
+            return
+        for each in dict.fromkeys(waiter.awaited):
             del self._queues[each][ticket]
             if not self._queues[each]:
                 del self._queues[each]
@@ -137,7 +139,9 @@ class Waiters:
 
     def changed(self, keys: Iterable[bytes]) -> None:
         """Note keys that may have elements now."""
-        for key in keys if self._queues else ():
+        if not self._queues:
+            return
+        for key in keys:
             for group in _GROUPS:
                 if (key, group) in self._queues:
                     self._stirred[key, group] = None
@@ -150,7 +154,8 @@ class Waiters:
         group only the first is, and the next one when that has left.
         """
         self._drop_late(now)
-        tickets, self._dropped[:] = [*self._dropped], ()
+        tickets = [*self._dropped]
+        self._dropped.clear()
         for awaited in self._stirred:
             queue = self._in_order(awaited)
             if awaited[1] == STREAM:
@@ -181,5 +186,6 @@ class Waiters:
 
 
 def _of_first_node(tickets: Iterable[Ticket]) -> list[Ticket]:
+    """The first tickets, up to one of another node."""
     found = [*tickets]
     return [*takewhile(lambda each: each[0] == found[0][0], found)]

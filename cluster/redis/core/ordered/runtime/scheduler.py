@@ -70,6 +70,7 @@ class FlowScheduler:
 
     def pause(self) -> Flow[None]:
         """Let the node do other work."""
+        # A sleep counts from `now`, which is `busy_s` ago.
         return self.sleep(self.busy_s * (1 + PAUSE_SHARE) + PAUSE_S)
 
     def sleep(self, seconds: float) -> Flow[None]:
