@@ -324,37 +324,45 @@ class Journal(Behaviour[ToJournal]):
             upkeep.set_aside_bytes = await self._files.set_aside_bytes()
 
     async def _write(self, ctx: _Context, *, is_last: bool) -> bool:
-        """Write a flush and report it. Returns False if none has begun, or it does not count."""
-        told = await self._ask(ctx, await self._first_question(ctx))
-        if told is None:
+        """Get the changes from the replicator, write them as one flush, and report that.
+
+        Returns False if the replicator has begun no flush, or has not completed it. With `is_last`,
+        the caller knows that this flush has all that the node will acknowledge.
+        """
+        changes = await self._ask(ctx, await self._first_question(ctx))
+        if changes is None:
             return False
-        if told.start is None:
-            await self._raise_ceiling(told.ceiling)
+        if changes.start is None:
+            await self._raise_ceiling(changes.ceiling)
             return False
         self._due_at = 0.0  # if this flush does not count, the next one follows at once
-        start, state, is_empty = told.start, told.start.state, not told.portions
+        start, state, is_empty = changes.start, changes.start.state, not changes.portions
         self._note_start(start)
         await self._end_void_journal(start.void_journal)
-        waiting = [packed(_GOES_ON, each) for each in told.portions]
-        size = sum(map(len, waiting))
-        while told.has_more:
-            if size >= WRITTEN_AT_ONCE:
-                await self._append(waiting)
-                waiting, size = [], 0
-            told = await self._ask(ctx, ContinueTurn())
-            if told is None or told.is_void:
+        unwritten = [packed(_GOES_ON, each) for each in changes.portions]
+        unwritten_bytes = sum(map(len, unwritten))
+        while changes.has_more:
+            if unwritten_bytes >= WRITTEN_AT_ONCE:
+                await self._append(unwritten)
+                unwritten, unwritten_bytes = [], 0
+            changes = await self._ask(ctx, ContinueTurn())
+            if changes is None or changes.is_void:
                 return False
-            for each in told.portions:
-                waiting.append(packed(_GOES_ON, each))
-                size += len(waiting[-1])
+            for each in changes.portions:
+                unwritten.append(packed(_GOES_ON, each))
+                unwritten_bytes += len(unwritten[-1])
+        # With an interval of 0, every flush has all that was acknowledged. None may claim that
+        # while the replicas may lack writes.
         is_last = (is_last or self._is_strict) and not state.replicas.doubt_ms
         ceiling, now = self._upkeep.saved.ceiling, ctx.now()
-        is_same = self._number and (state, is_last) == (self._in_segment, self._was_last)
-        is_recent = now < self._written_at + SIGN_S and told.ceiling < ceiling + RAISED_BY
-        if not (is_empty and self._is_sealed and is_same and is_recent):
-            moment = self._moment(state, start.wall_ms, told, is_last=is_last)
+        is_state_saved = self._number and (state, is_last) == (self._in_segment, self._was_last)
+        # Even without changes, a frame is due after `SIGN_S`, or for a much higher ceiling.
+        is_recent = now < self._written_at + SIGN_S and changes.ceiling < ceiling + RAISED_BY
+        adds_nothing = is_empty and self._is_sealed and is_state_saved and is_recent
+        if not adds_nothing:
+            moment = self._moment(state, start.wall_ms, changes, is_last=is_last)
             self._written_at, ceiling = now, moment.ceiling
-            await self._commit([*waiting, packed(moment, Portion())])
+            await self._commit([*unwritten, packed(moment, Portion())])
             self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
         self._report(flush=start.flush, at=start.at, state=state, ceiling=ceiling, failure="")
         return True

@@ -229,31 +229,36 @@ async def replay_segment(
     segment: Segment, following: Segment | None, replay: Replay
 ) -> tuple[bool, int]:
     """Apply a segment. Returns whether anything is damaged, and where the readable part ends."""
-    known = None if following is None or following.head is None else following.head.before_bytes
+    # The next segment tells how much of this one was readable when it was begun; None: unknown.
+    readable_bytes = (
+        None if following is None or following.head is None else following.head.before_bytes
+    )
     end, is_damaged = 0, False
     complete_until: int | None = None
     if segment.head is not None:
         replay.begin(segment.head)
-        for count, found in enumerate(frames_in(segment.data, known)):
-            if count % FRAMES_AT_ONCE == 0:
+        for index, found in enumerate(frames_in(segment.data, readable_bytes)):
+            if index % FRAMES_AT_ONCE == 0:
                 await trio.lowlevel.checkpoint()
-            if isinstance(found, JournalFrame) and (count == 0 or _try_apply(found, replay)):
+            is_head = index == 0  # `begin` has applied it
+            if isinstance(found, JournalFrame) and (is_head or _try_apply(found, replay)):
                 end = found.end
             else:
                 is_damaged = True
                 replay.damaged()
             if replay.is_flush_long:
+                # Too many frames wait for the end of their flush. Look ahead whether it has one.
                 if complete_until is None:
-                    complete_until = await _end_of_last_flush(segment, known)
+                    complete_until = await _end_of_last_flush(segment, readable_bytes)
                 if not _try_settle(replay, is_complete=end < complete_until):
                     is_damaged = True
                     replay.damaged()
     # The last segment may be empty, if the node crashed when it had begun it.
-    is_void = segment.head is None and (
-        is_start_damaged(segment.data) or (following is not None and known != 0)
+    is_head_lost = segment.head is None and (
+        is_start_damaged(segment.data) or (following is not None and readable_bytes != 0)
     )
-    is_missing = following is not None and following.number != segment.number + 1
-    if is_void or is_missing:
+    is_next_missing = following is not None and following.number != segment.number + 1
+    if is_head_lost or is_next_missing:
         is_damaged = True
         replay.damaged()
     return is_damaged, end
