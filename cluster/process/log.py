@@ -52,15 +52,15 @@ class _PassOn(logging.Handler):
             text = record.getMessage()
         except Exception:  # noqa: BLE001 - the library's mistake, as in all handlers of `logging`
             text = f"{record.msg} (its arguments do not fit)"
-        more = self._lines.suffix(f"{record.name} {record.msg}", record.created)
-        if more is None:
+        repeats_suffix = self._lines.suffix(f"{record.name} {record.msg}", record.created)
+        if repeats_suffix is None:  # this repeat is only counted
             return
         try:
             level: str | int = logger.level(record.levelname).name
         except ValueError:  # a level that the library has defined
             level = record.levelno
         with_its_name = logger.patch(lambda found: found.update({"name": record.name}))
-        with_its_name.opt(exception=record.exc_info).log(level, "{}{}", text, more)
+        with_its_name.opt(exception=record.exc_info).log(level, "{}{}", text, repeats_suffix)
 
 
 def _keep_apart(record: "Record") -> None:

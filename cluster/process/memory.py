@@ -40,14 +40,14 @@ RELEASE_PAUSES: Final = 100
 """Free memory is given back at most this often, and after a pause this many times as long as it
 took: the node cannot allocate meanwhile."""
 TIGHT_SHARE: Final = 3
-"""Memory is tight when the process can grow by less than this part of its size."""
+"""Memory is tight when the process can grow by less than its size divided by this."""
 
 _SIZE: Final = 0
 _RESIDENT: Final = 1
 _DATA: Final = 5
 """Columns of `/proc/self/statm`."""
 
-_PASSING: Final = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))
+_TEMPORARY_ERRORS: Final = frozenset((errno.EMFILE, errno.ENFILE, errno.ENOMEM))
 """Errors that say nothing about the file that was to be read."""
 _INHERITED: Final = "hierarchical_memory_limit"
 """The line of `memory.stat` in version 1 with the smallest limit of a group and all above it."""
@@ -245,7 +245,7 @@ def _lines_in(path: Path) -> list[str]:
     try:
         return path.read_text(errors="replace").splitlines()
     except OSError as error:
-        if error.errno in _PASSING:
+        if error.errno in _TEMPORARY_ERRORS:
             raise
         return []
 

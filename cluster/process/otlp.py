@@ -99,6 +99,7 @@ class _Exporter:
         self._library: Final[Any] = trace
         self._ended = 0.0
         self._ended_ns = 0
+        """When the last span ended: by the node's clock, and by the wall clock."""
 
     def take(self, span: EndedSpan) -> None:
         """Export a span that has just ended."""

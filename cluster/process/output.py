@@ -117,6 +117,7 @@ class Outlet(io.TextIOBase):
             self._changed.wait_for(lambda: not self._waiting_bytes, timeout_s)
 
     def _queue(self, text: str) -> None:
+        """Pass text to the writing thread, which is started if need be; drop it without room."""
         data = text.encode(self.encoding, self.errors)
         size = self._waiting_bytes + len(data)
         if self._full or (self._waiting_bytes and size > self._waiting_bytes_max):

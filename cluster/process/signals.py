@@ -58,7 +58,7 @@ async def follow_signals(
         reload: reads files again; returns False if there are none.
     """
     terminal = has_terminal()
-    told_at_s: float | None = None
+    first_stop_at_s: float | None = None
     async with trio.open_nursery() as nursery:
         async for number in signals:
             name = signal.Signals(number).name
@@ -66,11 +66,11 @@ async def follow_signals(
                 if not reload():
                     text = "{}: no file to reload; SIGTERM stops the node"
                     logger.warning(text, name)
-            elif told_at_s is None:
-                told_at_s = trio.current_time()
+            elif first_stop_at_s is None:
+                first_stop_at_s = trio.current_time()
                 logger.info("{}: shutting down cleanly", name)
                 nursery.start_soon(stop)
-            elif trio.current_time() - told_at_s >= AGAIN_S:
+            elif trio.current_time() - first_stop_at_s >= AGAIN_S:
                 logger.warning("{}: stopping without waiting for requests", name)
                 stop_now()
 

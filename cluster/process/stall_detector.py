@@ -59,13 +59,14 @@ class StallDetector:
             await self._next_request().wait()
             self._beat_at = trio.current_time()
             self._times = self._loop_times()
-            quiet = 0
-            while quiet < QUIET_REPORTS:
+            quiet_reports = 0
+            while quiet_reports < QUIET_REPORTS:
                 requested = self._next_request()
                 await self._watch()
-                quiet = 0 if requested.is_set() else quiet + 1
+                quiet_reports = 0 if requested.is_set() else quiet_reports + 1
 
     def _next_request(self) -> trio.Event:
+        """Return an event that is set by the next request."""
         requested = trio.Event()
         self._trace.kept.wake_at_next_call(requested.set)
         return requested
@@ -90,6 +91,7 @@ class StallDetector:
         now = trio.current_time()
         took_s = now - self._beat_at
         worked_s = worked_total_s - worked_before_s
+        # A total of 0 means that the system did not tell the wait.
         waited_s = waited_total_s - waited_before_s if waited_before_s else 0.0
         runnable_s = worked_s + waited_s
         late_s = took_s - BEAT_S

@@ -129,6 +129,7 @@ async def _write(
     *,
     task_status: trio.TaskStatus[None],
 ) -> None:
+    """Run the writer until `scope` is cancelled. On a full disk, the node starts without it."""
     with scope:
         try:
             await writer.run(task_status=task_status)

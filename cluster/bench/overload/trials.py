@@ -143,7 +143,11 @@ async def measure_burst(setup: PartSetup) -> list[Figure]:
 
 
 async def measure_outage(setup: PartSetup, *, restarts: bool) -> list[Figure]:
-    """Measure the failures after a node was killed, and perhaps while it starts again."""
+    """Measure the failures after a node was killed, and with `restarts` while it starts again.
+
+    The last figure counts how often a running node was declared dead. So it leaves out the verdicts
+    on the victim between its kill and its restart.
+    """
     seconds = TROUBLE_PART * setup.plan.seconds
     async with _open_trial(setup, Trouble.RESTART if restarts else Trouble.KILLED) as trial:
         nodes = trial.nodes
@@ -151,34 +155,35 @@ async def measure_outage(setup: PartSetup, *, restarts: bool) -> list[Figure]:
         periods = {"killed": trial.calm.then(seconds, trial.calm.rate)}
         if restarts:
             periods["restarting"] = periods["killed"].then(seconds, trial.calm.rate)
-        deaths_while_down = Counter[str]()
+        deaths_at_kill = deaths_at_restart = 0  # how often the victim was declared dead by then
         restart_took_s = 0.0
 
         async def kill(began_s: float) -> None:
-            nonlocal restart_took_s
+            nonlocal deaths_at_kill, deaths_at_restart, restart_took_s
             await trio.sleep_until(began_s + periods["killed"].begin_s)
-            deaths_while_down[victim.id] -= nodes.deaths()[victim.id]
+            deaths_at_kill = nodes.deaths()[victim.id]
             await victim.kill()
             await trio.sleep_until(began_s + periods["killed"].end_s)
             if restarts:
                 await nodes.start_again(victim, setup.plan.slowdown)
                 restart_took_s = trio.current_time() - began_s - periods["restarting"].begin_s
-                deaths_while_down[victim.id] += nodes.deaths()[victim.id]
+                deaths_at_restart = nodes.deaths()[victim.id]
 
         calls = await trial.run([*periods.values()], kill)
         deaths = nodes.deaths()
         if restarts:
             deaths[victim.id] += await nodes.unlogged_deaths(setup.tls_ca)
+            deaths_while_down = deaths_at_restart - deaths_at_kill
         else:
-            deaths_while_down[victim.id] += deaths[victim.id]
+            deaths_while_down = deaths[victim.id] - deaths_at_kill
     figures = [trial.capacity]
     for state, period in periods.items():
         name = f"failures at {USUAL} of the capacity with a node {state}"
         figures.append(if_punctual(failed_share(name, calls, period), calls, period))
-    if restart_took_s > seconds / 2:
+    if restart_took_s > seconds / 2:  # it was down for most of the period "restarting"
         note = f"the node took {restart_took_s:.0f} of {seconds:.0f} s to start: raise --seconds"
         figures[-1] = attrs.evolve(figures[-1], value=None, note=note)
-    dead = _declared_dead("beside the killed one", deaths - deaths_while_down)
+    dead = _declared_dead("beside the killed one", deaths - Counter({victim.id: deaths_while_down}))
     return [*figures, if_punctual(dead, calls, *periods.values())]
 
 

@@ -151,6 +151,9 @@ def parts_in(
 ) -> Iterator[ExportPart]:
     """Yield the keys of a file in the parts that an export would have.
 
+    A part has records of ordinary keys, and pieces of the keys of one ordered database. The last
+    part has only the number of all keys.
+
     Args:
         data: the whole file.
         begin: lines that end before this offset are passed over.
@@ -171,7 +174,8 @@ def parts_in(
             keys=keys, records=values, database=database, pieces=pieces, end=read_until
         )
 
-    for number, (line, end) in enumerate(_lines(data, ESCAPED_MAX * value_max + PART_BYTES), 1):
+    chars_max = ESCAPED_MAX * value_max + PART_BYTES
+    for number, (line, end) in enumerate(_lines(data, chars_max), 1):
         if end <= begin:
             continue
         parsed = None
@@ -179,12 +183,8 @@ def parts_in(
             parsed = _parsed(line, wall_ms)
         except _UNFIT as error:
             leave_out(f"line {number}", _reason(error))
-        if isinstance(parsed, _PieceLine):
-            are_whole = all(each.is_whole for each in (*pieces[:1], parsed.piece))
-            needs_new_part = parsed.database != database or not are_whole
-        else:
-            needs_new_part = parsed is not None and parsed.key in records
-        if needs_new_part or part_bytes >= PART_BYTES or number % LISTED_KEYS_MAX == 0:
+        is_full = part_bytes >= PART_BYTES or number % LISTED_KEYS_MAX == 0
+        if is_full or not _may_join(parsed, records, database, pieces):
             yield part()
             records = {}
             pieces = []
@@ -202,6 +202,20 @@ def parts_in(
         read_until = end
     yield part()
     yield ExportPart(total=total_keys, end=len(data))
+
+
+def _may_join(
+    line: _RecordLine | _PieceLine | None,
+    records: dict[bytes, bytes],
+    database: int,
+    pieces: list[KeyPiece],
+) -> bool:
+    """Whether a line may join the part that has these records, and these pieces of a database."""
+    if isinstance(line, _PieceLine):
+        # A piece of a divided key is the only piece of its part, so the first one tells.
+        are_whole = all(each.is_whole for each in (*pieces[:1], line.piece))
+        return line.database == database and are_whole
+    return line is None or line.key not in records
 
 
 def count_keys(data: Stored) -> int:

@@ -20,7 +20,7 @@ from cluster.management.exports.export_file import PART_BYTES, ExportPart
 from cluster.redis.core.ordered.head import head_of
 from cluster.redis.core.ordered.packing import SIZE_BYTES, UnpackError
 from cluster.redis.core.ordered.pieces import name_of, weight_max
-from cluster.redis.core.ordered.snapshots import Snapshot
+from cluster.redis.core.ordered.snapshots import Loading, Snapshot, SnapshotPage
 from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.tree import PageCache
 from cluster.services.journal.set_aside import SetAsideJournal, journals_in, merge_journal
@@ -113,29 +113,40 @@ def _ordered_parts(
     database: int, values: Mapping[bytes, bytes], prefix: bytes, wall_ms: int
 ) -> Iterator[ExportPart]:
     """Yield the keys of a database as of its newest commit, up to the first page that is lost."""
-    cache = PageCache()
     front = page_prefix(database)
-    cursor = b""
-    keys = sorted(key for key in values if key.startswith(front))
-    for page_id, parts in groupby(keys, lambda key: key[len(front) : -SIZE_BYTES]):
+    page_keys = sorted(key for key in values if key.startswith(front))
+    cache = PageCache()
+    # After the prefix, a key has the id of its page and the number of its part.
+    for page_id, keys in groupby(page_keys, lambda key: key[len(front) : -SIZE_BYTES]):
         with suppress(UnpackError):  # it lacks a part, and so counts as lost
-            cache.load(page_id, b"".join(values[key] for key in parts))
+            cache.load(page_id, b"".join(values[key] for key in keys))
     head = values.get(register_key(database), b"")
 
     def is_wanted(key: bytes) -> bool:
         return name_of(database, key).startswith(prefix)
 
+    if page_keys and not head:  # the head is lost
+        yield ExportPart(incomplete=database)
+        return
     with suppress(UnpackError):  # a head of a later release is reported below, too
         snapshot = Snapshot(cache, head_of(head), wall_ms)
-        while head or not keys:
-            try:
-                next(snapshot.pieces(cursor, is_wanted, weight_max(PART_BYTES)))
-                break  # it asks for a page
-            except StopIteration as stop:
-                yield from piece_parts(database, stop.value.pieces)
-                if (cursor := stop.value.cursor) is None:
-                    return
+        cursor = b""
+        while read := _without_loading(snapshot.pieces(cursor, is_wanted, weight_max(PART_BYTES))):
+            yield from piece_parts(database, read.pieces)
+            if read.cursor is None:
+                return
+            cursor = read.cursor
     yield ExportPart(incomplete=database)
+
+
+def _without_loading(read: Loading[SnapshotPage]) -> SnapshotPage | None:
+    """Return the result of a read; None if it asks for a page that is not in the cache."""
+    try:
+        next(read)
+    except StopIteration as stop:
+        result: SnapshotPage = stop.value
+        return result
+    return None
 
 
 def parts_with(records: Iterable[tuple[bytes, bytes]]) -> Iterator[ExportPart]:

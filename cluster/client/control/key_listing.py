@@ -146,7 +146,7 @@ class KeyListing:
             Unavailable: too few owners answer.
         """
         ring = self._ring or await self._control("ring")
-        while ring is not None:
+        while ring is not None:  # the owners are asked again whenever a newer ring turns up
             owners = [each["id"] for each in ring["nodes"]]
             replicas = replicas_per_key(ring)
             if not owners:
@@ -156,11 +156,12 @@ class KeyListing:
                 raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
             self._ring = ring
             answers = dict[str, Any]()
-            limit = min(limit, max(LISTED_KEYS_MAX, self._limit_max * replicas // len(owners)))
-            spared = replicas - quorum(replicas)
-            ask = partial(self._ask, answers, cursor, limit)
-            whole, errors = await self._poll(owners, spared, ask)
-            has_gap = len(whole) < len(owners) - spared and not _is_covered(ring, answers)
+            share_of_owner = self._limit_max * replicas // len(owners)
+            limit = min(limit, max(LISTED_KEYS_MAX, share_of_owner))
+            silent_max = replicas - quorum(replicas)
+            ask = partial(self._ask, answers, cursor, limit)  # it fills `answers`
+            answered, errors = await self._poll(owners, silent_max, ask)
+            has_gap = len(answered) < len(owners) - silent_max and not _is_covered(ring, answers)
             ring = await self._newer_ring(answers, has_gap=has_gap)
         silent = {owner: str(errors[owner]) for owner in sorted(errors)}
         reasons = "; ".join(f"{owner}: {reason}" for owner, reason in silent.items())
@@ -168,7 +169,8 @@ class KeyListing:
         if has_gap and not (allows_gap and answers):
             refusals = (e for e in errors.values() if isinstance(e, Unauthorized | Forbidden))
             raise next(refusals, Unavailable(gap))
-        # An owner that is behind by a ring may list replicas that miss a delete, too.
+        # An owner with an older ring may list replicas that have missed a delete. Then a key is
+        # certain only if all its owners list it. Release 0.1.0 names no epoch.
         is_behind = any(a.get("epoch", math.inf) < self._ring["epoch"] for a in answers.values())
         lists = [_counting_keys(self._ring, each) for each in answers.values()]
         return ListedPage(

@@ -148,15 +148,18 @@ class Coordinators:
         """Note keys that a node had to take over from another coordinator.
 
         Returns:
-            Whether all keys go to other nodes from now on.
+            Whether so many were taken over that all keys go to their first owners for a while.
         """
         if not self._uses_own_order or now < self._ignores_takeovers_until:
             return False
         self.share(keys)
-        self._contended = self._contended * min(1.0, JUDGED / (self._asked or 1)) + len(keys)
+        # Scale both counts down, so that they stand for the latest `JUDGED` keys.
+        scale = min(1.0, JUDGED / (self._asked or 1))
+        self._contended = self._contended * scale + len(keys)
         self._asked = min(self._asked, JUDGED)
         if self._contended <= CONTENDED_MAX:
             return False
+        # The period doubles if the last one has ended less than its own length ago.
         is_again = now < self.together_until + self._together_s
         self._together_s = (
             min(2 * self._together_s, TOGETHER_MAX_S) if is_again else TOGETHER_FIRST_S
