@@ -1,3 +1,8 @@
+"""Eviction: its markers, which node evicts which keys, and what full nodes refuse.
+
+The first owner of a key decides about its eviction. To end a record is to evict it.
+"""
+
 import random
 
 import pytest
@@ -13,7 +18,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import EVICTED_ABOVE, above, hlc_of, stamp
 from cluster.core.storage.memory.limit import MemoryLimit, make_memory_limit, make_table
 from cluster.core.storage.record import check, make
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster, view_of
 
 NOW_MS = 1_700_000_000_000
@@ -36,43 +41,43 @@ records = st.builds(
 
 @given(records, records)
 def test_an_eviction_marker_wins_over_its_record_but_not_over_newer_ones(held, other):
-    over = eviction_marker(held, NOW_MS)
-    assert check(over, 0) == over
-    assert rec.merge(held, over) == over
-    assert not rec.is_visible(over, 0)
-    assert rec.is_expired(over, NOW_MS)
+    marker = eviction_marker(held, NOW_MS)
+    assert check(marker, 0) == marker
+    assert rec.merge(held, marker) == marker
+    assert not rec.is_visible(marker, 0)
+    assert rec.is_expired(marker, NOW_MS)
     if hlc_of(other) > hlc_of(held):
-        assert rec.merge(other, over) == other
+        assert rec.merge(other, marker) == other
     if other < held:
-        assert rec.merge(other, over) == over
+        assert rec.merge(other, marker) == marker
 
 
 @pytest.mark.parametrize("boot", [1, 5, (1 << 64) - 2])
 def test_the_next_write_of_a_burst_wins_over_what_ends_the_one_before_it(boot):
     """Both writes come from one coordinator, whose boot id may be low or high."""
-    first, second = record(NOW_MS << 16, boot), record((NOW_MS << 16) + 1, boot)
-    over = eviction_marker(first, NOW_MS)
-    assert rec.merge(first, over) == over
-    assert rec.merge(second, over) == second
+    first, second = record(NOW_MS << COUNTER_BITS, boot), record((NOW_MS << COUNTER_BITS) + 1, boot)
+    marker = eviction_marker(first, NOW_MS)
+    assert rec.merge(first, marker) == marker
+    assert rec.merge(second, marker) == second
 
 
 def test_an_eviction_marker_for_the_highest_boot_carries_into_the_clock():
-    over = eviction_marker(record(NOW_MS << 16, (1 << 64) - 1), NOW_MS)
-    assert rec.stamp_of(over) == stamp((NOW_MS << 16) + 1, EVICTED_ABOVE - 1)
+    marker = eviction_marker(record(NOW_MS << COUNTER_BITS, (1 << 64) - 1), NOW_MS)
+    assert rec.stamp_of(marker) == stamp((NOW_MS << COUNTER_BITS) + 1, EVICTED_ABOVE - 1)
 
 
 @given(records, st.integers(1, (1 << 47) - 1))
 def test_no_touch_brings_a_record_back_that_was_ended(held, expiry_ms):
     touched = rec.prolonged(held, expiry_ms)
-    over = eviction_marker(held, NOW_MS)
-    assert rec.merge(touched, over) == over
+    marker = eviction_marker(held, NOW_MS)
+    assert rec.merge(touched, marker) == marker
 
 
 @given(records, st.integers(1, EVICTED_ABOVE - 1), st.integers(1, (1 << 47) - 1))
 def test_an_eviction_marker_wins_over_the_same_write_with_another_expiry(held, times, expiry_ms):
     changed = above(held, times) + record(1, expiry_ms=expiry_ms)[16:]
-    over = eviction_marker(held, NOW_MS)
-    assert rec.merge(changed, over) == over
+    marker = eviction_marker(held, NOW_MS)
+    assert rec.merge(changed, marker) == marker
     assert rec.merge(changed, eviction_marker(changed, NOW_MS)) == eviction_marker(changed, NOW_MS)
 
 
@@ -138,6 +143,7 @@ def make_room(cluster, evictors, seconds=1.0):
 
 
 def fill(cluster, node, numbers, size=100):
+    """Write the keys with these numbers. At the default size, about 160 of them fill `LIMIT`."""
     for start in range(0, len(numbers), 20):
         keys = numbers[start : start + 20]
         cluster.write(node, {b"key %d" % n: bytes(size) for n in keys})
@@ -162,7 +168,12 @@ def forget(cluster):
                     table.remove(key)
 
 
+def first_owner(view, key):
+    return view.rows[view.partition_of(key)][0]
+
+
 def live(node):
+    """Return the keys for which a node holds a value."""
     return {
         key
         for number in range(256)
@@ -210,7 +221,7 @@ def test_frequently_read_keys_survive_eviction():
         cluster.run(0.05)
         forget(cluster)
     assert sum(each.evicted for each in evictors.values()) > 400
-    assert all(each.evicted for each in evictors.values()), "not one for all"
+    assert all(each.evicted for each in evictors.values()), "each node evicts some"
     kept = [key for key in hot if key in live(cluster.nodes["n1"])]
     assert len(kept) >= 14
 
@@ -219,9 +230,7 @@ def test_a_newer_write_wins_over_an_eviction_that_has_not_heard_of_it():
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT)
     overfill(cluster, "n1", range(160))
-    cluster.cut = {(one, other) for one in ("n2", "n3") for other in ("n1",)} | {
-        ("n1", "n2"), ("n1", "n3"),
-    }  # fmt: skip
+    cluster.cut = {("n1", "n2"), ("n1", "n3"), ("n2", "n1"), ("n3", "n1")}
     newer = cluster.write("n2", {b"key %d" % number: b"new" for number in range(160)})
     cluster.run(0.1)
     assert isinstance(cluster.reply(newer), WriteReply)
@@ -238,6 +247,7 @@ def test_a_newer_write_wins_over_an_eviction_that_has_not_heard_of_it():
 
 
 def test_a_node_with_less_room_than_others_ends_what_they_leave_to_it():
+    """Only n2 has a limit, and it is made to decide for no partition. It still evicts for all."""
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT, only=["n2"])
     evictors["n2"]._sort_partitions()
@@ -277,7 +287,7 @@ def test_while_the_ring_changes_owners_in_force_decide_and_tell_those_to_come():
 
 def expired_pages(node, count, stamp_ms):
     """Give a node the expiry markers of pages, as hints do."""
-    marker = rec.absent(stamp(stamp_ms << 16, 1), stamp_ms)
+    marker = rec.absent(stamp(stamp_ms << COUNTER_BITS, 1), stamp_ms)
     node.table.apply_many([b"page %d" % number for number in range(count)], [marker] * count)
 
 
@@ -292,7 +302,8 @@ def test_a_node_that_needs_no_room_keeps_its_markers_and_takes_older_records(unc
     cluster.run(10)
     evictor.step()
     assert (len(node.table), node.table.watermarks.highest) == (150, b"")
-    assert node.table.apply(b"page", record(written_ms << 16)) is None
+    blocking_stamp = node.table.apply(b"page", record(written_ms << COUNTER_BITS))
+    assert blocking_stamp is None
 
 
 @pytest.mark.parametrize(("age_ms", "are_kept"), [(400, True), (600, False)])
@@ -327,12 +338,12 @@ def test_markers_do_not_make_it_the_turn_of_a_node_that_has_few_values_left():
     table, view = cluster.nodes["n1"].table, cluster.view
     table.uncounted_bytes_max = LIMIT
     keys = [b"key %d" % number for number in range(300)]
-    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"]
+    own = [key for key in keys if first_owner(view, key) == "n1"]
     values = own[:5] + [key for key in keys if key not in own][:148]
     table.apply_many(values, [record(1, value=bytes(100))] * len(values))
     table.apply_many(own[5:], [rec.tombstone(stamp(1, 1))] * len(own[5:]))
     assert is_due(evictor)
-    assert evictor.step() == 0
+    assert evictor.step() == 0, "it leaves the eviction to the other nodes"
 
 
 def test_many_small_values_do_not_make_it_the_turn_of_a_node_that_has_no_large_ones_left():
@@ -340,12 +351,12 @@ def test_many_small_values_do_not_make_it_the_turn_of_a_node_that_has_no_large_o
     evictor = limited(cluster, LIMIT)["n1"]
     table, view = cluster.nodes["n1"].table, cluster.view
     keys = [b"key %d" % number for number in range(90)]
-    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"][:20]
-    others = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:31]
+    own = [key for key in keys if first_owner(view, key) == "n1"][:20]
+    others = [key for key in keys if first_owner(view, key) != "n1"][:31]
     table.apply_many(own, [record(1)] * len(own))
     table.apply_many(others, [record(1, value=bytes(1_000))] * len(others))
     assert is_due(evictor)
-    assert evictor.step() == 0
+    assert evictor.step() == 0, "it leaves the eviction to the other nodes"
 
 
 def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
@@ -353,11 +364,11 @@ def test_the_write_of_a_register_does_not_wait_for_the_turn_of_its_node():
     evictor = limited(cluster, LIMIT)["n1"]
     table, view = cluster.nodes["n1"].table, cluster.view
     keys = [b"key %d" % number for number in range(300)]
-    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"]
+    own = [key for key in keys if first_owner(view, key) == "n1"]
     values = own[:35] + [key for key in keys if key not in own][:118]
     table.apply_many(values, [record(1, value=bytes(100))] * len(values))
     assert 0.95 * LIMIT < table.held_bytes < 0.97 * LIMIT
-    assert evictor.step() == 0
+    assert evictor.step() == 0, "it leaves the eviction to the other nodes"
     cluster.nodes["n1"].coordinator.replicas.memory_limit.wanted = 26
     assert evictor.step() > 0
 
@@ -371,8 +382,8 @@ def only_full_node(limit, own_count, others_count):
     evictors = limited(cluster, limit, only=["n1"])
     view = cluster.view
     keys = [b"key %d" % number for number in range(2 * (own_count + others_count))]
-    own = [key for key in keys if view.rows[view.partition_of(key)][0] == "n1"][:own_count]
-    others = [key for key in keys if view.rows[view.partition_of(key)][0] != "n1"][:others_count]
+    own = [key for key in keys if first_owner(view, key) == "n1"][:own_count]
+    others = [key for key in keys if first_owner(view, key) != "n1"][:others_count]
     table = cluster.nodes["n1"].table
     for key in own + others:
         table.apply(key, record(1, value=bytes(100)))

@@ -14,7 +14,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, ballot, is_ballot, stamp
 from cluster.core.storage.integers import body_of_integer, integer_of_body
 from cluster.core.storage.memory.limit import make_memory_limit, make_table
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.eviction.test_evictor import is_due
 from tests.core.replicator.replication.coordination import (
     Cluster,
@@ -109,11 +109,11 @@ def test_counters_end_at_all_owners_and_begin_anew(full):
     cluster.make_room()
     replicas = [cluster.live(name).keys() for name in cluster.nodes]
     assert replicas[0] == replicas[1] == replicas[2]
-    over = {b"counter %d" % number for number in range(FITS)} - replicas[0]
-    assert over
+    evicted_keys = {b"counter %d" % number for number in range(FITS)} - replicas[0]
+    assert evicted_keys
     told = [key for each in cluster.evictors.values() for key, _, _ in each.recent.values()]
-    assert sorted(told) == sorted(over), "each by one node"
-    key = min(over)
+    assert sorted(told) == sorted(evicted_keys), "each by one node"
+    key = min(evicted_keys)
     request = cluster.atomic("n2", AtomicKind.INCREMENT, [key], body_of_integer(1))
     cluster.run(0.1)
     (seen,) = cluster.reply(request).records
@@ -227,13 +227,14 @@ def test_a_write_that_waits_beside_nothing_but_the_locks_of_other_deciders_gets_
 
 
 def test_a_step_ends_only_what_was_looked_at():
-    looked_at = rec.make(ballot(5 << 16, 1), body_of_integer(41))
+    """The step turns the chosen record into an expiry marker, and writes nothing over any other."""
+    looked_at = rec.make(ballot(5 << COUNTER_BITS, 1), body_of_integer(41))
     step = AtomicStep(None, 0, Act.EVICT, condition=rec.stamp_of(looked_at))
-    at = ballot(9 << 16, 2)
+    at = ballot(9 << COUNTER_BITS, 2)
     record, _ = execute_steps([step], looked_at, at, wall_ms=7)
-    assert record == rec.check(at + b"\x40" + (7).to_bytes(8, "big"), 0)
+    assert record == rec.check(at + bytes([rec.EXPIRES]) + (7).to_bytes(8, "big"), 0)
     for other in (
-        rec.make(ballot(6 << 16, 1), body_of_integer(42)),
+        rec.make(ballot(6 << COUNTER_BITS, 1), body_of_integer(42)),
         rec.tombstone(rec.stamp_of(looked_at)),
         record,
         None,
@@ -258,19 +259,29 @@ def test_an_increment_that_is_quicker_is_kept(full, seed):
         cluster.run(0.004)
     cluster.run(5)
     assert cluster.evicted
-    told = {}
+    sums_by_key = {}
     for request_id, keys in requests.items():
         reply = cluster.reply(request_id)
         for key, seen in zip(keys, reply.records, strict=True):
-            told.setdefault(key, []).append(integer_of_body(rec.body_of(seen)))
-    ended = Counter(key for each in cluster.evictors.values() for key, _, _ in each.recent.values())
-    assert any(ended[key] for key in told), "or the two have not met"
-    for key, some in told.items():
-        sums = Counter(some)
-        assert sums[1] <= ended[key], "only then it begins anew"
-        assert all(sums[each] <= sums[each - 1] + (each == 2) for each in sums if each > 1)
+            sums_by_key.setdefault(key, []).append(integer_of_body(rec.body_of(seen)))
+    evictions = Counter(
+        key for each in cluster.evictors.values() for key, _, _ in each.recent.values()
+    )
+    assert any(evictions[key] for key in sums_by_key), "some incremented counter must be evicted"
+    for key, some in sums_by_key.items():
+        times_returned = Counter(some)
+        assert times_returned[1] <= evictions[key], "a counter returns 1 only after an eviction"
+        # Each sum follows the one below it. One 2 follows the 1 that the fixture has counted.
+        assert all(
+            times_returned[each] <= times_returned[each - 1] + (each == 2)
+            for each in times_returned
+            if each > 1
+        )
         (replica,) = set(cluster.held(key).values())
-        assert not rec.is_visible(replica, 0) or integer_of_body(rec.body_of(replica)) in sums
+        assert (
+            not rec.is_visible(replica, 0)
+            or integer_of_body(rec.body_of(replica)) in times_returned
+        )
 
 
 def test_few_are_under_way_at_a_time(full):

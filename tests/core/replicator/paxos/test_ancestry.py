@@ -1,4 +1,7 @@
-"""Ancestries: the latest ancestor of each boot is known, or it is known to be unknown."""
+"""Ancestries: the latest ancestor of each boot is known, or it is known to be unknown.
+
+`latest_of` returns the latest of the given ballots that is an ancestor, or None if none is one.
+"""
 
 import random
 
@@ -7,6 +10,7 @@ import pytest
 from cluster.core.replicator.paxos.ancestry import (
     AGE_MAX_MS,
     ANCESTORS_MAX,
+    UNKNOWN,
     adopting,
     ancestry_after,
     latest_of,
@@ -51,7 +55,7 @@ def test_before_the_first_record_of_this_level_there_is_nothing(first):
 
 def test_where_a_part_is_not_known_nobody_can_say():
     ancestry = ancestry_after(ballot(NOW, 1), b"")
-    assert latest_of({ballot(NOW - 1, 2)}, ancestry) == b""
+    assert latest_of({ballot(NOW - 1, 2)}, ancestry) == UNKNOWN
     assert latest_of({ballot(NOW + 1, 2)}, ancestry) is None, "it is later than all of them"
     assert latest_of({ballot(NOW, 1)}, ancestry) == ballot(NOW, 1)
 
@@ -60,37 +64,40 @@ def test_an_ancestor_older_than_any_deadline_is_left_out():
     old, new = ballot(NOW, 1), ballot(NOW + (AGE_MAX_MS + 1 << COUNTER_BITS), 2)
     ancestry = chain(old, new)
     assert len(ancestry) == 2 * STAMP_BYTES
-    assert latest_of({old}, ancestry) == b""
+    assert latest_of({old}, ancestry) == UNKNOWN
 
 
 @pytest.mark.parametrize("seed", range(5))
 def test_it_is_short_and_never_wrong(seed):
     """Boots propose at random, and learn the outcomes of their attempts only when they ask."""
     rng = random.Random(seed)
-    newest = known = b""
+    newest = ancestry_of_newest = b""
     ancestors: set[bytes] = set()
     attempts: dict[int, list[bytes]] = {}
-    answers = {True: 0, False: 0, None: 0}
+    answers = {"ancestor": 0, "no ancestor": 0, "unknown": 0}
     for reading in range(NOW, NOW + 2000):
         boot = rng.randrange(ANCESTORS_MAX + 2)
-        family = ancestry_after(newest, known)
-        assert len(family) <= STAMP_BYTES * (1 + ANCESTORS_MAX)
+        ancestry = ancestry_after(newest, ancestry_of_newest)
+        assert len(ancestry) <= STAMP_BYTES * (1 + ANCESTORS_MAX)
         tried = attempts.setdefault(boot, [])
         if tried:
-            latest, true = (
-                latest_of(tried, family),
+            latest, expected = (
+                latest_of(tried, ancestry),
                 max(ancestors.intersection(tried), default=None),
             )
-            assert latest in (true, b""), f"seed {seed}"
-            answers[None if latest == b"" else latest is not None] += 1
+            assert latest in (expected, UNKNOWN), f"seed {seed}"
+            if latest == UNKNOWN:
+                answers["unknown"] += 1
+            else:
+                answers["no ancestor" if latest is None else "ancestor"] += 1
             if rng.random() < 0.5:
                 tried.clear()
         tried.append(ballot(reading, boot))
         if rng.random() < 0.5:
-            newest, known = tried[-1], family if rng.random() < 0.99 else b""
+            newest, ancestry_of_newest = tried[-1], ancestry if rng.random() < 0.99 else b""
             ancestors.add(newest)
-    assert answers[True] > 500 < answers[False], answers
-    assert 0 < answers[None] < 400, answers
+    assert min(answers["ancestor"], answers["no ancestor"]) > 500, answers
+    assert 0 < answers["unknown"] < 400, answers
 
 
 def test_a_write_that_was_followed_has_its_place_just_before_the_follower():

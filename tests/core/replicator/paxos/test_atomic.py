@@ -1,4 +1,8 @@
-"""Atomic steps on a record, one by one and several at once."""
+"""Atomic steps on a record, one by one and several at once.
+
+A body is a byte for the encoding (1: bytes, 2: text) and then the value. A condition is the
+expected body, or a zero byte and the expected stamp; if it is empty, any value meets it.
+"""
 
 import pytest
 
@@ -29,7 +33,8 @@ def step(act, body=b"", condition=b"", ttl_ms=0):
     return AtomicStep(request, 0, act, body, condition, WALL_MS + ttl_ms if ttl_ms else 0)
 
 
-def one(act, held, *args, **kwargs):
+def execute(act, held, *args, **kwargs):
+    """Execute one step on `held`. Return the written record, or None, and the step's result."""
     record, ((_, result),) = execute_steps([step(act, *args, **kwargs)], held, BALLOT, WALL_MS)
     assert (record is None) == (not result.stamp)
     if record is not None:
@@ -39,34 +44,40 @@ def one(act, held, *args, **kwargs):
     return record, result
 
 
+def written_by(act, held, *args, **kwargs):
+    record, _ = execute(act, held, *args, **kwargs)
+    return record
+
+
 @pytest.mark.parametrize("held", [VALUE, *ABSENT])
 def test_get_changes_nothing(held):
-    record, result = one(Act.GET, held)
+    record, result = execute(Act.GET, held)
     assert record is None
     assert result.record == held
 
 
 @pytest.mark.parametrize("held", [VALUE, *ABSENT])
 def test_set_and_delete_always_write(held):
-    record, _ = one(Act.SET, held, b"\x02w", ttl_ms=TTL_MS)
+    record, _ = execute(Act.SET, held, b"\x02w", ttl_ms=TTL_MS)
     assert record == rec.make(BALLOT, b"\x02w", WALL_MS + TTL_MS)
-    assert one(Act.DELETE, held)[0] == rec.tombstone(BALLOT)
+    assert written_by(Act.DELETE, held) == rec.tombstone(BALLOT)
 
 
 @pytest.mark.parametrize("held", ABSENT)
 def test_where_nothing_is(held):
-    assert one(Act.ADD, held, b"\x01w", NO_LOCK)[0] == rec.make(BALLOT, b"\x01w")
-    record, _ = one(Act.INCREMENT, held, body_of_integer(5), ttl_ms=TTL_MS)
+    """On an absent key, add and increment write, and the steps that need a value do not."""
+    assert written_by(Act.ADD, held, b"\x01w", NO_LOCK) == rec.make(BALLOT, b"\x01w")
+    record, _ = execute(Act.INCREMENT, held, body_of_integer(5), ttl_ms=TTL_MS)
     assert record == rec.make(BALLOT, body_of_integer(5), WALL_MS + TTL_MS)
     for act in (Act.REPLACE, Act.REMOVE, Act.TOUCH, Act.EXPIRE):
-        assert one(act, held, b"\x01w", ttl_ms=TTL_MS)[0] is None
+        assert written_by(act, held, b"\x01w", ttl_ms=TTL_MS) is None
 
 
 @pytest.mark.parametrize("held", [VALUE, EXPIRING])
 @pytest.mark.parametrize("ttl_ms", [0, TTL_MS, 1])
 def test_expire_gives_what_is_there_just_this_end(held, ttl_ms):
     end_ms = WALL_MS + ttl_ms if ttl_ms else 0
-    record, result = one(Act.EXPIRE, held, ttl_ms=ttl_ms)
+    record, result = execute(Act.EXPIRE, held, ttl_ms=ttl_ms)
     if end_ms == rec.expiry_of(held):
         assert (record, result.record) == (None, held)
     else:
@@ -75,7 +86,7 @@ def test_expire_gives_what_is_there_just_this_end(held, ttl_ms):
 
 
 def test_add_leaves_what_is_there():
-    assert one(Act.ADD, EXPIRING, b"\x01w")[0] is None
+    assert written_by(Act.ADD, EXPIRING, b"\x01w") is None
 
 
 @pytest.mark.parametrize(
@@ -90,10 +101,11 @@ def test_add_leaves_what_is_there():
     ],
 )
 def test_conditions(condition, is_met):
-    assert one(Act.REPLACE, VALUE, b"\x01w", condition)[0] == (
+    """Replace and remove write only if the held value meets their condition."""
+    assert written_by(Act.REPLACE, VALUE, b"\x01w", condition) == (
         rec.make(BALLOT, b"\x01w") if is_met else None
     )
-    assert one(Act.REMOVE, VALUE, condition=condition)[0] == (
+    assert written_by(Act.REMOVE, VALUE, condition=condition) == (
         rec.tombstone(BALLOT) if is_met else None
     )
 
@@ -106,16 +118,18 @@ def test_the_stamp_of_a_value_outlives_what_only_keeps_it():
 
 
 def test_touch_gives_no_end_to_what_has_none():
-    record, result = one(Act.TOUCH, rec.make(OLD, b"\x01v"), ttl_ms=TTL_MS)
+    record, result = execute(Act.TOUCH, rec.make(OLD, b"\x01v"), ttl_ms=TTL_MS)
     assert record is None
     assert rec.expiry_of(result.record) == 0
 
 
 def test_touch_keeps_value_and_stamp_and_never_shortens():
-    record, _ = one(Act.TOUCH, EXPIRING, ttl_ms=TTL_MS)
+    record, _ = execute(Act.TOUCH, EXPIRING, ttl_ms=TTL_MS)
     assert rec.expiry_of(record) == WALL_MS + TTL_MS
     assert (rec.body_of(record), rec.value_stamp_of(record)) == (b"\x01v", OLD)
-    assert one(Act.TOUCH, rec.make(OLD, b"\x01v", WALL_MS + 2 * TTL_MS), ttl_ms=TTL_MS)[0] is None
+    assert (
+        written_by(Act.TOUCH, rec.make(OLD, b"\x01v", WALL_MS + 2 * TTL_MS), ttl_ms=TTL_MS) is None
+    )
 
 
 @pytest.mark.parametrize(
@@ -123,7 +137,7 @@ def test_touch_keeps_value_and_stamp_and_never_shortens():
 )
 def test_sums_keep_the_expiry(before, amount):
     held = rec.make(OLD, body_of_integer(before), WALL_MS + 1)
-    record, result = one(Act.INCREMENT, held, body_of_integer(amount), ttl_ms=TTL_MS)
+    record, result = execute(Act.INCREMENT, held, body_of_integer(amount), ttl_ms=TTL_MS)
     assert integer_of_body(rec.body_of(record)) == before + amount
     assert rec.expiry_of(record) == WALL_MS + 1
     assert result.record == record
@@ -131,14 +145,14 @@ def test_sums_keep_the_expiry(before, amount):
 
 @pytest.mark.parametrize("body", [b"\x027", b"\x017", b"\x017\n"])
 def test_digits_count_on_as_an_integer_and_keep_the_expiry(body):
-    record, result = one(Act.INCREMENT, rec.make(OLD, body, WALL_MS + 1), body_of_integer(5))
+    record, result = execute(Act.INCREMENT, rec.make(OLD, body, WALL_MS + 1), body_of_integer(5))
     assert record == rec.make(BALLOT, body_of_integer(12), WALL_MS + 1)
     assert result.problem == ""
 
 
 def test_a_lock_is_no_counter_though_its_number_may_look_like_one():
     lease = rec.make(OLD_BALLOT, rec.lease_body(0x1234567890123456), WALL_MS + TTL_MS)
-    record, result = one(Act.INCREMENT, lease, body_of_integer(1))
+    record, result = execute(Act.INCREMENT, lease, body_of_integer(1))
     assert record is None
     assert "no integer" in result.problem
 
@@ -152,7 +166,7 @@ def test_a_lock_is_no_counter_though_its_number_may_look_like_one():
     ],
 )
 def test_an_impossible_increment_reports_a_problem_and_writes_nothing(body, amount, problem):
-    record, result = one(Act.INCREMENT, rec.make(OLD, body), body_of_integer(amount))
+    record, result = execute(Act.INCREMENT, rec.make(OLD, body), body_of_integer(amount))
     assert record is None
     assert problem in result.problem
 
@@ -167,5 +181,5 @@ def test_steps_that_are_taken_together_see_each_other_and_have_stamps_of_their_o
         b"",
     ]
     assert rec.stamp_of(record) == BALLOT
-    assert rec.value_stamp_of(record) == below(BALLOT, 1), "as who wrote it was told"
+    assert rec.value_stamp_of(record) == below(BALLOT, 1), "the stamp that the last writer got"
     rec.check(record, 1000)

@@ -23,6 +23,7 @@ WRITES = {
 
 
 def after(held, reading, act, body=b"", condition=b""):
+    """Return the record that is held after one step at this clock reading."""
     calls = KEY_COMMANDS.prepare(body, condition, 100) if act is Act.COMMAND else None
     steps = [AtomicStep(None, 0, act, body, condition, calls=calls)]
     return execute_steps(steps, held, ballot(reading, 7), reading >> COUNTER_BITS)[0] or held

@@ -12,6 +12,8 @@ from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.values import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
+ROUND_TRIP_S = 0.0021
+"""Just enough for a message and its answer, which take 1 ms each."""
 KEYS = [b"%d" % number for number in range(10)]
 
 
@@ -35,7 +37,7 @@ def sent(cluster, kind):
 def values(cluster, node="n2"):
     read = cluster.read(node, KEYS, Level.LINEARIZABLE)
     cluster.run(0.5)
-    return [rec.body_of(each)[1:] if each else None for each in cluster.reply(read).records]
+    return [rec.value_of(each) if each else None for each in cluster.reply(read).records]
 
 
 def stamps(reply):
@@ -43,7 +45,7 @@ def stamps(reply):
     return [told.get(at, reply.stamp) for at in range(len(KEYS))]
 
 
-def busy(cluster, node="n1"):
+def busy_keys_and_rounds(cluster, node="n1"):
     gauges = cluster.nodes[node].coordinator.gauges()
     return gauges["registers_busy"], gauges["rounds_register"]
 
@@ -52,14 +54,14 @@ def test_many_keys_take_one_message_to_each_owner():
     cluster = written()
     before = [hlc_of(cluster.held(key)["n1"]) for key in KEYS]
     request = write(cluster, b"1")
-    assert busy(cluster) == (len(KEYS), 1)
-    cluster.run(0.0021)
+    assert busy_keys_and_rounds(cluster) == (len(KEYS), 1)
+    cluster.run(ROUND_TRIP_S)
     reply = cluster.reply(request)
     assert [to for to, _ in sent(cluster, RegisterAccept)] == ["n2", "n3"]
     assert [hlc_of(each) for each in stamps(reply)] == [each + STRIDE for each in before]
     assert (reply.asked, reply.answered) == (3, 2)
     cluster.run(0.001)
-    assert busy(cluster) == (0, 0), "all have answered"
+    assert busy_keys_and_rounds(cluster) == (0, 0), "all have answered"
     for key, stamp in zip(KEYS, stamps(reply), strict=True):
         assert cluster.held(key) == dict.fromkeys(cluster.nodes, stamp + b"\x011")
 
@@ -82,7 +84,7 @@ def test_later_operations_on_a_key_wait_for_the_shared_round():
     write(cluster, b"1")
     read = cluster.read("n1", KEYS[:1], Level.LINEARIZABLE)
     again = write(cluster, b"2")
-    cluster.run(0.0021)
+    cluster.run(ROUND_TRIP_S)
     assert cluster.reply(read) is None
     cluster.run(0.1)
     assert rec.body_of(cluster.reply(read).records[0]) == b"\x011"
@@ -107,7 +109,7 @@ def test_if_an_owner_disagrees_each_key_goes_on_by_itself():
     cluster = written()
     cluster.cut = {("n2", "n1")}
     other = write(cluster, b"other", "n2", KEYS[:1])
-    cluster.run(0.0045)
+    cluster.run(0.0045)  # two round trips: prepare and accept
     assert isinstance(cluster.reply(other), WriteReply)
     cluster.cut = set()
     request = write(cluster, b"1")
@@ -115,7 +117,7 @@ def test_if_an_owner_disagrees_each_key_goes_on_by_itself():
     assert isinstance(cluster.reply(request), WriteReply)
     assert {tuple(message.keys) for _, message in sent(cluster, RegisterPrepare)} == {(KEYS[0],)}
     assert values(cluster) == [b"1"] * len(KEYS)
-    assert busy(cluster) == (0, 0)
+    assert busy_keys_and_rounds(cluster) == (0, 0)
 
 
 def test_nothing_is_done_where_too_few_owners_can_be_reached():
@@ -152,7 +154,7 @@ def test_a_lost_message_is_repeated():
     assert isinstance(cluster.reply(request), WriteReply)
     cluster.run(3.0)
     assert [(node, sorted(keys)) for node, keys, _ in cluster.missed] == [("n3", sorted(KEYS))]
-    assert busy(cluster) == (0, 0)
+    assert busy_keys_and_rounds(cluster) == (0, 0)
 
 
 def test_an_unanswered_round_times_out_and_frees_its_keys():
@@ -163,7 +165,7 @@ def test_an_unanswered_round_times_out_and_frees_its_keys():
     reply = cluster.reply(request)
     assert isinstance(reply, Refused)
     assert reply.code == FailureCode.TIMEOUT
-    assert busy(cluster) == (0, 0)
+    assert busy_keys_and_rounds(cluster) == (0, 0)
     cluster.cut = set()
     request = write(cluster, b"2")
     cluster.run(0.5)

@@ -30,7 +30,7 @@ def test_a_read_brings_nothing_to_an_owner_that_has_promised_since():
     asked.coordinator.acceptor.prepare(KEY, ballot(asked.clock.tick(cluster.wall_ms(asked)), 9))
     cluster.run(1.0)
     assert body_of(cluster.reply(read).records[0]) == VALUE
-    assert is_ballot(asked.table.get(KEY)), "who has the promise would not know of it"
+    assert is_ballot(asked.table.get(KEY)), "the value was written as a register instead"
 
 
 @pytest.mark.parametrize("owners", [1, 2, 3])

@@ -1,4 +1,7 @@
-"""Operations at level LINEARIZABLE on whole coordinators: queues of each key, rounds and timers."""
+"""Operations at level LINEARIZABLE on whole coordinators: queues of each key, rounds and timers.
+
+A message takes 1 ms, so a round takes 0.002 s.
+"""
 
 import itertools
 
@@ -35,6 +38,11 @@ def value(record):
     return integer_of_body(rec.body_of(record)) if record else None
 
 
+def last_reply_at(cluster):
+    at, _ = cluster.replies[-1]
+    return at
+
+
 def total(cluster, name):
     return sum(getattr(node.coordinator.counters, name) for node in cluster.nodes.values())
 
@@ -53,7 +61,7 @@ def test_the_first_write_takes_two_rounds_the_next_ones_take_one():
     assert took == pytest.approx([0.004, 0.002, 0.002])
     began = cluster.now
     read(cluster, "n2")
-    assert cluster.replies[-1][0] - began == pytest.approx(0.002)
+    assert last_reply_at(cluster) - began == pytest.approx(0.002)
 
 
 @pytest.mark.slow
@@ -61,8 +69,7 @@ def test_a_counter_that_never_rests_keeps_up_with_the_clock():
     """A successor's stamp is one step above the last one, whatever the time.
 
     Without a limit, the stamps of a busy counter would fall behind the clock until other owners
-    refuse
-    them as too old.
+    refuse them as too old.
     """
     cluster, behind_ms = RegisterCluster(), 0
     times = 3 * 3600 // 5
@@ -102,7 +109,7 @@ def test_a_read_asks_the_other_owners_at_once_if_the_first_do_not_agree():
         cluster.nodes[behind].table.remove(KEY)
         began = cluster.now
         assert value(read(cluster, "n1")[0]) == 1
-        assert cluster.replies[-1][0] - began < 0.01
+        assert last_reply_at(cluster) - began < 0.01
         cluster.nodes[behind].table.apply(KEY, held)
 
 
@@ -114,7 +121,7 @@ def test_a_read_asks_the_other_owners_when_the_first_take_long():
     for _ in range(2):
         began = cluster.now
         assert value(read(cluster, "n1")[0]) == 1
-        took.append(cluster.replies[-1][0] - began)
+        took.append(last_reply_at(cluster) - began)
     assert 0.003 < max(took) < 0.06, "one of them has asked the silent one first"
 
 
@@ -199,7 +206,7 @@ def test_answers_that_are_cut_at_different_places_leave_no_key_out():
             cluster.nodes[node].table.apply(key, held)
     began = cluster.now
     assert [value(each) for each in read(cluster, "n1", keys)] == [1] * len(keys)
-    assert cluster.replies[-1][0] - began < 0.15, "nobody waits for a repetition"
+    assert last_reply_at(cluster) - began < 0.15, "nobody waits for a repetition"
 
 
 # --------------------------------------------------------------------------- what fails
@@ -283,7 +290,9 @@ def test_owners_without_memory_are_named():
     cluster = RegisterCluster()
     for name in ("n2", "n3"):
         node = cluster.nodes[name]
-        node.table.apply(b"other", rec.make(stamp(START_MS << 16, 1), b"\x01" + b"x" * 900))
+        node.table.apply(
+            b"other", rec.make(stamp(START_MS << COUNTER_BITS, 1), b"\x01" + b"x" * 900)
+        )
         node.coordinator.replicas.memory_limit = make_memory_limit(node.table, 1000, evicts=False)
     request = increment(cluster, "n1", timeout_s=1.0)
     cluster.run(2.0)
@@ -330,10 +339,12 @@ def test_a_read_does_not_tell_what_nobody_chose():
     """n2 is about to write a value made from its own replica, which would replace that of n3."""
     cluster = RegisterCluster()
     for number, name in enumerate(("n1", "n2"), 1):
-        old = rec.make(stamp((START_MS << 16) + number, number), body_of_integer(number))
+        old = rec.make(stamp((START_MS << COUNTER_BITS) + number, number), body_of_integer(number))
         cluster.nodes[name].table.apply(KEY, old)
-        cluster.nodes[name].coordinator.acceptor.prepare(KEY, ballot((START_MS << 16) + 9, 2))
-    stray = rec.make(ballot(START_MS << 16, 3), body_of_integer(3))
+        cluster.nodes[name].coordinator.acceptor.prepare(
+            KEY, ballot((START_MS << COUNTER_BITS) + 9, 2)
+        )
+    stray = rec.make(ballot(START_MS << COUNTER_BITS, 3), body_of_integer(3))
     cluster.nodes["n3"].table.apply(KEY, stray)
     cluster.lag_s = {"n3": 0.06}
     request = cluster.read("n1", [KEY], LINEARIZABLE)
@@ -361,6 +372,10 @@ def test_an_ordinary_read_changes_no_level():
 
 
 def test_a_lock_has_one_holder_and_tokens_that_grow():
+    """In each turn all nodes try to lock. Only the winner's stamp, its token, releases the lock.
+
+    An empty stamp in a reply means that the operation has written nothing.
+    """
     cluster, token = RegisterCluster(), b""
     for turn in range(6):
         names = sorted(cluster.nodes, key=lambda name: (int(name[1]) + turn) % 3)
@@ -373,14 +388,14 @@ def test_a_lock_has_one_holder_and_tokens_that_grow():
         others = {each.records[0] for each in map(cluster.reply, tries) if each is not holder}
         assert {rec.stamp_of(each) for each in others} == {holder.stamps[0]}
         assert holder.stamps[0] > token
-        stranger = (
+        stale_release = (
             cluster.atomic(names[0], AtomicKind.DELETE, [KEY], [], [b"\0" + token[:16]])
             if token
             else None
         )
         token = holder.stamps[0]
         cluster.run(0.1)
-        assert stranger is None or cluster.reply(stranger).stamps == [b""]
+        assert stale_release is None or cluster.reply(stale_release).stamps == [b""]
         release = cluster.atomic(names[1], AtomicKind.DELETE, [KEY], [], [b"\0" + token])
         cluster.run(0.1)
         assert cluster.reply(release).stamps[0] > token
@@ -448,7 +463,7 @@ def test_nothing_is_left_behind():
 
 
 def contended(cluster, node, *keys, read=False, level=LINEARIZABLE):
-    """Return which of these keys the reply calls contended."""
+    """Write or read these keys; return the indices of those that the reply calls contended."""
     if read:
         request = cluster.read(node, list(keys), level)
     else:

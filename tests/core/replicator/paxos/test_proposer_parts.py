@@ -104,6 +104,7 @@ def test_the_end_of_each_step_is_reported_and_only_open_steps_become_overdue():
     ("code", "written"), [(FailureCode.TIMEOUT, None), (FailureCode.UNAVAILABLE, b"")]
 )
 def test_failed_upkeep_is_reported_and_makes_room(monkeypatch, code, written):
+    """The callback gets None if the outcome is unknown, and an empty stamp if nothing was done."""
     monkeypatch.setattr(open_steps, "UPKEEP_MAX", 1)
     told = []
     steps = OpenSteps([])

@@ -12,12 +12,13 @@ from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication.coordination import START_MS
 
 KEY = b"key"
-OVER = seal(ballot(START_MS - 1_000 << COUNTER_BITS, 1), START_MS - 9_000)
+SEAL = seal(ballot(START_MS - 1_000 << COUNTER_BITS, 1), START_MS - 9_000)
 NAMES = ("n1", "n2", "n3")
 SUBSETS = list(itertools.product([False, True], repeat=3))
 
 
-def read(cluster, name):
+def record_and_prepares(cluster, name):
+    """Read through a node. Return the visible record or None, and the node's count of prepares."""
     request = cluster.read(name, [KEY], Level.LINEARIZABLE)
     cluster.run(1.0)
     (record,) = cluster.reply(request).records
@@ -30,12 +31,12 @@ def test_some_owners_have_given_it_up(given_up):
     cluster = RegisterCluster()
     for name, gave_up in zip(NAMES, given_up, strict=True):
         table = cluster.nodes[name].table
-        table.apply(KEY, OVER)
+        table.apply(KEY, SEAL)
         if gave_up:
             table.retire_record(KEY)
     before = cluster.held(KEY)
     for name in NAMES:
-        assert read(cluster, name) == (None, 0)
+        assert record_and_prepares(cluster, name) == (None, 0)
     assert cluster.held(KEY) == before
 
 
@@ -44,9 +45,9 @@ def test_some_owners_have_forgotten_it(forgotten):
     cluster = RegisterCluster()
     for name, forgot in zip(NAMES, forgotten, strict=True):
         if not forgot:
-            cluster.nodes[name].table.recover_retired(KEY, OVER[:16])
+            cluster.nodes[name].table.recover_retired(KEY, rec.stamp_of(SEAL))
     for name in NAMES:
-        assert read(cluster, name) == (None, 0)
+        assert record_and_prepares(cluster, name) == (None, 0)
     assert cluster.held(KEY) == dict.fromkeys(NAMES)
 
 
@@ -55,10 +56,10 @@ def test_a_record_newer_than_the_retired_one_is_read_without_a_prepare():
     newer = rec.make(ballot(START_MS << COUNTER_BITS, 1), b"\x01w")
     for name in NAMES:
         table = cluster.nodes[name].table
-        table.apply(KEY, OVER)
+        table.apply(KEY, SEAL)
         table.retire_record(KEY)
     for name in ("n1", "n2"):
         cluster.nodes[name].table.apply(KEY, newer)
     for name in NAMES:
-        found, prepares = read(cluster, name)
+        found, prepares = record_and_prepares(cluster, name)
         assert (rec.body_of(found), prepares) == (b"\x01w", 0)

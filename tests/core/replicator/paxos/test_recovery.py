@@ -53,15 +53,15 @@ def promises_are_forgotten(fields=("promises", "promised")):
     return patch.object(PageReceiver, "merge", merge)
 
 
-def counted():
+def sums_around_a_restart():
     """Return the answers to two coordinators that increment while an owner restarts."""
     cluster = Halting(NODES)
     writer, restarted, other = cluster.view.owners_of(KEY)
-    (stranger,) = set(cluster.nodes) - {writer, restarted, other}
+    (non_owner,) = set(cluster.nodes) - {writer, restarted, other}
     first = cluster.increment(writer)
     cluster.run(0.1)
-    cluster.halted, cluster.cut = stranger, {(stranger, writer)}
-    late = cluster.increment(stranger)  # both others promise its ballot
+    cluster.halted, cluster.cut = non_owner, {(non_owner, writer)}
+    late = cluster.increment(non_owner)  # both others promise its ballot
     cluster.run(0.1)
     cluster.restart(restarted)
     cluster.run(0.2)
@@ -74,20 +74,22 @@ def counted():
 
 
 def test_it_takes_over_what_others_promised():
-    assert counted() == [1, 2, 3]
+    assert sums_around_a_restart() == [1, 2, 3]
     with promises_are_forgotten(["promised"]):
-        assert counted() == [1, 2, 3], "nodes of the first release tell the highest ones alone"
+        assert sums_around_a_restart() == [1, 2, 3], (
+            "nodes of the first release tell the highest ones alone"
+        )
     with promises_are_forgotten():
-        assert counted() == [1, 2, 2], "an increment is lost"
+        assert sums_around_a_restart() == [1, 2, 2], "an increment is lost"
 
 
 def written():
     """Return the final value if a key is set while its first increment is under way."""
     cluster = Halting(NODES)
     writer, restarted, other = cluster.view.owners_of(KEY)
-    (stranger,) = set(cluster.nodes) - {writer, restarted, other}
-    cluster.halted, cluster.cut = stranger, {(stranger, writer)}
-    cluster.increment(stranger)  # both others promise its ballot
+    (non_owner,) = set(cluster.nodes) - {writer, restarted, other}
+    cluster.halted, cluster.cut = non_owner, {(non_owner, writer)}
+    cluster.increment(non_owner)  # both others promise its ballot
     cluster.run(0.1)
     cluster.restart(restarted)
     cluster.run(0.2)
@@ -131,6 +133,7 @@ def is_counted_once(seed):
 
 @pytest.mark.nightly
 def test_random_runs_show_it():
+    """Without recovered promises, some seed loses an increment; with them, that seed does not."""
     with promises_are_forgotten():
         found = next((seed for seed in range(SEEDS_MAX) if not is_counted_once(seed)), None)
     assert found is not None

@@ -8,7 +8,7 @@ from cluster.core.replicator.paxos.proposal import Proposal
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import value_of
 from cluster.core.storage.sealing import is_seal
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
 KEY = b"key"
@@ -16,6 +16,7 @@ NOW_MS = 1_000_000
 
 
 def expiring(level):
+    """Return a cluster whose key was written at this level, and expires in 0.9 s."""
     cluster = RegisterCluster()
     cluster.write("n1", {KEY: b"value"}, level, ttl_ms=1000)
     cluster.run(0.1)
@@ -23,6 +24,7 @@ def expiring(level):
 
 
 def read(cluster, node, level=Level.QUORUM):
+    """Return the value that a read finds; empty if it has expired."""
     request = cluster.read(node, [KEY], level)
     cluster.run(0.5)
     return value_of(cluster.reply(request).records[0])
@@ -36,8 +38,9 @@ def test_the_later_expiry_of_a_cut_off_owner_loses(level, is_swept):
     cluster.submit("n1", Expire(100, Level.LINEARIZABLE, cluster.now + 0.5, [KEY], 60_000))
     cluster.run(1.0)
     cluster.nodes["n2"].coordinator.peer_down("n1")
-    for node in cluster.nodes.values() if is_swept else ():
-        node.table.expire(cluster.wall_ms(node), 1000)
+    if is_swept:
+        for node in cluster.nodes.values():
+            node.table.expire(cluster.wall_ms(node), 1000)
     assert read(cluster, "n2", level) == b""
     cluster.cut = set()
     assert read(cluster, "n1", Level.ALL) == b""
@@ -61,7 +64,7 @@ def test_a_step_that_finds_the_write_before_it_expired_seals_that(act, expiry_ms
     write = AtomicStep(None, 0, Act.SET, b"\1value", expiry_ms=expiry_ms)
     after = AtomicStep(None, 0, act, b"\1other", condition=b"\1no such value")
     proposal = Proposal(KEY, ("n1", "n2", "n3"), 2, [write, after])
-    assert proposal.propose(ballot(NOW_MS << 16, 1), b"", b"", NOW_MS)
+    assert proposal.propose(ballot(NOW_MS << COUNTER_BITS, 1), b"", b"", NOW_MS)
     assert is_seal(proposal.record) == is_sealed
     (_, written), (_, found) = proposal.results
     assert written.stamp
@@ -165,7 +168,7 @@ def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypat
         cluster.run(0.03)
         failures.append(len(cluster.reply(request).failures))
         assert cluster.nodes["n2"].coordinator.acceptor.promises <= 10
-    assert failures == [60, 20, 0]
+    assert failures == [60, 20, 0], "each read has time to seal 40 more of the 100 keys"
 
 
 def test_a_write_does_not_wait_for_the_seals_of_other_keys(monkeypatch):

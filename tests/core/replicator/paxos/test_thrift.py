@@ -12,6 +12,8 @@ from cluster.core.storage import record as rec
 from cluster.core.values import Level
 from tests.core.replicator.paxos.world import RegisterCluster
 
+ROUND_TRIP_S = 0.002
+SLACK_S = 0.0005
 KEYS = [b"a", b"b", b"c"]
 
 
@@ -33,7 +35,12 @@ def sent(cluster, kind):
     return [(source, to, m) for source, to, (_, m) in cluster.sent if isinstance(m, kind)]
 
 
-def accepts(cluster):
+def last_reply_at(cluster):
+    at, _ = cluster.replies[-1]
+    return at
+
+
+def asked_to_accept(cluster):
     return [to for _, to, _ in sent(cluster, RegisterAccept)]
 
 
@@ -42,7 +49,7 @@ def read_from(cluster):
 
 
 def values(cluster, key=KEYS[0]):
-    return {node: rec.body_of(held)[1:] for node, held in cluster.held(key).items()}
+    return {node: rec.value_of(held) for node, held in cluster.held(key).items()}
 
 
 @pytest.mark.parametrize(("node", "asked"), [("n1", "n2"), ("n2", "n3"), ("n3", "n1")])
@@ -54,7 +61,7 @@ def test_the_next_node_is_asked_and_the_third_gets_many_writes_at_once(node, ask
     for value in (b"1", b"2", b"3"):
         write(cluster, value, node)
         cluster.run(0.004)
-    assert accepts(cluster) == [asked] * 3
+    assert asked_to_accept(cluster) == [asked] * 3
     third = ({"n1", "n2", "n3"} - {node, asked}).pop()
     assert values(cluster) == {node: b"3", asked: b"3", third: b"0"}
     cluster.run(GATHER_S)
@@ -67,7 +74,7 @@ def test_the_first_write_asks_all_since_each_has_promised():
     cluster = RegisterCluster()
     write(cluster, b"0")
     cluster.run(0.01)
-    assert sorted(accepts(cluster)) == ["n2", "n3"]
+    assert sorted(asked_to_accept(cluster)) == ["n2", "n3"]
     assert all(not node.coordinator.acceptor.promises for node in cluster.nodes.values())
 
 
@@ -75,7 +82,7 @@ def test_a_large_record_goes_to_all():
     cluster = written(value_max=2 * SPARED_BYTES_MAX)
     write(cluster, bytes(SPARED_BYTES_MAX))
     cluster.run(0.01)
-    assert sorted(accepts(cluster)) == ["n2", "n3"]
+    assert sorted(asked_to_accept(cluster)) == ["n2", "n3"]
 
 
 def test_many_at_once_go_to_all():
@@ -83,12 +90,12 @@ def test_many_at_once_go_to_all():
     cluster = written(keys=keys)
     write(cluster, b"1", keys=keys[1:])
     cluster.run(0.01)
-    assert accepts(cluster) == ["n2"]
+    assert asked_to_accept(cluster) == ["n2"]
     cluster.run(0.1)
     cluster.sent.clear()
     write(cluster, b"2", keys=keys)
     cluster.run(0.01)
-    assert sorted(accepts(cluster)) == ["n2", "n3"]
+    assert sorted(asked_to_accept(cluster)) == ["n2", "n3"]
     cluster.run(0.1)
     assert not sent(cluster, ReplicaWrite), "nobody lacks anything"
 
@@ -98,10 +105,10 @@ def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
     cluster.cut = {("n1", "n2")}
     for _ in range(6):
         began = cluster.now
-        reply = write(cluster, b"1")
+        request = write(cluster, b"1")
         cluster.run(0.3)
-        assert isinstance(cluster.reply(reply), WriteReply)
-        took.append(cluster.replies[-1][0] - began)
+        assert isinstance(cluster.reply(request), WriteReply)
+        took.append(last_reply_at(cluster) - began)
     assert DELAY_FIRST_S / 2 < took[0] < DELAY_FIRST_S + GRID_S + 0.01
     assert took[-1] < 0.01
     cluster.cut.clear()
@@ -113,7 +120,7 @@ def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
     cluster.sent.clear()
     write(cluster, b"3")
     cluster.run(0.1)
-    assert accepts(cluster) == ["n2"], "it is quick again"
+    assert asked_to_accept(cluster) == ["n2"], "it is quick again"
 
 
 def test_a_refusal_makes_the_coordinator_ask_the_next_owner_at_once():
@@ -121,14 +128,14 @@ def test_a_refusal_makes_the_coordinator_ask_the_next_owner_at_once():
     cluster = written()
     cluster.cut = {("n3", "n1"), ("n2", "n3")}
     write(cluster, b"other", "n3")
-    cluster.run(0.0015)
+    cluster.run(ROUND_TRIP_S / 2 + SLACK_S)
     cluster.cut = {("n2", "n3")}
     began = cluster.now
-    reply = write(cluster, b"1")
+    request = write(cluster, b"1")
     cluster.run(0.3)
-    assert isinstance(cluster.reply(reply), WriteReply)
-    assert accepts(cluster)[:2] == ["n2", "n3"]
-    assert cluster.replies[-1][0] - began < SILENCE_MAX_S / 2
+    assert isinstance(cluster.reply(request), WriteReply)
+    assert asked_to_accept(cluster)[:2] == ["n2", "n3"]
+    assert last_reply_at(cluster) - began < SILENCE_MAX_S / 2
 
 
 def test_writes_held_for_a_peer_that_goes_down_are_reported_as_missed():
@@ -139,7 +146,7 @@ def test_writes_held_for_a_peer_that_goes_down_are_reported_as_missed():
     cluster.run(GATHER_S)
     ((node, keys, records),) = cluster.missed
     assert (node, sorted(keys)) == ("n3", KEYS)
-    assert {rec.body_of(each)[1:] for each in records} == {b"1"}
+    assert {rec.value_of(each) for each in records} == {b"1"}
 
 
 def test_a_late_accept_that_does_not_arrive_is_reported_as_missed():
@@ -160,7 +167,7 @@ def test_an_owner_far_behind_is_asked_at_once_and_the_excess_is_reported(monkeyp
         cluster.sent.clear()
         write(cluster, value)
         cluster.run(0.005)
-        assert sorted(accepts(cluster)) == asked
+        assert sorted(asked_to_accept(cluster)) == asked
     cluster.run(0.3)
     assert not cluster.missed, "there is room for two of them"
     write(cluster, b"4")
@@ -176,15 +183,16 @@ def test_an_owner_far_behind_is_asked_at_once_and_the_excess_is_reported(monkeyp
 def test_a_node_that_stops_keeps_nothing_back():
     cluster = written()
     write(cluster, b"1")
-    cluster.run(0.0025)
+    cluster.run(ROUND_TRIP_S + SLACK_S)
     node = cluster.nodes["n1"]
     node.coordinator.send_background_work()
     cluster.pump(node)
-    cluster.run(0.0015)
+    cluster.run(ROUND_TRIP_S / 2 + SLACK_S)
     assert values(cluster) == dict.fromkeys(cluster.nodes, b"1")
 
 
 def test_a_read_by_who_lacks_the_latest_write_finds_it():
+    """Every node finds the write within three round trips, even n3, which has not got it yet."""
     for level in (Level.QUORUM, Level.LINEARIZABLE, Level.ALL):
         cluster = written()
         write(cluster, b"1")
@@ -193,12 +201,13 @@ def test_a_read_by_who_lacks_the_latest_write_finds_it():
             began = cluster.now
             read = cluster.read(node, KEYS, level)
             cluster.run(0.01)
-            assert {rec.body_of(each)[1:] for each in cluster.reply(read).records} == {b"1"}
-            assert cluster.replies[-1][0] - began < 0.0065
+            assert {rec.value_of(each) for each in cluster.reply(read).records} == {b"1"}
+            assert last_reply_at(cluster) - began < 3 * ROUND_TRIP_S + SLACK_S
 
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
 def test_a_coordinator_reads_its_own_write_in_one_round(level):
+    """It asks n2, which has the write. Once n3 has caught up, reads take turns again."""
     cluster = written()
     for _ in range(4):
         write(cluster, b"1")
@@ -208,7 +217,7 @@ def test_a_coordinator_reads_its_own_write_in_one_round(level):
         read = cluster.read("n1", KEYS, level)
         cluster.run(0.01)
         assert cluster.reply(read)
-        assert cluster.replies[-1][0] - began < 0.0025
+        assert last_reply_at(cluster) - began < ROUND_TRIP_S + SLACK_S
         assert read_from(cluster) == {"n2"}
     cluster.run(1.0)
     node = cluster.nodes["n1"].coordinator
@@ -239,5 +248,5 @@ def test_keys_the_coordinator_lacks_become_doubtful_when_the_ring_changes():
     records = [cluster.held(key)["n2"] for key in KEYS]
     node._parts.late_accepts.note("n1", KEYS, records)
     node._parts.late_accepts.ring_changed()
-    assert not node.output.effects.missed, "nobody keeps hints for himself"
+    assert not node.output.effects.missed, "a node keeps no hints for itself"
     assert sorted(node.output.effects.doubtful) == KEYS

@@ -1,8 +1,13 @@
-"""All owners retire an expired register before one of them removes it."""
+"""All owners retire an expired register before one of them removes it.
+
+Lists have an item for each of n1, n2 and n3. `compare(ms)` lets that time pass and the owners
+compare. `work` lets the named owners purge, or all of them.
+"""
 
 from cluster.core.messages.operations import Origin
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
+from cluster.core.values import COUNTER_BITS
 from tests.core.replicator.purging.three_owners import KEY, NAMES, ThreeOwners
 
 
@@ -11,15 +16,15 @@ class Stage(ThreeOwners):
 
     def __init__(self):
         super().__init__()
-        value = r.make(ballot(self.wall_ms << 16, 1), b"\x01v", self.wall_ms + 1_000)
-        self.over = r.expiry_marker(value)
+        value = r.make(ballot(self.wall_ms << COUNTER_BITS, 1), b"\x01v", self.wall_ms + 1_000)
+        self.marker = r.expiry_marker(value)
         for name in NAMES[:2]:
-            assert self.bring(name, self.over, Origin.REPAIR)
+            assert self.bring(name, self.marker, Origin.REPAIR)
         self.wall_ms += 2_000
 
-    def given_up(self):
+    def retired(self):
         tables = [self.owners[name].table for name in NAMES]
-        return [table.retired_registers.of(KEY) == self.over[:16] for table in tables]
+        return [table.retired_registers.of(KEY) == r.stamp_of(self.marker) for table in tables]
 
     def prove(self):
         """Compare until all owners could remove it."""
@@ -28,7 +33,7 @@ class Stage(ThreeOwners):
 
     def write(self):
         """Send an ordinary write to all owners; return which of them accept it."""
-        record = r.make(stamp(self.wall_ms << 16, 1), b"\x01w")
+        record = r.make(stamp(self.wall_ms << COUNTER_BITS, 1), b"\x01w")
         return [self.bring(name, record, Origin.CLIENT) for name in NAMES]
 
 
@@ -36,18 +41,18 @@ def test_it_is_given_up_by_one_after_the_other_and_then_forgotten():
     stage = Stage()
     stage.prove()
     stage.work("n1")
-    assert stage.held() == [None, stage.over, None]
-    assert stage.given_up() == [True, False, False]
+    assert stage.held() == [None, stage.marker, None]
+    assert stage.retired() == [True, False, False]
     stage.compare(10_000)
-    assert stage.held() == [None, stage.over, None], "nobody brings it back"
+    assert stage.held() == [None, stage.marker, None], "nobody brings it back"
     stage.work()
     for _ in range(7):
         stage.compare(10_000)
         stage.work()
-        assert (stage.held(), stage.given_up()) == ([None] * 3, [True, True, False])
+        assert (stage.held(), stage.retired()) == ([None] * 3, [True, True, False])
     stage.compare(6_000)
     stage.work()
-    assert stage.given_up() == [False] * 3
+    assert stage.retired() == [False] * 3
     assert all(owner.purge.idle for owner in stage.owners.values())
     assert stage.write() == [True] * 3
 
@@ -72,7 +77,7 @@ def test_it_waits_for_an_owner_that_is_away():
     for _ in range(9):
         stage.compare(70_000)
         stage.work("n1")
-    assert stage.given_up() == [True, False, False], "n2 still holds it"
+    assert stage.retired() == [True, False, False], "n2 still holds it"
 
 
 def test_a_reader_cannot_bring_it_back():
@@ -80,7 +85,7 @@ def test_a_reader_cannot_bring_it_back():
     stage.prove()
     stage.work("n1")
     for origin in (Origin.WRITE_BACK, Origin.REPAIR):
-        assert stage.bring("n1", stage.over, origin), "it is held, in a way"
+        assert stage.bring("n1", stage.marker, origin), "the copy is acknowledged"
     assert stage.held()[0] is None
 
 
@@ -90,16 +95,16 @@ def test_a_copy_that_came_late_to_who_never_had_it_is_found_by_the_second_compar
     stage.work()
     stage.compare(1_000)
     stage.wall_ms += 59_000
-    stage.bring("n3", stage.over, Origin.REPAIR)
+    stage.bring("n3", stage.marker, Origin.REPAIR)
     for _ in range(6):
         stage.compare(10_000)
         stage.work()
-    assert stage.given_up() == [True, True, False], "n3 holds it"
-    assert stage.held() == [None, None, stage.over]
+    assert stage.retired() == [True, True, False], "n3 holds it"
+    assert stage.held() == [None, None, stage.marker]
     for _ in range(20):
         stage.compare(10_000)
         stage.work()
-    assert (stage.held(), stage.given_up()) == ([None] * 3, [False] * 3)
+    assert (stage.held(), stage.retired()) == ([None] * 3, [False] * 3)
 
 
 def test_a_restarted_owner_is_compared_again_before_registers_are_removed():
@@ -109,16 +114,16 @@ def test_a_restarted_owner_is_compared_again_before_registers_are_removed():
     stage.compare(1_000)
     stage.wall_ms += 1
     stage.start("n2")
-    stage.owners["n2"].table.recover_retired(KEY, stage.over[:16])
-    assert stage.given_up() == [True, True, False]
+    stage.owners["n2"].table.recover_retired(KEY, r.stamp_of(stage.marker))
+    assert stage.retired() == [True, True, False]
     for after_ms in (67_000, 1_000):
         stage.compare(after_ms)
         stage.work()
-        assert stage.given_up()[:2] == [True, True]
+        assert stage.retired()[:2] == [True, True]
     for after_ms in (67_000, 1_000):
         stage.compare(after_ms)
         stage.work()
-    assert stage.given_up() == [False] * 3
+    assert stage.retired() == [False] * 3
 
 
 def test_an_owner_of_an_older_release_does_not_say_who_lacks_it():
@@ -131,7 +136,7 @@ def test_an_owner_of_an_older_release_does_not_say_who_lacks_it():
         for other in NAMES[1:]:
             purge.compared(other, stage.wall_ms, range(256), [], stage.wall_ms)
         stage.work("n1")
-    assert stage.given_up()[0]
+    assert stage.retired()[0]
 
 
 def test_a_copy_that_comes_late_meets_no_acknowledged_write():
@@ -142,5 +147,5 @@ def test_a_copy_that_comes_late_meets_no_acknowledged_write():
     for after_ms in (1_000, 1_000, 50_000):
         stage.compare(after_ms)
         stage.work()
-    stage.bring("n3", stage.over, Origin.REPAIR)
+    stage.bring("n3", stage.marker, Origin.REPAIR)
     assert stage.write() == [False] * 3

@@ -1,4 +1,7 @@
-"""When a node with a disk goes by its clock for good."""
+"""When a node with a disk goes by its clock for good.
+
+The steps are those of docs/internals/explorer.md. There, `trust n1 n2` lets n1 reach n2.
+"""
 
 import pytest
 from hypothesis import given, settings

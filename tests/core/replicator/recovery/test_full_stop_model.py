@@ -14,7 +14,12 @@ from tests.core.replicator.recovery.full_stop_model import (
 
 
 def run_of(text: str) -> list[Step]:
-    """Read steps; `recover AB` stands for four rounds, `get AB` and `put AB` for operations."""
+    """Turn a text into steps, which are calls of the model's methods. Each capital is an owner.
+
+    `put CA` and `get CA` are operations of C that ask C and A. `recover AB` is four rounds of
+    recovery. `split AB` cuts these two off from the rest. `crash`, `save` and `start` apply to each
+    named owner; the number of a `start` says how far the boot id advances.
+    """
     steps: list[Step] = []
     for method, *words in map(str.split, text.split(";")):
         if method == "recover":

@@ -1,4 +1,9 @@
-"""The states of replicas that outlast a boot, and when a loaded one is held back or superseded."""
+"""The states of replicas that outlast a boot, and when a loaded one is held back or superseded.
+
+Sets of partitions are bitmaps, as numbers or bytes: 1 is partition 0, 2 is partition 1, 3 is both.
+A fence is a boot id that voids the earlier boots of a node; `supersedes` has node, fence and
+bitmap.
+"""
 
 from cluster.core.journal.saved_state import SavedReplicas
 from cluster.core.messages.replicas import DiskNews, ReplicaState
@@ -36,12 +41,12 @@ def test_after_the_wait_a_majority_of_complete_replicas_is_enough():
 
 def test_only_an_own_fence_above_the_last_vote_supersedes_a_replica():
     replicas = loaded()
-    replicas.hear("n2", DiskNews([("n1", 9, b"\3"), ("n3", 11, b"\3")]))
+    replicas.hear("n2", DiskNews(supersedes=[("n1", 9, b"\3"), ("n3", 11, b"\3")]))
     assert replicas.superseded == 0
-    replicas.hear("n2", DiskNews([("n1", 11, b"\2")]))
+    replicas.hear("n2", DiskNews(supersedes=[("n1", 11, b"\2")]))
     assert replicas.superseded == 0b10
     assert replicas.vote(1, [("n1", 11)]), "its disk still has the superseded state"
-    replicas.hear("n2", DiskNews([("n1", 11, b"\3")]))
+    replicas.hear("n2", DiskNews(supersedes=[("n1", 11, b"\3")]))
     assert replicas.superseded == 0b01
     assert not replicas.vote(0, [("n1", 9)])
 

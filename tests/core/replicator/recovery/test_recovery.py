@@ -19,7 +19,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.ring.decisions import begin
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import MEMBERS_MAX, RingMember, RingSpec
-from cluster.core.storage.clock import HybridClock, ballot
+from cluster.core.storage.clock import HybridClock, ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.record import make
@@ -27,6 +27,8 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, partition_of
 from tests.core.replicator.replication.coordination import view_of
 
+MERGED = ""
+"""What `merge` returns in place of the reason for a refusal."""
 WALL_MS = 1_700_000_000_000
 PARTITIONS = 256
 
@@ -52,6 +54,7 @@ class World:
         self.boot = boot_at(WALL_MS - 1000)
 
     def hear(self, bits=b"", boots=(), version=1):
+        """Let n2 report its recovering partitions and known boots; return n1's confirmations."""
         self.coordinator.learn_boot("n2", self.boot)
         message = WarmBits(version, bits, list(boots))
         return self.recovery.on_bits("n2", self.boot, message)
@@ -109,7 +112,7 @@ def test_the_work_for_a_bitmap_grows_as_its_length_not_as_its_square(monkeypatch
 
 # --------------------------------------------------------------------------- boot_gossip
 
-LATEST = boot_at(WALL_MS + 500 + BOOT_SLACK_MS)
+LATEST_PLAUSIBLE = boot_at(WALL_MS + 500 + BOOT_SLACK_MS)
 TOO_LATE = boot_at(WALL_MS + 500 + BOOT_SLACK_MS + 1)
 REAL = boot_at(WALL_MS + 5)
 
@@ -124,7 +127,9 @@ def test_a_boot_that_is_far_ahead_silences_nobody_and_is_not_passed_on():
     assert world.coordinator.counters.boots_refused == 1
 
 
-@pytest.mark.parametrize(("boot", "believed"), [(REAL, True), (LATEST, True), (TOO_LATE, False)])
+@pytest.mark.parametrize(
+    ("boot", "believed"), [(REAL, True), (LATEST_PLAUSIBLE, True), (TOO_LATE, False)]
+)
 def test_boots_are_believed_up_to_a_bound_and_the_others_of_the_message_all_the_same(
     boot, believed
 ):
@@ -153,7 +158,7 @@ def test_bits_count_though_boots_are_not_believed_and_are_confirmed_once_they_ar
 
 def test_a_page_that_names_such_a_boot_is_not_merged_and_says_why():
     world = World()
-    key, record = b"k", b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01v"
+    key, record = b"k", make(stamp(1, 0), b"\x01v")
 
     def merge(boot):
         page = TransferReply(1, world.boot, 1, b"", [key], [record], b"", [("n3", boot)])
@@ -161,7 +166,7 @@ def test_a_page_that_names_such_a_boot_is_not_merged_and_says_why():
 
     reason = merge(TOO_LATE)
     assert "names a boot of another node" in reason
-    assert merge(LATEST) == ""
+    assert merge(LATEST_PLAUSIBLE) == MERGED
 
 
 def test_names_are_limited_but_for_members_of_the_ring():
@@ -179,7 +184,7 @@ def test_a_page_brings_the_boots_that_its_source_knows():
     """Otherwise an ack of this node might not tell that another owner has lost its memory."""
     world = World()
     page = TransferReply(1, world.boot, 1, b"", [], [], b"", [("n3", REAL)])
-    assert world.recovery.receiver.merge("n2", page) == ""
+    assert world.recovery.receiver.merge("n2", page) == MERGED
     assert world.routes.known_boot("n3") == REAL
 
 
@@ -226,7 +231,7 @@ def test_a_sync_report_for_one_ring_does_not_count_for_the_next():
 def test_the_work_for_a_page_does_not_grow_with_what_came_of_its_partition(monkeypatch):
     """Counted, not timed, on a node that evicts, which records the received keys."""
     keys = [key for key in (b"%d" % each for each in range(100_000)) if partition_of(key, 56) == 7]
-    record = b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01v"
+    record = make(stamp(1, 0), b"\x01v")
     world = World(table=EvictingTable(Popularity(1 << 10), PARTITIONS))
     looked = []
     monkeypatch.setattr(
@@ -237,36 +242,47 @@ def test_the_work_for_a_page_does_not_grow_with_what_came_of_its_partition(monke
     for at in range(0, len(keys), 10):
         page = keys[at : at + 10]
         reply = TransferReply(1, world.boot, 0, b"", page, [record] * len(page), page[-1], [])
-        assert world.recovery.receiver.merge("n2", reply) == ""
+        assert world.recovery.receiver.merge("n2", reply) == MERGED
     assert len(looked) == len(keys) > 300
 
 
 # --------------------------------------------------------------------------- promises
 
-AT = ballot(WALL_MS << COUNTER_BITS, 7)
+BALLOT = ballot(WALL_MS << COUNTER_BITS, 7)
 
 
 def test_pulled_promises_and_retired_registers_block_older_writes():
     world = World()
     page = TransferReply(
-        1, world.boot, 1, b"", [], [], b"", [], promised=[(b"k", AT)], given_up=[(b"old", AT)]
+        1,
+        world.boot,
+        1,
+        b"",
+        [],
+        [],
+        b"",
+        [],
+        promised=[(b"k", BALLOT)],
+        given_up=[(b"old", BALLOT)],
     )
-    assert world.recovery.receiver.merge("n2", page) == ""
-    written = [b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01v"] * 3
+    assert world.recovery.receiver.merge("n2", page) == MERGED
+    written = [make(stamp(1, 0), b"\x01v")] * 3
     lost = world.coordinator.replicas.promises.apply(
         [b"k", b"old", b"free"], written, Origin.CLIENT
     )
-    assert lost == [(0, AT), (1, AT)]
+    assert lost == [(0, BALLOT), (1, BALLOT)]
 
 
 @pytest.mark.parametrize("field", ["promised", "given_up"])
 @pytest.mark.parametrize(
-    ("key", "at"), [(b"", AT), (b"k", b""), (b"k", AT[1:]), (b"k", b"\x00" + AT[1:])]
+    ("key", "at"), [(b"", BALLOT), (b"k", b""), (b"k", BALLOT[1:]), (b"k", b"\x00" + BALLOT[1:])]
 )
 def test_a_page_whose_promises_make_no_sense_is_not_merged(field, key, at):
     world = World()
-    page = TransferReply(1, world.boot, 1, b"", [], [], b"", [], **{field: [(b"a", AT), (key, at)]})
-    assert world.recovery.receiver.merge("n2", page)
+    page = TransferReply(
+        1, world.boot, 1, b"", [], [], b"", [], **{field: [(b"a", BALLOT), (key, at)]}
+    )
+    assert world.recovery.receiver.merge("n2", page), "it returns the reason for the refusal"
     assert world.recovery.counters.transfer_records_invalid == 1
     assert world.coordinator.acceptor.promises == 0
 
@@ -295,6 +311,7 @@ def test_acceptors_that_restarted_together_refuse_ballots_from_before(has_disk, 
 
 
 def test_digests_of_replicas_from_a_disk_are_looked_up_before_others_are_asked():
+    """`wanted` returns the partitions to recover, those to move, and those mostly held already."""
     world = World()
     world.recovery.enter_ring(view_of(3), {})
     everything = list(range(PARTITIONS))

@@ -86,7 +86,7 @@ def test_a_page_of_an_earlier_epoch_is_not_merged(coordinator):
     page = TransferReply(1, 1, 1, b"", [b"key"], [record], b"", [])
     assert receiver.merge("n2", page, epoch=1) == "it was asked for at epoch 1"
     assert coordinator.replicas.table.get(b"key") is None
-    assert receiver.merge("n2", page, epoch=2) == ""
+    assert receiver.merge("n2", page, epoch=2) == "", "there is no reason to refuse it"
     assert coordinator.replicas.table.get(b"key") == record
 
 

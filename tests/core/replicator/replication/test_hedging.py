@@ -30,6 +30,7 @@ TIMES = st.floats(1e-5, 5.0)
 
 
 def fed(draw, answers=5_000, max_s=1.0, seed=1):
+    """Return a hedging that has seen this many answers, whose round trips `draw` gives."""
     hedging, rng = Hedging(max_s), random.Random(seed)
     for _ in range(answers):
         hedging.answered(draw(rng))
@@ -39,6 +40,7 @@ def fed(draw, answers=5_000, max_s=1.0, seed=1):
 @pytest.mark.parametrize("scale_s", [0.01, 0.03, 0.1])
 @pytest.mark.parametrize("seed", range(5))
 def test_the_delay_follows_the_ninetieth_percentile(scale_s, seed):
+    """That percentile of an exponential distribution is its mean times ln(10), or 2.303."""
     found_s = fed(lambda rng: rng.expovariate(1 / scale_s), seed=seed).delay_s
     assert scale_s * 2.303 == pytest.approx(found_s, rel=0.35)
 
@@ -110,6 +112,7 @@ def test_switched_off_it_is_never_due():
 
 
 def timed(**round_trips_s):
+    """Return the latencies after 50 answers of each peer with its round trip."""
     peer_latency = PeerLatency()
     for _ in range(50):
         for node, took_s in round_trips_s.items():
@@ -182,6 +185,7 @@ def test_a_slow_peer_is_tried_now_and_then():
 
 
 def test_an_answer_that_nobody_waited_for_is_timed():
+    """Only the answer to the noted round 7 counts. It moves the estimate an eighth of the way."""
     peer_latency = timed(n1=0.001, n2=0.001)
     peer_latency.note_unanswered("n1", 7, asked_at=10.0, now=10.005)
     peer_latency.answered_late("n1", 8, 10.1)

@@ -7,7 +7,8 @@ from cluster.core.messages.operations import ReplicaWrite
 from cluster.core.owners.quickest import RACE_S
 from cluster.core.replicator.common.output import HELD_S
 from cluster.core.replicator.replication.writes import SMALL_KEYS_MAX
-from cluster.core.values import Level
+from cluster.core.storage.clock import STAMP_BYTES, boot_of, hlc_of, stamp
+from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import Cluster
 
 GAP_S = 0.0015
@@ -94,7 +95,7 @@ def test_a_refusal_sends_the_write_to_the_other_owner_at_once(cluster):
 def newer(cluster):
     """Return a record that is stamped a little later than the next write."""
     record = cluster.held(b"first")["n1"]
-    return (int.from_bytes(record[:8], "big") + (100 << 16)).to_bytes(8, "big") + record[8:]
+    return stamp(hlc_of(record) + (100 << COUNTER_BITS), boot_of(record)) + record[STAMP_BYTES:]
 
 
 def test_held_writes_are_not_sent_under_a_later_ring_and_become_hints(cluster):

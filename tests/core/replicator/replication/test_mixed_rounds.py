@@ -25,7 +25,7 @@ ITEMS = {key: key + b"!" for key in KEYS}
 SILENT = {"n2", "n3"}
 
 
-def twelve(*, written=True):
+def twelve_nodes(*, written=True):
     cluster = Cluster(12)
     if written:
         cluster.write("n1", ITEMS)
@@ -38,7 +38,7 @@ def sent(cluster, kind):
     return [(target, each) for _, target, each in cluster.sent if isinstance(each, kind)]
 
 
-def most_for_a_node(cluster, kind):
+def most_sent_to_one_node(cluster, kind):
     return max(Counter(target for target, _ in sent(cluster, kind)).values(), default=0)
 
 
@@ -75,36 +75,38 @@ def read_of(request_id, deadline, key):
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.ALL])
 def test_a_batch_is_one_message_for_each_node_with_the_keys_that_it_owns(level):
-    cluster = twelve(written=False)
+    cluster = twelve_nodes(written=False)
     request = cluster.write("n1", ITEMS, level)
     cluster.run()
     assert (cluster.reply(request).failures, cluster.reply(request).asked) == ([], 3)
-    assert most_for_a_node(cluster, ReplicaWrite) == 1
+    assert most_sent_to_one_node(cluster, ReplicaWrite) == 1
     for key in KEYS:
         assert {node for node, held in cluster.held(key).items() if held} == owners(cluster, key)
     request = cluster.read("n1", [*KEYS, b"absent"], level)
     cluster.run()
     reply = cluster.reply(request)
     assert values(reply) == [*ITEMS.values(), None]
-    assert most_for_a_node(cluster, ReplicaRead) == 1
+    assert most_sent_to_one_node(cluster, ReplicaRead) == 1
     local = sum("n1" in owners(cluster, key) for key in [*KEYS, b"absent"])
-    assert sum(len(each.keys) for _, each in sent(cluster, ReplicaRead)) == 101 * level - local
+    answers = (len(KEYS) + 1) * level.needed(3)
+    assert sum(len(each.keys) for _, each in sent(cluster, ReplicaRead)) == answers - local
     assert (cluster.missed, cluster.doubtful) == ([], [])
 
 
 @pytest.mark.parametrize(("make", "kind"), [(write_of, ReplicaWrite), (read_of, ReplicaRead)])
 def test_single_requests_share_the_messages_and_each_node_sees_only_its_chains(make, kind):
-    cluster = twelve()
+    """A chain is the trace id of a request. Its lower 32 bits are the request id."""
+    cluster = twelve_nodes()
     ids = singles(cluster, make)
     cluster.run(0.005)
     assert not any(cluster.reply(each).failures for each in ids.values())
-    assert most_for_a_node(cluster, kind) == 1
+    assert most_sent_to_one_node(cluster, kind) == 1
     for _, message in sent(cluster, kind):
         assert [chain & 0xFFFFFFFF for chain in message.chains] == [ids[k] for k in message.keys]
 
 
 def test_an_atomic_batch_is_one_message_for_each_node_and_phase():
-    cluster = twelve(written=False)
+    cluster = twelve_nodes(written=False)
     keys = [key for key in KEYS if "n1" in owners(cluster, key)]
     for total in (1, 2):
         cluster.sent.clear()
@@ -113,12 +115,12 @@ def test_an_atomic_batch_is_one_message_for_each_node_and_phase():
         assert {rec.body_of(each) for each in cluster.reply(request).records} == {
             body_of_integer(total)
         }
-        assert most_for_a_node(cluster, RegisterPrepare) == (1 if total == 1 else 0)
-        assert most_for_a_node(cluster, RegisterAccept) == 1
+        assert most_sent_to_one_node(cluster, RegisterPrepare) == (1 if total == 1 else 0)
+        assert most_sent_to_one_node(cluster, RegisterAccept) == 1
 
 
 def test_registers_that_this_node_wrote_last_are_written_in_one_round():
-    cluster = twelve(written=False)
+    cluster = twelve_nodes(written=False)
     items = {key: b"1" for key in KEYS if "n1" in owners(cluster, key)}
     for _ in range(2):
         cluster.sent.clear()
@@ -126,12 +128,12 @@ def test_registers_that_this_node_wrote_last_are_written_in_one_round():
         cluster.run(0.1)
         assert not cluster.reply(request).failures
     assert not sent(cluster, RegisterPrepare)
-    assert most_for_a_node(cluster, RegisterAccept) == 1
+    assert most_sent_to_one_node(cluster, RegisterAccept) == 1
 
 
 @pytest.mark.parametrize("make", [write_of, read_of])
 def test_two_silent_nodes_delay_only_the_requests_that_need_them(make):
-    cluster = twelve()
+    cluster = twelve_nodes()
     stuck = silence(cluster)
     ids = singles(cluster, make)
     cluster.run(0.1)
@@ -145,7 +147,7 @@ def test_two_silent_nodes_delay_only_the_requests_that_need_them(make):
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
 @pytest.mark.parametrize("method", ["write", "read"])
 def test_a_batch_fails_only_for_the_keys_without_a_quorum(method, level):
-    cluster = twelve()
+    cluster = twelve_nodes()
     stuck = silence(cluster)
     request = getattr(cluster, method)("n1", ITEMS, level)
     cluster.run()
@@ -153,7 +155,7 @@ def test_a_batch_fails_only_for_the_keys_without_a_quorum(method, level):
 
 
 def test_silent_owners_get_hints_for_their_keys_and_failed_keys_are_compared():
-    cluster = twelve()
+    cluster = twelve_nodes()
     stuck = silence(cluster)
     cluster.write("n1", ITEMS)
     cluster.run()
@@ -165,17 +167,17 @@ def test_silent_owners_get_hints_for_their_keys_and_failed_keys_are_compared():
 
 
 def test_an_unreachable_node_costs_one_more_write_for_the_keys_that_ask_first():
-    cluster = twelve()
+    cluster = twelve_nodes()
     cluster.nodes["n1"].coordinator.peer_down("n2")
     request = cluster.write("n1", ITEMS)
     cluster.run(0.005)
     assert not cluster.reply(request).failures
-    assert most_for_a_node(cluster, ReplicaWrite) == 2
+    assert most_sent_to_one_node(cluster, ReplicaWrite) == 2
     assert [node for node, *_ in cluster.missed] == ["n2"]
 
 
 def test_a_hedge_asks_other_owners_for_the_keys_of_a_silent_node():
-    cluster = twelve()
+    cluster = twelve_nodes()
     silence(cluster, {"n5"})
     request = cluster.read("n1", KEYS)
     cluster.run(0.1)
@@ -184,7 +186,7 @@ def test_a_hedge_asks_other_owners_for_the_keys_of_a_silent_node():
 
 
 def test_only_a_key_with_a_newer_record_is_written_again():
-    cluster = twelve()
+    cluster = twelve_nodes()
     cluster.nodes["n9"].skew_ms = 200
     key = next(key for key in KEYS[50:] if "n1" not in owners(cluster, key))
     cluster.write("n9", {key: b"ahead"})
@@ -196,7 +198,7 @@ def test_only_a_key_with_a_newer_record_is_written_again():
 
 
 def test_a_register_among_the_keys_stays_one():
-    cluster = twelve()
+    cluster = twelve_nodes()
     cluster.write("n1", {KEYS[70]: b"register"}, Level.LINEARIZABLE)
     cluster.run()
     cluster.write("n1", ITEMS)
@@ -209,10 +211,11 @@ def test_a_register_among_the_keys_stays_one():
 
 
 def test_only_keys_whose_replicas_differ_are_read_again():
-    cluster = twelve()
+    cluster = twelve_nodes()
     key = next(key for key in KEYS if "n1" not in owners(cluster, key))
     for number, node in enumerate(sorted(owners(cluster, key))):
         held = cluster.nodes[node].table.get(key)
+        # Byte 7 is the lowest of the clock reading, so each owner gets another, newer stamp.
         cluster.nodes[node].table.apply(key, held[:7] + bytes((held[7] + 1 + number,)) + held[8:])
     request = cluster.read("n1", KEYS)
     cluster.run()
@@ -222,7 +225,7 @@ def test_only_keys_whose_replicas_differ_are_read_again():
 
 
 def test_answers_that_do_not_fit_into_one_reply_come_in_pieces():
-    cluster = twelve(written=False)
+    cluster = twelve_nodes(written=False)
     items = {key: key * 190 for key in KEYS}
     cluster.write("n1", items)
     cluster.run()
@@ -230,31 +233,31 @@ def test_answers_that_do_not_fit_into_one_reply_come_in_pieces():
     request = cluster.read("n1", KEYS)
     cluster.run(0.02)
     assert values(cluster.reply(request)) == list(items.values())
-    assert most_for_a_node(cluster, ReplicaRead) > 1
+    assert most_sent_to_one_node(cluster, ReplicaRead) > 1
 
 
 def test_the_answer_of_a_node_that_has_restarted_since_does_not_count():
-    cluster = twelve()
+    cluster = twelve_nodes()
     cluster.lag_s = {"n5": 0.01}
     request = cluster.read("n1", KEYS)
     cluster.run(0.005)
-    its = next(each.keys for node, each in sent(cluster, ReplicaRead) if node == "n6")
+    keys_asked_of_n6 = next(each.keys for node, each in sent(cluster, ReplicaRead) if node == "n6")
     cluster.nodes["n1"].coordinator.learn_boot("n6", cluster.nodes["n6"].boot + 1)
     cluster.run()
     assert values(cluster.reply(request)) == list(ITEMS.values())
-    assert cluster.nodes["n1"].coordinator.counters.reads_apart == len(its)
+    assert cluster.nodes["n1"].coordinator.counters.reads_apart == len(keys_asked_of_n6)
 
 
 @pytest.mark.parametrize(("level", "silent"), [(Level.QUORUM, SILENT), (Level.ALL, {"n2"})])
 def test_a_key_whose_replicas_differ_does_not_wait_for_keys_without_a_quorum(level, silent):
-    cluster = twelve()
+    cluster = twelve_nodes()
     cluster.cut = {("n1", "n5")}
     cluster.write("n1", dict.fromkeys(KEYS, b"new"))
     cluster.run()
     cluster.cut = {("n1", node) for node in silent}
     request = cluster.read("n1", KEYS, level)
     cluster.run()
-    stuck = [key for key in KEYS if len(owners(cluster, key) - silent) < level]
+    stuck = [key for key in KEYS if len(owners(cluster, key) - silent) < level.needed(3)]
     assert sorted(KEYS[each.index] for each in cluster.reply(request).failures) == sorted(stuck)
 
 

@@ -15,12 +15,12 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import HybridClock, stamp
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import START_MS, Cluster
 
 
 def record_at(clock, value=b"v"):
-    return rec.make(stamp(START_MS << 16 | clock, 1), b"\x01" + value)
+    return rec.make(stamp(START_MS << COUNTER_BITS | clock, 1), b"\x01" + value)
 
 
 class Unrepaired(Cluster):
@@ -60,15 +60,21 @@ def test_repairs_from_many_reads_are_sent_in_one_batch():
 def test_the_own_replica_is_not_repaired_beyond_the_memory_there_is():
     table, clock = RecordTable(256), HybridClock()
     memory_limit = MemoryLimit(table, 10_000, evicts=True)
-    x = Coordinator(Settings(node_id="n1", boot=1), clock, table, lambda: 1, memory_limit)
+    coordinator = Coordinator(Settings(node_id="n1", boot=1), clock, table, lambda: 1, memory_limit)
     repair = ReadRepair(
-        x.settings, x.time, x.routes, x.replicas, x.counters, lambda *_: 1, lambda _: False
+        coordinator.settings,
+        coordinator.time,
+        coordinator.routes,
+        coordinator.replicas,
+        coordinator.counters,
+        lambda *_: 1,
+        lambda _: False,
     )
     for number in range(200):
         repair.note(["n1"], b"k%d" % number, record_at(1, bytes(100)))
     assert table.held_bytes <= memory_limit.hard_max
-    assert x.counters.read_repairs == len(table)
-    assert x.counters.read_repairs_dropped == 200 - len(table) > 100
+    assert coordinator.counters.read_repairs == len(table)
+    assert coordinator.counters.read_repairs_dropped == 200 - len(table) > 100
 
 
 def test_waiting_repairs_are_dropped_when_the_ring_changes():
@@ -171,18 +177,18 @@ class Bench:
 
     def __init__(self, batch_keys, round_bytes):
         settings = Settings("n1", 1, repair_keys=batch_keys, round_bytes_max=round_bytes)
-        self.x = Coordinator(settings, HybridClock(), RecordTable(256), lambda: 1)
+        self.coordinator = Coordinator(settings, HybridClock(), RecordTable(256), lambda: 1)
         for boot, peer in enumerate(PEERS):
-            self.x.routes.peer_up(peer, boot + 2)
+            self.coordinator.routes.peer_up(peer, boot + 2)
         self.under_way = {}
         self.brought = []
-        x = self.x
+        coordinator = self.coordinator
         self.repairs = ReadRepair(
-            x.settings,
-            x.time,
-            x.routes,
-            x.replicas,
-            x.counters,
+            coordinator.settings,
+            coordinator.time,
+            coordinator.routes,
+            coordinator.replicas,
+            coordinator.counters,
             self.bring,
             lambda n: n in self.under_way.values(),
         )
@@ -206,7 +212,7 @@ def test_repairs_are_bounded_and_every_note_is_brought_or_counted(events, batch_
             bench.repairs.note(sorted(nodes), key, record_at(clock, b"x" * size))
             noted += len(nodes)
         elif name == "time":
-            bench.x.time.now += arguments[0]
+            bench.coordinator.time.now += arguments[0]
             bench.repairs.tick()
         elif name == "acked":
             bench.under_way.pop(arguments[0], None)
@@ -216,15 +222,15 @@ def test_repairs_are_bounded_and_every_note_is_brought_or_counted(events, batch_
         waiting = [(q.records, q.size_bytes) for q in bench.repairs._queues.values()]
         assert all(len(records) <= BATCHES_MAX * batch_keys for records, _ in waiting)
         assert bench.repairs.size_bytes == sum(size for _, size in waiting)
-        assert (bench.repairs.wake_at is not None) >= bool(len(bench.repairs))
+        assert bench.repairs.wake_at is not None or len(bench.repairs) == 0
     while len(bench.repairs):
         bench.under_way.clear()
-        bench.x.time.now += FLUSH_S
+        bench.coordinator.time.now += FLUSH_S
         bench.repairs.tick()
     assert bench.repairs.size_bytes == 0
-    counters = bench.x.counters
+    counters = bench.coordinator.counters
     counted = counters.read_repairs + counters.read_repairs_coalesced
-    own = sum(len(set(e[1]) & {"n1"}) for e in events if e[0] == "note")
+    own = sum("n1" in nodes for name, nodes, *_ in events if name == "note")
     assert noted - own <= counted + counters.read_repairs_dropped <= noted
     for _, keys, _ in bench.brought:
         assert len(set(keys)) == len(keys) <= batch_keys
@@ -235,11 +241,11 @@ def test_of_what_is_noted_for_a_key_the_newest_is_brought(clocks):
     bench = Bench(10, 1 << 20)
     for clock in clocks:
         bench.repairs.note(["n2"], b"k", record_at(clock))
-    bench.x.time.now += FLUSH_S
+    bench.coordinator.time.now += FLUSH_S
     bench.repairs.tick()
     assert bench.brought == [("n2", [b"k"], [record_at(max(clocks))])]
     bench.under_way.clear()
-    bench.x.time.now += FLUSH_S
+    bench.coordinator.time.now += FLUSH_S
     bench.repairs.tick()
     assert bench.repairs.wake_at is None, "nobody wakes for nothing"
 
@@ -250,4 +256,4 @@ def test_bytes_that_wait_are_bounded(monkeypatch):
     for number in range(20):
         bench.repairs.note(PEERS, b"k%d" % number, record_at(1, b"x" * 50))
     assert 900 < bench.repairs.size_bytes <= 1_000
-    assert bench.x.counters.read_repairs_dropped == 40 - len(bench.repairs)
+    assert bench.coordinator.counters.read_repairs_dropped == 40 - len(bench.repairs)

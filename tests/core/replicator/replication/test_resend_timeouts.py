@@ -12,53 +12,59 @@ LEAST_S = 0.2
 MOST_S = 5.0
 
 
-def times():
+def new_timeouts():
     return ResendTimeouts(LEAST_S, MOST_S)
 
 
 @given(st.lists(st.tuples(st.booleans(), st.floats(0.0, 60.0), st.floats(0.0, 1.0))))
 def test_it_is_always_within_its_limits(events):
-    known, now = times(), 0.0
+    timeouts, now = new_timeouts(), 0.0
     for is_answer, took_s, pause_s in events:
         now += pause_s
-        known.answered("n2", took_s) if is_answer else known.asked_again("n2", now)
-        assert LEAST_S <= known.wait_s("n2") <= MOST_S
-        assert known.wait_s("n3") == LEAST_S, "one peer says nothing of another"
+        if is_answer:
+            timeouts.answered("n2", took_s)
+        else:
+            timeouts.asked_again("n2", now)
+        assert LEAST_S <= timeouts.wait_s("n2") <= MOST_S
+        assert timeouts.wait_s("n3") == LEAST_S, "one peer says nothing of another"
 
 
 def test_a_quick_peer_leaves_no_trace():
-    known = times()
+    timeouts = new_timeouts()
     for _ in range(10):
-        known.answered("n2", 0.001)
-    assert not known.any
+        timeouts.answered("n2", 0.001)
+    assert not timeouts.any
 
 
 @pytest.mark.parametrize("usual_s", [0.15, 0.5, 1.0])
 def test_a_consistently_slow_peer_rarely_gets_a_resend(usual_s):
-    known, rng, late = times(), random.Random(1), 0
+    timeouts, rng, late = new_timeouts(), random.Random(1), 0
     for number in range(1_000):
         took_s = rng.uniform(0.8, 1.2) * usual_s
-        if took_s > known.wait_s("n2"):
-            late += number > 10
-            known.asked_again("n2", float(number))
+        if took_s > timeouts.wait_s("n2"):
+            late += number > 10  # the first answers teach it the usual time
+            timeouts.asked_again("n2", float(number))
         else:
-            known.answered("n2", took_s)
+            timeouts.answered("n2", took_s)
     assert late < 20
-    assert known.wait_s("n2") < max(LEAST_S, 3 * usual_s)
+    assert timeouts.wait_s("n2") < max(LEAST_S, 3 * usual_s)
 
 
 def test_where_others_are_answered_what_is_repeated_was_lost():
-    known, now = times(), 0.0
+    timeouts, now = new_timeouts(), 0.0
     for number in range(1_000):
         now += 0.01
-        known.asked_again("n2", now) if number % 3 else known.answered("n2", 0.001)
-        assert known.wait_s("n2") == LEAST_S
+        if number % 3:
+            timeouts.asked_again("n2", now)
+        else:
+            timeouts.answered("n2", 0.001)
+        assert timeouts.wait_s("n2") == LEAST_S
 
 
 def test_a_peer_that_is_quick_again_gets_the_shortest_timeout():
-    known = times()
+    timeouts = new_timeouts()
     for number in range(9):
-        known.asked_again("n2", 10.0 * number)
-    assert known.wait_s("n2") == MOST_S
-    known.answered("n2", 0.001)
-    assert known.wait_s("n2") == LEAST_S
+        timeouts.asked_again("n2", 10.0 * number)
+    assert timeouts.wait_s("n2") == MOST_S
+    timeouts.answered("n2", 0.001)
+    assert timeouts.wait_s("n2") == LEAST_S

@@ -7,13 +7,15 @@ import pytest
 from cluster.core.replicator.replication.shares import MixedRead, Shares
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
+from cluster.core.values import COUNTER_BITS
 
 NODES = [f"n{number}" for number in range(9)]
-OLD, NEW = stamp(1 << 16, 1) + b"\x01old", stamp(2 << 16, 1) + b"\x01new"
+OLD, NEW = stamp(1 << COUNTER_BITS, 1) + b"\x01old", stamp(2 << COUNTER_BITS, 1) + b"\x01new"
 TWO_KEYS = [("n1", "n2", "n3"), ("n2", "n3", "n4")]
 
 
 def drawn(seed):
+    """Return a generator, random owners for each of some keys, and the answers that a key needs."""
     rng = random.Random(seed)
     width = rng.randint(1, 5)
     owners = [tuple(sorted(rng.sample(NODES, width))) for _ in range(rng.randint(1, 30))]
@@ -52,6 +54,7 @@ def test_a_read_asks_just_enough_owners_of_each_key_and_a_hedge_one_more():
 
 
 def answered(first, second, **more):
+    """Return a read of two keys, which n2 has answered with `first` and n3 with `second`."""
     read = MixedRead(TWO_KEYS, 2)
     assert read.choose(["n2", "n3", "n1", "n4"]) == ["n2", "n3"]
     read.answer("n2", first, **more)
@@ -77,7 +80,7 @@ def test_an_owner_that_a_write_has_left_out_settles_nothing():
 
 
 def test_an_owner_that_has_dropped_an_expired_value_agrees_with_one_that_has_it():
-    record = rec.make(stamp(1 << 16, 1), b"\x01value", 5)
+    record = rec.make(stamp(1 << COUNTER_BITS, 1), b"\x01value", 5)
     dropped = rec.as_seen(record, 6)
     assert dropped != record
     assert answered([record, None], [dropped, None]).unsettled() == set()

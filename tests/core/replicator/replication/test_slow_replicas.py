@@ -75,7 +75,7 @@ def test_a_replica_that_is_slow_or_hangs_costs_a_few_hedges_and_no_stall(how):
     else:
         cluster.cut.add(("n1", "n3"))
     took_s = sorted(read(cluster, wait_s=0.05) for _ in range(200))
-    assert took_s[-1] < 0.03
+    assert max(took_s) < 0.03
     found = counters(cluster)
     assert 1 <= found.read_hedges_won <= found.read_hedges <= 5
     assert found.read_hedges_refused == 0
@@ -113,7 +113,7 @@ def test_without_hedges_a_slow_replica_stalls_a_read_until_the_repetition():
     cluster = prepared(Unhedged)
     cluster.cut.add(("n1", "n3"))
     took_s = sorted(read(cluster, wait_s=0.5) for _ in range(20))
-    assert 0.19 < took_s[-1] < 0.22
+    assert 0.19 < max(took_s) < 0.22
     found = counters(cluster)
     assert (found.read_hedges, found.read_hedges_refused) == (0, 0)
 

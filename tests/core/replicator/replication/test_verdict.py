@@ -44,7 +44,8 @@ def inputs(staying, leaving, joining):
         answers = QuorumTally()
         for node, state in zip("abcdef", sum(groups, ()), strict=False):
             if state:
-                answers.add(QuorumAnswer(node, 1, state[1], state[0]))
+                said, non_voting = state
+                answers.add(QuorumAnswer(node, 1, non_voting, said))
         yield answers
 
 
@@ -56,7 +57,7 @@ def majorities(owners):
 def test_every_input(staying, leaving, joining):
     owners = tuple("abcdef"[: staying + leaving + joining])
     current, target = owners[: staying + leaving], owners[:staying] + owners[staying + leaving :]
-    now, later = majorities(current), majorities(target)
+    current_majorities, target_majorities = majorities(current), majorities(target)
     quorums = {
         level: (level.needed(len(current)), JointQuorum.of(current, target, level))
         if current != target
@@ -71,18 +72,22 @@ def test_every_input(staying, leaving, joining):
         voters = {node for node, each in answers.items() if not each.non_voting}
         pulling = {node for node, each in answers.items() if each.non_voting == RECOVERING}
         counted = voters | pulling.intersection(target if current != target else ())
-        said = {word: {n for n in counted if answers[n].content is word} for word in Said}
+        said = {content: {n for n in counted if answers[n].content is content} for content in Said}
         if said[Said.REGISTER]:
             assert decide(WriteKind.GUESS) is WriteVerdict.REGISTER, answers
             continue
         held, refused = said[Said.HELD] & voters, said[Said.REFUSED] & voters
         newer = counted - said[Said.HELD]
-        is_durable = any(map(voters.issuperset, now)) and any(map(counted.issuperset, later))
+        is_durable = any(map(voters.issuperset, current_majorities)) and any(
+            map(counted.issuperset, target_majorities)
+        )
         # A complete write with a higher stamp is at some majority, of which none held the guess.
-        may_be_stale = any(map(held.isdisjoint, now))
+        may_be_stale = any(map(held.isdisjoint, current_majorities))
         # The newer records must outlast restarts and the ring change, or the guess may be read.
-        is_dead = any(map(refused.issuperset, now)) and any(map(newer.issuperset, later))
-        may_be_restamped = not any(map(held.issuperset, now))
+        is_dead = any(map(refused.issuperset, current_majorities)) and any(
+            map(newer.issuperset, target_majorities)
+        )
+        may_be_restamped = not any(map(held.issuperset, current_majorities))
 
         guess, read = decide(WriteKind.GUESS), decide(WriteKind.READ)
         assert (guess is WriteVerdict.DONE) == (is_durable and not may_be_stale), answers

@@ -12,6 +12,7 @@ from cluster.core.messages.operations import (
     Write,
     WriteReply,
 )
+from cluster.core.storage.integers import body_of_integer
 from cluster.core.values import Level
 from tests.core.replicator.eviction.test_evictor import LIMIT, fill, limited, make_room
 from tests.core.replicator.replication.coordination import CLIENT, Cluster
@@ -99,7 +100,7 @@ def test_a_client_with_many_waiting_writes_does_not_delay_another():
     with patch.object(node.coordinator, "_begin", wraps=node.coordinator._begin) as begin:
         make_room(cluster, evictors)
     begun = [call.args[1].request_id for call in begin.call_args_list]
-    assert begun[:4] == [greedy[0], 902, greedy[1], greedy[2]]
+    assert begun[:4] == [greedy[0], modest.request_id, greedy[1], greedy[2]]
 
 
 def test_a_write_that_would_fill_the_node_is_refused_at_once():
@@ -114,7 +115,7 @@ def test_a_write_that_would_fill_the_node_is_refused_at_once():
 def test_atomic_operations_wait_too(kind):
     cluster, evictors = full_cluster()
     cluster.write("n1", batch(3))
-    body = b"\x03\x05" if kind is AtomicKind.INCREMENT else b"\x01v"
+    body = body_of_integer(5) if kind is AtomicKind.INCREMENT else b"\x01v"
     request = Atomic(901, Level.LINEARIZABLE, cluster.now + 2, [b"new"], kind, [body], [b""], 0)
     node = cluster.nodes["n1"]
     node.coordinator.submit(CLIENT, [request])

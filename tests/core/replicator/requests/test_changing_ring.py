@@ -9,6 +9,7 @@ from cluster.core.messages.operations import FailureCode, Origin, Refused
 from cluster.core.replicator.replication import rounds
 from cluster.core.ring import decisions
 from cluster.core.ring.ring import RingView
+from cluster.core.storage.clock import stamp
 from tests.core.replicator.replication.coordination import Cluster, view_of
 
 PULL = "; ".join(f"pull n{digit}" for digit in "12345")
@@ -17,6 +18,11 @@ PULL = "; ".join(f"pull n{digit}" for digit in "12345")
 @pytest.mark.parametrize("slice_", [rounds.RESTART_SLICE, 1])
 @pytest.mark.parametrize("rings", ["1234 12345 1234 123", "12 1 12 123", "45"])
 def test_no_request_fails_because_of_a_change(rings, slice_, monkeypatch):
+    """Nodes hear of each decision one by one, with requests in between; only members keep keys.
+
+    Each word of `rings` has the next members: "45" is n4 and n5. O, Q and A are the levels ONE,
+    QUORUM and ALL. The steps are those of docs/internals/explorer.md.
+    """
     monkeypatch.setattr(rounds, "RESTART_SLICE", slice_)
     world, rng = make_world("nodes=5"), random.Random(1)
     for members in rings.split():
@@ -71,7 +77,7 @@ def test_a_delivery_to_one_node_ends_with_the_ring_that_it_was_begun_by():
     cluster = Cluster(4)
     node = cluster.nodes["n1"]
     cluster.cut = {("n1", "n2")}
-    record = b"\0" * 8 + b"\0" * 7 + b"\1" + b"\1v"
+    record = stamp(0, 1) + b"\1v"
     deadline = cluster.now + 9.0
     node.coordinator.pusher.deliver(7, "n2", [b"k"], [record], Origin.REPAIR, deadline)
     cluster.pump(node)

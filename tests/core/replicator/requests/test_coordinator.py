@@ -1,4 +1,8 @@
-"""The coordinator with real replicas: levels, restamps, write-back, retries, deadlines."""
+"""The coordinator with real replicas: levels, restamps, write-back, retries, deadlines.
+
+A message takes 1 ms. `cluster.cut` has the pairs of sender and receiver whose messages are lost.
+`cluster.reply` is None while a request is unanswered.
+"""
 
 import pytest
 
@@ -18,7 +22,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import CLIENT, START_MS, Cluster
 
 
@@ -92,10 +96,10 @@ def test_agreeing_replicas_cause_no_write():
 
 def test_a_read_brings_the_newest_to_a_write_quorum_before_it_answers():
     cluster = Cluster(3)
-    only_n1 = rec.make(stamp(START_MS << 16, 1), b"\x01new")
+    only_n1 = rec.make(stamp(START_MS << COUNTER_BITS, 1), b"\x01new")
     cluster.nodes["n1"].table.apply(b"k", only_n1)
     read = cluster.read("n1", [b"k"])
-    cluster.run(0.0025)
+    cluster.run(0.0025)  # one round trip: the write-back is still under way
     assert cluster.reply(read) is None, "one holder is no write quorum"
     cluster.run()
     assert value_of(cluster.reply(read)) == b"new"
@@ -105,12 +109,16 @@ def test_a_read_brings_the_newest_to_a_write_quorum_before_it_answers():
 
 def test_a_read_whose_time_was_over_is_not_answered_again_by_the_write_back_of_its_round():
     cluster = Cluster(3)
-    only_n1 = rec.make(stamp(START_MS << 16, 1), b"\x01new")
+    only_n1 = rec.make(stamp(START_MS << COUNTER_BITS, 1), b"\x01new")
     for key in (b"soon", b"late"):
         cluster.nodes["n1"].table.apply(key, only_n1)
     cluster.lag_s = {"n2": 0.5, "n3": 0.5}
     now = cluster.now
-    cluster.submit("n1", Read(1001, 2, now + 0.3, [b"soon"]), Read(1002, 2, now + 2, [b"late"]))
+    cluster.submit(
+        "n1",
+        Read(1001, Level.QUORUM, now + 0.3, [b"soon"]),
+        Read(1002, Level.QUORUM, now + 2, [b"late"]),
+    )
     cluster.run()
     assert cluster.reply(1001).code is FailureCode.TIMEOUT
     assert value_of(cluster.reply(1002)) == b"new"
@@ -119,7 +127,7 @@ def test_a_read_whose_time_was_over_is_not_answered_again_by_the_write_back_of_i
 
 def test_a_stale_owner_that_was_asked_is_repaired_in_the_background():
     cluster = Cluster(3)
-    newest = rec.make(stamp(START_MS << 16, 1), b"\x01new")
+    newest = rec.make(stamp(START_MS << COUNTER_BITS, 1), b"\x01new")
     for node in ("n1", "n2"):
         cluster.nodes[node].table.apply(b"k", newest)
     read = cluster.read("n1", [b"k"], Level.ALL)
@@ -132,7 +140,7 @@ def test_a_stale_owner_that_was_asked_is_repaired_in_the_background():
 
 def test_a_read_at_one_that_finds_only_its_own_replica_writes_nothing_back():
     cluster = Cluster(3)
-    cluster.nodes["n1"].table.apply(b"k", rec.make(stamp(START_MS << 16, 1), b"\x01v"))
+    cluster.nodes["n1"].table.apply(b"k", rec.make(stamp(START_MS << COUNTER_BITS, 1), b"\x01v"))
     read = cluster.read("n1", [b"k"], Level.ONE)
     cluster.run()
     assert value_of(cluster.reply(read)) == b"v"
@@ -142,16 +150,18 @@ def test_a_read_at_one_that_finds_only_its_own_replica_writes_nothing_back():
 # --------------------------------------------------------------------------- restamp
 
 
-def ahead(cluster, node, ms=300):
+def hold_record_ahead(cluster, node, ms=300):
     """Let a node hold a record whose stamp is ahead of every clock, and return the record."""
-    record = rec.make(stamp((cluster.wall_ms(cluster.nodes[node]) + ms) << 16, 99), b"\x01old")
+    record = rec.make(
+        stamp((cluster.wall_ms(cluster.nodes[node]) + ms) << COUNTER_BITS, 99), b"\x01old"
+    )
     cluster.nodes[node].table.apply(b"k", record)
     return record
 
 
 def test_a_write_below_a_complete_one_is_stamped_above_it_and_wins():
     cluster = Cluster(3)
-    higher = ahead(cluster, "n2")
+    higher = hold_record_ahead(cluster, "n2")
     cluster.nodes["n3"].table.apply(b"k", higher)
     written = cluster.write("n1", {b"k": b"mine", b"other": b"x"})
     cluster.run()
@@ -167,7 +177,7 @@ def test_a_write_below_a_complete_one_is_stamped_above_it_and_wins():
 
 def test_a_write_that_is_done_is_never_restamped():
     cluster = Cluster(3)
-    ahead(cluster, "n3")
+    hold_record_ahead(cluster, "n3")
     cluster.cut = {("n1", "n3")}
     written = cluster.write("n1", {b"k": b"mine"})
     cluster.run(0.1)
@@ -195,7 +205,7 @@ def test_a_write_to_all_that_was_deleted_before_the_last_owner_had_it_stays_dele
 
 def test_one_key_that_an_owner_refuses_does_not_hold_up_a_batch_while_another_owner_is_silent():
     cluster = Cluster(3)
-    ahead(cluster, "n2")
+    hold_record_ahead(cluster, "n2")
     cluster.cut = {("n3", "n1")}
     alone = cluster.write("n1", {b"k": b"mine"}, timeout_s=1.0)
     batch = cluster.write("n1", {b"a": b"1", b"k": b"mine", b"z": b"2"}, timeout_s=1.0)
@@ -208,8 +218,8 @@ def test_one_key_that_an_owner_refuses_does_not_hold_up_a_batch_while_another_ow
 
 def test_acks_of_the_older_stamp_are_void_after_a_restamp():
     cluster = Cluster(3)
-    ahead(cluster, "n2")
-    ahead(cluster, "n3")
+    hold_record_ahead(cluster, "n2")
+    hold_record_ahead(cluster, "n3")
     # Both refuse the first stamp. The restamped write reaches no owner, so a late ack of n3 for the
     # older stamp must not complete the request.
     node = cluster.nodes["n1"]
@@ -234,7 +244,7 @@ def test_acks_of_the_older_stamp_are_void_after_a_restamp():
 
 def test_an_owner_with_a_stamp_too_far_ahead_counts_for_nothing_and_the_others_suffice():
     cluster = Cluster(3)
-    ahead(cluster, "n2", ms=60_000)
+    hold_record_ahead(cluster, "n2", ms=60_000)
     written = cluster.write("n1", {b"k": b"mine"})
     cluster.run()
     assert isinstance(cluster.reply(written), WriteReply)
@@ -247,7 +257,7 @@ def test_an_owner_with_a_stamp_too_far_ahead_counts_for_nothing_and_the_others_s
 def test_a_quorum_with_stamps_too_far_ahead_is_a_timeout():
     cluster = Cluster(3)
     for node in ("n2", "n3"):
-        ahead(cluster, node, ms=60_000)
+        hold_record_ahead(cluster, node, ms=60_000)
     written = cluster.write("n1", {b"k": b"mine"})
     cluster.run()
     assert cluster.reply(written).code is FailureCode.TIMEOUT
@@ -308,6 +318,7 @@ def test_an_answer_of_an_older_boot_than_is_known_is_void():
 
 
 def down(cluster, node, *others):
+    """Tell `node` that the others are unreachable."""
     for other in others:
         cluster.nodes[node].coordinator.peer_down(other)
 
@@ -330,7 +341,10 @@ def test_with_one_owner_down_quorum_goes_on_and_all_refuses():
     for node in ("n1", "n2"):
         down(cluster, node, "n3")
     cluster.cut = {("n1", "n3"), ("n2", "n3")}
-    written, refused = cluster.write("n1", {b"k": b"v"}), cluster.write("n1", {b"k": b"w"}, 3)
+    written, refused = (
+        cluster.write("n1", {b"k": b"v"}),
+        cluster.write("n1", {b"k": b"w"}, Level.ALL),
+    )
     cluster.run(0.1)
     read = cluster.read("n2", [b"k"])
     cluster.run()
@@ -359,8 +373,8 @@ def test_requests_of_one_round_time_out_each_at_its_own_deadline():
     cluster.cut = {("n1", "n2"), ("n1", "n3")}
     soon, late = cluster.now + 0.3, cluster.now + 1.5
     requests = [
-        Write(1001, 2, soon, [b"a"], [b"\x01x"]),
-        Write(1002, 2, late, [b"b"], [b"\x01y"]),
+        Write(1001, Level.QUORUM, soon, [b"a"], [b"\x01x"]),
+        Write(1002, Level.QUORUM, late, [b"b"], [b"\x01y"]),
     ]
     cluster.submit("n1", *requests)
     cluster.run(0.35)
@@ -404,7 +418,7 @@ def test_a_read_is_given_up_as_soon_as_too_few_owners_are_left():
 
 def test_an_expired_request_is_not_begun():
     cluster = Cluster(3)
-    cluster.submit("n1", Write(5, 2, cluster.now, [b"k"], [b"\x01v"]))
+    cluster.submit("n1", Write(5, Level.QUORUM, cluster.now, [b"k"], [b"\x01v"]))
     assert cluster.reply(5).code is FailureCode.TIMEOUT
     assert cluster.held(b"k")["n1"] is None
 
@@ -467,9 +481,9 @@ def test_many_deadlines_in_one_round_do_not_make_it_repeat_faster(kind):
     start = cluster.now + 0.5
     ids = range(1, 1501)
     if kind == "write":
-        requests = [Write(i, 2, start + i / 1000, [b"%d" % i], [b"\x01v"]) for i in ids]
+        requests = [Write(i, Level.QUORUM, start + i / 1000, [b"%d" % i], [b"\x01v"]) for i in ids]
     else:
-        requests = [Read(i, 2, start + i / 1000, [b"%d" % i]) for i in ids]
+        requests = [Read(i, Level.QUORUM, start + i / 1000, [b"%d" % i]) for i in ids]
     cluster.submit("n1", *requests)
     cluster.run(5.0)
     assert {cluster.reply(i).code for i in ids} == {FailureCode.TIMEOUT}
@@ -477,7 +491,7 @@ def test_many_deadlines_in_one_round_do_not_make_it_repeat_faster(kind):
 
 
 def test_a_record_that_is_none_or_from_the_future_is_not_believed():
-    future = stamp((START_MS + 10_000_000) << 16, 9) + b"\x01v"
+    future = stamp((START_MS + 10_000_000) << COUNTER_BITS, 9) + b"\x01v"
     for bad in (b"", b"short", future):
         cluster = Cluster(3)
         node = cluster.nodes["n1"]
@@ -496,15 +510,17 @@ def test_a_repeated_piece_of_an_answer_is_not_taken_for_the_next_one():
     many = [b"k%d" % i for i in range(400)]
     keys = [key for key in many if "n1" not in cluster.view.owners_of(key)]
     group = cluster.view.group_of(cluster.view.partition_of(keys[0]))
-    same = [k for k in keys if cluster.view.group_of(cluster.view.partition_of(k)) == group]
-    cluster.write("n1", {key: key * 150 for key in same})
+    keys_of_group = [
+        k for k in keys if cluster.view.group_of(cluster.view.partition_of(k)) == group
+    ]
+    cluster.write("n1", {key: key * 150 for key in keys_of_group})
     cluster.run()
     cluster.duplicate = 1.0
     cluster.delay_s = (0.001, 0.3)
-    read = cluster.read("n1", same, timeout_s=20.0)
+    read = cluster.read("n1", keys_of_group, timeout_s=20.0)
     cluster.run(20.0)
     reply = cluster.reply(read)
-    for key, record in zip(same, reply.records, strict=True):
+    for key, record in zip(keys_of_group, reply.records, strict=True):
         assert record is None or rec.value_of(record) == key * 150
     assert sum(record is not None for record in reply.records) > 5
 
@@ -654,14 +670,16 @@ def test_a_replica_that_cannot_answer_all_at_once_is_asked_for_the_rest():
     assert keys, "some key is not owned by n1"
     many = {b"k%d" % i: b"x" * 900 for i in range(400)}
     group = cluster.view.table.groups[cluster.view.partition_of(keys[0])]
-    same = [k for k in many if cluster.view.table.groups[cluster.view.partition_of(k)] == group]
-    assert len(same) > 12, "more than one reply holds"
-    cluster.write("n1", dict.fromkeys(same, b"x" * 900))
+    keys_of_group = [
+        k for k in many if cluster.view.table.groups[cluster.view.partition_of(k)] == group
+    ]
+    assert len(keys_of_group) > 12, "more than one reply holds"
+    cluster.write("n1", dict.fromkeys(keys_of_group, b"x" * 900))
     cluster.run()
     cluster.sent.clear()
-    read = cluster.read("n1", same)
+    read = cluster.read("n1", keys_of_group)
     cluster.run()
-    assert len(cluster.reply(read).records) == len(same)
+    assert len(cluster.reply(read).records) == len(keys_of_group)
     asked = [m for source, _, m in cluster.sent if isinstance(m, ReplicaRead) and source == "n1"]
     assert len(asked) > 2, "each owner was asked more than once"
     assert cluster.nodes["n1"].coordinator.counters.answers_invalid == 0
@@ -670,7 +688,7 @@ def test_a_replica_that_cannot_answer_all_at_once_is_asked_for_the_rest():
 def test_requests_of_one_batch_with_the_same_owners_share_one_round():
     cluster = Cluster(3)
     deadline = cluster.now + 1
-    writes = [Write(i, 2, deadline, [b"k%d" % i], [b"\x01v"]) for i in range(1, 33)]
+    writes = [Write(i, Level.QUORUM, deadline, [b"k%d" % i], [b"\x01v"]) for i in range(1, 33)]
     cluster.submit("n1", *writes)
     sent = [m for _, _, m in cluster.sent if isinstance(m, ReplicaWrite)]
     assert len(sent) == 2

@@ -21,6 +21,7 @@ from cluster.core.messages.operations import (
     Write,
 )
 from cluster.core.storage.clock import stamp
+from cluster.core.values import COUNTER_BITS
 from tests.core.replicator.replication.coordination import CLIENT, START_MS, Cluster
 
 numbers = st.one_of(st.integers(0, 5), st.integers(0, (1 << 64) - 1))
@@ -28,7 +29,11 @@ signed = st.one_of(st.integers(-3, 5), st.integers(-(1 << 63), (1 << 63) - 1))
 keys = st.lists(st.one_of(st.sampled_from([b"a", b"b", b"c"]), st.binary(max_size=30)), max_size=4)
 stamps = st.one_of(
     st.binary(max_size=30),
-    st.builds(lambda ms, boot: stamp((START_MS + ms) << 16, boot), st.integers(0, 10**7), numbers),
+    st.builds(
+        lambda ms, boot: stamp((START_MS + ms) << COUNTER_BITS, boot),
+        st.integers(0, 10**7),
+        numbers,
+    ),
 )
 records = st.lists(st.one_of(st.none(), st.binary(max_size=40), stamps.map(lambda s: s + b"\x01v")))
 bodies = st.binary(max_size=20).map(lambda value: b"\x01" + value)

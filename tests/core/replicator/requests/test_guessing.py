@@ -1,4 +1,7 @@
-"""When a write guesses its stamp, when it asks first, and how an undecided guess ends."""
+"""When a write guesses its stamp, when it asks first, and how an undecided guess ends.
+
+A guess is a stamp that was made without asking the owners. A final stamp was made after asking.
+"""
 
 import pytest
 
@@ -153,8 +156,9 @@ def test_readers_do_not_starve_while_owners_write_faster_than_messages_travel(wr
     """Every record then meets a newer one at all other owners."""
     cluster = Cluster(3, 1)
     cluster.delay_s = (0.004, 0.006)
-    for name in writers if len(writers) == 2 else ():
-        cluster.nodes[name].coordinator.peer_down("n3")
+    if "n3" not in writers:
+        for name in writers:
+            cluster.nodes[name].coordinator.peer_down("n3")
     reads = []
     for step in range(400):
         for name in writers:
@@ -194,6 +198,7 @@ def test_a_clock_that_was_far_ahead_once_leaves_its_owner_sure():
 def test_an_answer_with_a_malformed_stamp_is_ignored():
     cluster = Cluster(3)
     cluster.write("n1", {KEY: b"v"})
-    reply = ReplicaWriteReply(cluster.sent[0][2].round_id, cluster.nodes["n2"].boot, [(0, b"")])
+    _, _, write = cluster.sent[0]
+    reply = ReplicaWriteReply(write.round_id, cluster.nodes["n2"].boot, [(0, b"")])
     cluster.nodes["n1"].coordinator.on_reply("n2", reply)
     assert cluster.nodes["n1"].coordinator.counters.answers_invalid == 1

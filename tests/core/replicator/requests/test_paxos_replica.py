@@ -12,6 +12,7 @@ from cluster.core.values import COUNTER_BITS
 from tests.core.replicator.paxos.world import RegisterCluster
 from tests.core.replicator.replication.coordination import START_MS
 
+FAR_DEADLINE = 1e9
 KEY = b"key"
 ONE = body_of_integer(1)
 HOUR_MS = 3_600_000
@@ -25,14 +26,17 @@ def serve(node, message):
 
 @pytest.mark.parametrize("is_held", [False, True])
 def test_an_owner_neither_promises_nor_accepts(is_held):
+    """A ballot that is an hour ahead is refused, and does not move the owner's clock."""
     cluster = RegisterCluster()
     node = cluster.nodes["n1"]
     held = rec.make(ballot(STRIDE, 1), ONE) if is_held else b""
     if held:
         node.table.apply(KEY, held)
     clock = node.clock.last
-    promise = serve(node, RegisterPrepare(1, 1e9, [KEY], [FUTURE], [b""], []))
-    accepted = serve(node, RegisterAccept(2, 1e9, [KEY], [rec.make(FUTURE, ONE)], [b""], []))
+    promise = serve(node, RegisterPrepare(1, FAR_DEADLINE, [KEY], [FUTURE], [b""], []))
+    accepted = serve(
+        node, RegisterAccept(2, FAR_DEADLINE, [KEY], [rec.make(FUTURE, ONE)], [b""], [])
+    )
     assert promise.refused == accepted.refused == FailureCode.CLOCK_SKEW
     assert node.coordinator.acceptor.promise_and_record(KEY) == (b"", held)
     assert node.clock.last == clock
@@ -54,6 +58,7 @@ def test_a_coordinator_whose_clock_is_far_ahead_is_told_and_others_go_on():
 
 
 def test_an_owner_that_has_promised_such_a_ballot_stops_nobody():
+    """n3 has promised a ballot an hour ahead. n1 succeeds, and its clock does not follow."""
     cluster = RegisterCluster()
     cluster.nodes["n3"].coordinator.acceptor.prepare(KEY, FUTURE)
     request = cluster.atomic("n1", AtomicKind.INCREMENT, [KEY], [ONE])
@@ -67,9 +72,9 @@ def test_an_owner_that_keeps_too_many_promises_makes_no_more(monkeypatch):
     cluster = RegisterCluster()
     node = cluster.nodes["n1"]
     at, keys = ballot(START_MS << COUNTER_BITS, 9), [b"k0", b"k1", b"k2"]
-    reply = serve(node, RegisterPrepare(1, 1e9, keys, [at] * 3, [b""] * 3, []))
+    reply = serve(node, RegisterPrepare(1, FAR_DEADLINE, keys, [at] * 3, [b""] * 3, []))
     assert (reply.refused, reply.records) == (0, [None, None]), "as many as it can"
-    reply = serve(node, RegisterPrepare(2, 1e9, keys[2:], [at], [b""], []))
+    reply = serve(node, RegisterPrepare(2, FAR_DEADLINE, keys[2:], [at], [b""], []))
     assert (reply.refused, reply.records) == (FailureCode.OVERLOADED, [])
     assert node.coordinator.counters.register_prepares_refused == 2
 

@@ -12,15 +12,17 @@ from cluster.core.messages.operations import (
     WriteReply,
 )
 from cluster.core.replicator.requests import reply_cache
+from cluster.core.storage.record import value_of
+from cluster.core.values import Level
 from tests.core.replicator.replication.coordination import CLIENT, Cluster
 
 
 def write(cluster, request_id, value):
-    return Write(request_id, 2, cluster.now + 5, [b"k"], [b"\x01" + value])
+    return Write(request_id, Level.QUORUM, cluster.now + 5, [b"k"], [b"\x01" + value])
 
 
 def values(cluster):
-    return {record[17:] for record in cluster.held(b"k").values()}
+    return {value_of(record) for record in cluster.held(b"k").values()}
 
 
 def test_a_late_copy_of_a_settled_write_does_not_undo_what_came_after_it():
@@ -33,7 +35,7 @@ def test_a_late_copy_of_a_settled_write_does_not_undo_what_came_after_it():
     cluster.submit("n1", write(cluster, 5, b"old"))
     cluster.run(0.1)
     assert values(cluster) == {b"new"}
-    assert len(cluster.replies) == answered, "who has settled it waits for nothing"
+    assert len(cluster.replies) == answered, "a settled write gets no further reply"
     assert cluster.nodes["n1"].coordinator.counters.requests_repeated == 1
 
 
@@ -77,7 +79,7 @@ def test_the_retry_of_a_write_whose_outcome_had_no_room_is_not_executed(monkeypa
 
 def test_a_refusal_is_an_outcome_too():
     cluster = Cluster(3)
-    late = Write(7, 2, cluster.now, [b"k"], [b"\x01v"])
+    late = Write(7, Level.QUORUM, cluster.now, [b"k"], [b"\x01v"])
     for _ in range(2):
         cluster.submit("n1", late)
     cluster.run(0.1)
@@ -97,9 +99,11 @@ def test_an_inquiry_names_the_requests_that_are_not_under_way():
         return cluster.reply(9).absent
 
     cluster.cut = {(a, b) for a in cluster.nodes for b in cluster.nodes}
-    too_late = Read(4, 2, cluster.now, [b"k"])
-    cluster.submit("n1", write(cluster, 1, b"v"), Read(2, 2, cluster.now + 5, [b"k"]), too_late)
-    assert absent() == [3, 4]
+    too_late = Read(4, Level.QUORUM, cluster.now, [b"k"])
+    cluster.submit(
+        "n1", write(cluster, 1, b"v"), Read(2, Level.QUORUM, cluster.now + 5, [b"k"]), too_late
+    )
+    assert absent() == [3, 4], "3 was never sent, and 4 has expired"
     coordinator = cluster.nodes["n1"].coordinator
     assert coordinator.submit(CLIENT, [Inquiry(8, cluster.now + 1, [1, 2])]) == 1, "no answer"
     cluster.cut = set()

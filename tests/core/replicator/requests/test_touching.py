@@ -1,4 +1,7 @@
-"""Touch and expire at ordinary levels: new expiries of existing keys, races with other writes."""
+"""Touch and expire at ordinary levels: new expiries of existing keys, races with other writes.
+
+A ttl or an expiry of 0 means never. An empty stamp in a reply means that the key was not found.
+"""
 
 import itertools
 
@@ -91,7 +94,7 @@ def test_a_ttl_out_of_bounds_is_refused(ttl_ms):
 @pytest.mark.parametrize("op", ["touch", "expire"])
 def test_a_touch_or_expire_that_changes_nothing_writes_nothing(op):
     cluster = Cluster(3)
-    stamp = cluster.write("n1", {b"k": b"v"})
+    written = cluster.write("n1", {b"k": b"v"})
     cluster.run(0.5)
     before = cluster.held(b"k")
     writes = sum(node.replica.counters.replica_writes for node in cluster.nodes.values())
@@ -99,7 +102,7 @@ def test_a_touch_or_expire_that_changes_nothing_writes_nothing(op):
         cluster.touch("n2", [b"k"], 1_000) if op == "touch" else expire(cluster, "n2", [b"k"], 0)
     )
     cluster.run(0.5)
-    assert cluster.reply(request).stamps == [cluster.reply(stamp).stamp]
+    assert cluster.reply(request).stamps == [cluster.reply(written).stamp]
     assert cluster.held(b"k") == before
     assert writes == sum(node.replica.counters.replica_writes for node in cluster.nodes.values())
 
@@ -166,7 +169,7 @@ def test_a_delete_at_the_same_time_as_an_expire_always_wins():
 
 def test_of_two_ends_at_the_same_moment_one_holds_everywhere():
     """The later end holds, unless the other request has found it and replaced it."""
-    ends = set()
+    outcomes = set()
     for seed in range(60):
         cluster = raced(seed)
         now_ms = cluster.wall_ms(cluster.nodes["n1"])
@@ -177,11 +180,13 @@ def test_of_two_ends_at_the_same_moment_one_holds_everywhere():
             requests[node] = expire(cluster, node, [b"k"], ttl_ms)
             cluster.run(cluster.rng.uniform(0.0, 0.05))
         cluster.run()
-        short, long = (cluster.reply(requests[node]).stamps for node in ("n1", "n2"))
-        end = (end_of(cluster, b"k") - now_ms) // 10_000
-        assert end == (1 if short > long else 2), f"seed {seed}"
-        ends.add((short == long, end))
-    assert ends == {(True, 2), (False, 1), (False, 2)}
+        stamps_of_short, stamps_of_long = (
+            cluster.reply(requests[node]).stamps for node in ("n1", "n2")
+        )
+        ttl_in_tens_of_s = (end_of(cluster, b"k") - now_ms) // 10_000
+        assert ttl_in_tens_of_s == (1 if stamps_of_short > stamps_of_long else 2), f"seed {seed}"
+        outcomes.add((stamps_of_short == stamps_of_long, ttl_in_tens_of_s))
+    assert outcomes == {(True, 2), (False, 1), (False, 2)}
 
 
 def test_an_expire_and_a_touch_at_the_same_moment():
@@ -198,7 +203,7 @@ def test_an_expire_and_a_touch_at_the_same_moment():
         cluster.run()
         assert all(b"" not in cluster.reply(each).stamps for each in requests)
         ends.add((end_of(cluster, b"k") - now_ms) // 10_000)
-    assert ends == {1, 9}
+    assert ends == {1, 9}, "both occur: the 10 s of the expire, and the 90 s of the touch"
 
 
 # --------------------------------------------------------------------------- registers

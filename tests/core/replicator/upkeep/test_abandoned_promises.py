@@ -43,13 +43,15 @@ class Deserting(RegisterCluster):
         return super().ring_of(nodes - 1, replication_factor)
 
     def desert(self, keys):
+        """Let n4 get promises for these keys, and abandon them."""
         self.atomic("n4", AtomicKind.INCREMENT, keys, [ONE] * len(keys), timeout_s=0.1)
         self.run(1.0)
 
-    def open(self):
+    def open_promises(self):
         return {n: node.coordinator.acceptor.promises for n, node in self.nodes.items()}
 
     def settled(self):
+        """Return how often the nodes have set out to clear a promise."""
         counters = [node.coordinator.counters for node in self.nodes.values()]
         return sum(each.register_promises_settled for each in counters)
 
@@ -68,11 +70,11 @@ def test_one_owner_ends_what_nobody_has_kept(is_held):
         cluster.write("n1", {KEY: b"old"})
         cluster.run(1.0)
     cluster.desert([KEY])
-    assert cluster.open() == {"n1": 1, "n2": 1, "n3": 1, "n4": 0}
+    assert cluster.open_promises() == {"n1": 1, "n2": 1, "n3": 1, "n4": 0}
     cluster.run(SETTLE_S - 2)
     assert cluster.settled() == 0, "what was proposed may still come"
     cluster.run(2 * LOOK_S)
-    assert set(cluster.open().values()) == {0}
+    assert set(cluster.open_promises().values()) == {0}
     assert cluster.settled() == 1, "the others leave it to the first"
     assert value(cluster, "n2", KEY) == (b"\x01old" if is_held else None)
     assert all(node.coordinator.wake_at is None for node in cluster.nodes.values())
@@ -83,9 +85,9 @@ def test_a_promise_held_by_only_one_owner_is_cleared_too():
     cluster.write("n1", {KEY: b"old"})
     cluster.cut = {("n4", "n1"), ("n4", "n2")}
     cluster.desert([KEY])
-    assert cluster.open() == {"n1": 0, "n2": 0, "n3": 1, "n4": 0}
+    assert cluster.open_promises() == {"n1": 0, "n2": 0, "n3": 1, "n4": 0}
     cluster.run(SETTLE_S + 2 * TURN_S + LOOK_S)
-    assert set(cluster.open().values()) == {0}
+    assert set(cluster.open_promises().values()) == {0}
     assert value(cluster, "n1", KEY) == b"\x01old"
 
 
@@ -100,7 +102,7 @@ def test_only_so_many_are_ended_at_once():
     steps = {after - before for before, after in itertools.pairwise(seen)}
     assert steps == {0, AT_ONCE}
     assert seen[-1] == len(keys)
-    assert set(cluster.open().values()) == {0}
+    assert set(cluster.open_promises().values()) == {0}
 
 
 def test_without_a_majority_it_is_tried_again_when_the_promise_is_as_old_as_before():
@@ -111,10 +113,10 @@ def test_without_a_majority_it_is_tried_again_when_the_promise_is_as_old_as_befo
     before = cluster.prepares
     cluster.run(10 * 60.0)
     assert 0 < cluster.settled() <= 3 * 10, "each once a minute at most"
-    assert cluster.open()["n1"] == 1
+    assert cluster.open_promises()["n1"] == 1
     cluster.cut = set()
     cluster.run(2 * SETTLE_S)
-    assert set(cluster.open().values()) == {0}
+    assert set(cluster.open_promises().values()) == {0}
     assert cluster.prepares - before < 1_000
 
 
@@ -150,7 +152,7 @@ def test_owners_that_are_full_of_promises_for_different_keys_come_free(monkeypat
     request = cluster.atomic("n1", AtomicKind.INCREMENT, [KEY], [ONE])
     cluster.run(SETTLE_S + 2 * TURN_S + LOOK_S)
     assert "OVERLOADED" in cluster.reply(request).message
-    assert set(cluster.open().values()) == {0}
+    assert set(cluster.open_promises().values()) == {0}
     request = cluster.atomic("n1", AtomicKind.INCREMENT, [KEY], [ONE])
     cluster.run(1.0)
     assert cluster.reply(request).failures == []
@@ -163,11 +165,11 @@ def test_a_copy_that_comes_takes_the_place_of_a_promise():
     cluster.is_deserted = False
     cluster.atomic("n4", AtomicKind.INCREMENT, [KEY], [ONE])
     cluster.run(1.0)
-    assert cluster.open() == {"n1": 0, "n2": 0, "n3": 1, "n4": 0}
+    assert cluster.open_promises() == {"n1": 0, "n2": 0, "n3": 1, "n4": 0}
     nodes = cluster.nodes
     nodes["n3"].table.apply(KEY, nodes["n1"].table.get(KEY))
     cluster.run(SETTLE_S + LOOK_S)
-    assert cluster.open()["n3"] == 0
+    assert cluster.open_promises()["n3"] == 0
     assert cluster.settled() == 0
 
 
@@ -199,4 +201,4 @@ def test_ordinary_writes_go_on_meanwhile():
     cluster.run(1.0)
     assert cluster.reply(request).failures == []
     assert value(cluster, "n3", KEY) == b"\x01new"
-    assert set(cluster.open().values()) == {0}
+    assert set(cluster.open_promises().values()) == {0}

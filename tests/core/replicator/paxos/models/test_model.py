@@ -5,6 +5,9 @@ every step of the model, each quorum is asked for its value: the value must cont
 steps once and failed ones never, and must not contradict earlier answers. Then rules are left out,
 one by one: each time an unsound state is found, which shows that the model would notice. One of the
 two proposals may begin as a write at level QUORUM.
+
+A proposer that has completed has the `outcome` `(Next.DONE, whether it wrote, the value it saw)`.
+Its `before` lists the proposers, by number, that had completed when it began.
 """
 
 import attrs
@@ -68,6 +71,7 @@ def is_sound(steps):
 
 
 def _agrees(counts, told):
+    """Whether a readable sum has each step at most once, and fits what the proposers were told."""
     if max(counts) > 1:
         return False
     for each in told:
@@ -84,17 +88,19 @@ WRITTEN = rec.make(stamp(STRIDE * 9, 2), body_of_integer(100))
 SET = attrs.evolve(step_of(Act.SET, body_of_integer(100)), tried=(stamp(STRIDE * 9, 2),))
 
 
-def is_set_once(found, one, other):
+def is_set_once(found, incrementer, setter):
     """Judge an increment by 1, and a set to 100 that begins as an ordinary write."""
     sums = {integer_of_body(body) if body else None for body in found}
-    told = integer_of_body(one.outcome[2]) if one.outcome[:1] == (Next.DONE,) else None
-    is_set = other.outcome[:2] == (Next.DONE, True)
+    told = (
+        integer_of_body(incrementer.outcome[2]) if incrementer.outcome[:1] == (Next.DONE,) else None
+    )
+    is_set = setter.outcome[:2] == (Next.DONE, True)
     if told == 101:
         return sums == {101}  # it was set before, and neither is done again
     if told is None:
         return not is_set or sums <= {100, 101}
     if is_set:
-        return sums == {100} and 1 not in one.before
+        return sums == {100} and 1 not in incrementer.before
     return sums <= {told, 100}
 
 

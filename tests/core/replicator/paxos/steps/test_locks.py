@@ -12,22 +12,23 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, boot_of, hlc_of, stamp
 from cluster.core.storage.integers import body_of_integer
 from cluster.core.storage.table import RecordTable, is_held_lock
+from cluster.core.values import COUNTER_BITS
 from cluster.redis.core.commands.calls import body_of_calls, version_of
 from cluster.redis.core.register_steps import KEY_COMMANDS
 from tests.core.replicator.paxos.test_atomic import TTL_MS, WALL_MS, step
 
 BOOT = 7
-OLD = ballot((WALL_MS - 1) << 16, 3)
+OLD = ballot((WALL_MS - 1) << COUNTER_BITS, 3)
 END_MS = WALL_MS + TTL_MS
 TOKEN = b"\x01token"
 SHAPES = [TOKEN, b"\x02worker 1", body_of_integer(1), rec.lease_body(0xAB)]
 CLAIM = claims.claimed(None, OLD, WALL_MS)
 
 
-def after(held, *steps):
+def record_after(held, *steps):
     """Write the steps one by one, and check that the writer gets the stamp that readers see."""
     for each in steps:
-        at = ballot(max(hlc_of(held or b""), WALL_MS << 16) + STRIDE, BOOT)
+        at = ballot(max(hlc_of(held or b""), WALL_MS << COUNTER_BITS) + STRIDE, BOOT)
         held, ((_, result),) = execute_steps([each], held, at, WALL_MS)
         assert rec.check(held, 1_000).startswith(at)
         assert each.act is Act.TOUCH or result.stamp == rec.value_stamp_of(held)
@@ -39,6 +40,7 @@ def add(body, condition=b""):
 
 
 def command(*lines, version=None):
+    """Return a step of Redis commands, which are written without their key."""
     calls = [line.encode().split() for line in lines]
     body = body_of_calls(calls, 1_000, version)
     return AtomicStep(None, 0, Act.COMMAND, body, calls=KEY_COMMANDS.prepare(body, b"", 1_000))
@@ -51,34 +53,36 @@ def is_spared(record):
 @pytest.mark.parametrize("body", SHAPES)
 def test_the_operation_decides_whether_a_value_is_a_lock_and_its_shape_does_not(body):
     loaded = step(Act.REPLACE, body, b"\0" + claims.token_of(CLAIM), TTL_MS)
-    assert is_spared(after(None, add(body)))
+    assert is_spared(record_after(None, add(body)))
     for value in (
-        after(CLAIM, loaded),
-        after(CLAIM, loaded, step(Act.REPLACE, body, ttl_ms=TTL_MS)),
-        after(None, add(body, NO_LOCK)),
-        after(None, step(Act.SET, body, ttl_ms=TTL_MS)),
-        after(None, step(Act.SET, body), step(Act.EXPIRE, ttl_ms=TTL_MS)),
-        after(rec.make(stamp(1 << 16, 1), body, END_MS), step(Act.TOUCH, ttl_ms=2 * TTL_MS)),
+        record_after(CLAIM, loaded),
+        record_after(CLAIM, loaded, step(Act.REPLACE, body, ttl_ms=TTL_MS)),
+        record_after(None, add(body, NO_LOCK)),
+        record_after(None, step(Act.SET, body, ttl_ms=TTL_MS)),
+        record_after(None, step(Act.SET, body), step(Act.EXPIRE, ttl_ms=TTL_MS)),
+        record_after(
+            rec.make(stamp(1 << COUNTER_BITS, 1), body, END_MS), step(Act.TOUCH, ttl_ms=2 * TTL_MS)
+        ),
     ):
         assert not is_spared(value)
 
 
 def test_a_loaded_text_of_16_hexadecimal_digits_is_no_lease():
     loaded = step(Act.REPLACE, rec.lease_body(1), b"\0" + claims.token_of(CLAIM), TTL_MS)
-    assert not rec.is_lease(rec.as_seen(after(CLAIM, loaded), WALL_MS))
-    assert rec.is_lease(rec.as_seen(after(None, add(rec.lease_body(1))), WALL_MS))
+    assert not rec.is_lease(rec.as_seen(record_after(CLAIM, loaded), WALL_MS))
+    assert rec.is_lease(rec.as_seen(record_after(None, add(rec.lease_body(1))), WALL_MS))
 
 
 @pytest.mark.parametrize(("size", "is_lock"), [(128, True), (129, False)])
 def test_a_lock_has_a_short_value(size, is_lock):
-    assert is_spared(after(None, add(b"\x01" + bytes(size)))) == is_lock
+    assert is_spared(record_after(None, add(b"\x01" + bytes(size)))) == is_lock
 
 
 def test_a_lock_is_spared_only_while_it_has_an_expiry():
-    taken = after(None, command("setnx token"))
+    taken = record_after(None, command("setnx token"))
     assert not is_spared(taken)
-    assert is_spared(after(taken, command("expire 10")))
-    assert not is_spared(after(taken, command("expire 10"), command("persist")))
+    assert is_spared(record_after(taken, command("expire 10")))
+    assert not is_spared(record_after(taken, command("expire 10"), command("persist")))
 
 
 @pytest.mark.parametrize(
@@ -94,7 +98,7 @@ def test_a_lock_is_spared_only_while_it_has_an_expiry():
     ],
 )
 def test_a_redis_client_takes_a_lock_by_setting_a_key_only_if_it_is_absent(taking, is_lock):
-    assert is_spared(after(None, taking)) == is_lock
+    assert is_spared(record_after(None, taking)) == is_lock
 
 
 @pytest.mark.parametrize(
@@ -116,14 +120,17 @@ def test_a_redis_client_takes_a_lock_by_setting_a_key_only_if_it_is_absent(takin
 )
 def test_renewals_keep_a_lock_and_other_writes_end_it(change, is_lock):
     of_release_0_4 = rec.make(OLD, b"\x011", END_MS)
-    for held in (after(None, add(b"\x011")), of_release_0_4):
-        assert is_spared(after(held, change)) == is_lock
+    for held in (record_after(None, add(b"\x011")), of_release_0_4):
+        assert is_spared(record_after(held, change)) == is_lock
 
 
 @pytest.mark.parametrize("body", SHAPES)
 @pytest.mark.parametrize("condition", [b"", NO_LOCK])
 def test_the_note_outlives_a_rewrite_under_another_ballot(body, condition):
-    record = rec.rewritten_as(after(None, add(body, condition)), ballot(END_MS << 16, 9))
+    """A rewrite keeps whether the value is a lock, and which boot wrote it."""
+    record = rec.rewritten_as(
+        record_after(None, add(body, condition)), ballot(END_MS << COUNTER_BITS, 9)
+    )
     assert is_spared(record) == (not condition)
     assert boot_of(rec.value_stamp_of(record)) == BOOT
 
@@ -144,15 +151,15 @@ def test_the_stamps_of_a_full_batch_rise_above_the_held_record():
 
 
 def test_a_table_counts_the_values_that_may_go_before_locks():
-    table, lock = RecordTable(1), after(None, add(TOKEN))
-    value = rec.make(stamp(1 << 16, 1), TOKEN, END_MS)
+    table, lock = RecordTable(1), record_after(None, add(TOKEN))
+    value = rec.make(stamp(1 << COUNTER_BITS, 1), TOKEN, END_MS)
     keys = [b"%d" % number for number in range(40)]
     table.apply_many(keys, [value] * 40)
     table.apply_many([b"lock", keys[0]], [lock, lock])
     assert table.values_in(0) == 39
-    table.apply_many(keys[1:21], [rec.tombstone(stamp(2 << 16, 1))] * 20)
+    table.apply_many(keys[1:21], [rec.tombstone(stamp(2 << COUNTER_BITS, 1))] * 20)
     table.remove(keys[1])
-    table.apply(b"lock", after(lock, step(Act.SET, b"\x01value")))
+    table.apply(b"lock", record_after(lock, step(Act.SET, b"\x01value")))
     assert table.values_in(0) == 20
     table.expire(END_MS, 100)
     assert table.values_in(0) == 1
