@@ -1,3 +1,5 @@
+"""Tokens that are easy to guess are recognised by their digests."""
+
 import pytest
 
 from cluster.core.identity.common_words import is_common

@@ -1,4 +1,7 @@
-"""The rule for turns, in a loop that gives each connection its turn as soon as it is called."""
+"""The rule for turns, in a loop that gives each connection its turn as soon as it is called.
+
+The arguments of `next_cycle` are how long the node was busy after the last cycle, and the time.
+"""
 
 import random
 from collections import Counter
@@ -34,7 +37,7 @@ class Connection:
 
 
 def played(connections, cycles):
-    """The cycles of connections that always have more."""
+    """Yield the line and the called connections of each cycle. These line up again at once."""
     line = FairLine()
     for each in connections:
         each.enter(line)
@@ -90,7 +93,10 @@ def test_a_quiet_connection_passes_those_that_flood(floods):
 
 
 def crowded_line(*, is_again):
-    """A line of more connections than a cycle takes, each of which has had its share."""
+    """Return a line of more connections than a cycle takes, and those in the order of arrival.
+
+    Each has had its share, the last one the least. So the fair order begins with the last.
+    """
     line = FairLine()
     crowd = [Connection(SMALL_WORK, place=LinePlace(next_start=1000 - at)) for at in range(500)]
     for each in crowd:
@@ -103,8 +109,8 @@ def test_after_a_long_wait_connections_go_in_their_order_and_leave_room_for_a_qu
     quiet = Connection(SMALL_WORK)
     quiet.enter(line, now=OUT_OF_ORDER_S, is_again=False)
     called = line.next_cycle(0.0, OUT_OF_ORDER_S)
-    count = int(OUT_OF_ORDER_SHARE * CYCLE_WORK / SMALL_WORK) + 1
-    assert called[: count + 2] == [*crowd[:count], quiet, crowd[-1]]
+    in_order_of_arrival = int(OUT_OF_ORDER_SHARE * CYCLE_WORK / SMALL_WORK) + 1
+    assert called[: in_order_of_arrival + 2] == [*crowd[:in_order_of_arrival], quiet, crowd[-1]]
     while line:
         called += line.next_cycle(0.0, OUT_OF_ORDER_S)
     assert Counter(called) == Counter([*crowd, quiet])

@@ -1,4 +1,7 @@
-"""The identity resolver: identities, their permissions, and changes of the rules."""
+"""The identity resolver: identities, their permissions, and changes of the rules.
+
+`identify` takes a claim and the wall clock in ms. It returns the identity and its expiry; 0: none.
+"""
 
 from itertools import pairwise
 
@@ -27,10 +30,11 @@ from cluster.core.identity.proofs import (
 from cluster.gateway.access.identity_rules import parse_rules
 
 OLD, NEW = "o" * 32, "n" * 32
-TALK = Transcript("client", ("", "", ""), 7, (b"a" * 32, b"b" * 32))
+TRANSCRIPT = Transcript("client", ("", "", ""), 7, (b"a" * 32, b"b" * 32))
 
 
 def rules(*tokens, secrets=OLD, more=""):
+    """Return rules with tokens that may read. Each is a pair of its text and further TOML lines."""
     rows = "".join(
         f'[[token]]\nid = "{name}"\nsha256 = "{digest_of(name).hex()}"\n'
         f'scopes = ["read"]\n{extra}\n'
@@ -41,9 +45,9 @@ def rules(*tokens, secrets=OLD, more=""):
 
 
 def test_without_rules_everybody_may_do_everything():
-    authority = IdentityResolver()
-    assert authority.is_open
-    assert authority.identify(ANONYMOUS, 0) == (UNRESTRICTED, 0)
+    resolver = IdentityResolver()
+    assert resolver.is_open
+    assert resolver.identify(ANONYMOUS, 0) == (UNRESTRICTED, 0)
 
 
 def test_a_stranger_is_nobody_unless_the_rules_say_otherwise():
@@ -55,49 +59,52 @@ def test_a_stranger_is_nobody_unless_the_rules_say_otherwise():
 
 def test_it_says_who_is_let_in_for_the_time_of_a_change_only():
     assert not IdentityResolver().leniency()
-    authority = IdentityResolver(rules(more='[anonymous]\nscopes = ["read"]'))
-    assert not authority.leniency()
+    resolver = IdentityResolver(rules(more='[anonymous]\nscopes = ["read"]'))
+    assert not resolver.leniency()
     strangers = '[anonymous]\nscopes = ["read", "write", "admin"]\n'
-    authority.put_in_force(rules(more=strangers))
-    [text] = authority.leniency()
+    resolver.put_in_force(rules(more=strangers))
+    [text] = resolver.leniency()
     assert text.startswith("whoever shows nothing may still do everything")
     text = f'{strangers}[peer]\nsecret_file = "f"\nrequired = false'
-    authority.put_in_force(parse_rules(text, lambda _: OLD))
-    assert "nodes without the secret are still let in" in authority.leniency()[0]
-    assert len(authority.leniency()) == 2
+    resolver.put_in_force(parse_rules(text, lambda _: OLD))
+    assert "nodes without the secret are still let in" in resolver.leniency()[0]
+    assert len(resolver.leniency()) == 2
 
 
 def test_a_token_is_known_in_the_open_and_covered():
-    authority = IdentityResolver(rules(("web", "")))
-    claim = authority.token_claim("web")
-    assert authority.identify(claim, 0)[0].name == "web"
-    assert authority.covered_claim(hint_of(digest_of("web")), covered("web", TALK), TALK) == claim
+    resolver = IdentityResolver(rules(("web", "")))
+    claim = resolver.token_claim("web")
+    assert resolver.identify(claim, 0)[0].name == "web"
+    assert (
+        resolver.covered_claim(hint_of(digest_of("web")), covered("web", TRANSCRIPT), TRANSCRIPT)
+        == claim
+    )
     with pytest.raises(DeniedError, match="not known here"):
-        authority.identify(authority.token_claim("wed"), 0)
+        resolver.identify(resolver.token_claim("wed"), 0)
     with pytest.raises(DeniedError, match="not known here"):
-        authority.covered_claim(hint_of(digest_of("web")), covered("wed", TALK), TALK)
+        resolver.covered_claim(hint_of(digest_of("web")), covered("wed", TRANSCRIPT), TRANSCRIPT)
     with pytest.raises(DeniedError, match="not known here"):
-        authority.covered_claim(hint_of(digest_of("wed")), covered("wed", TALK), TALK)
+        resolver.covered_claim(hint_of(digest_of("wed")), covered("wed", TRANSCRIPT), TRANSCRIPT)
 
 
 def test_an_identity_removed_from_the_rules_is_denied_at_once():
-    authority = IdentityResolver(rules(("web", ""), ("job", "")))
-    claim, version = authority.token_claim("web"), authority.version
-    authority.put_in_force(rules(("job", "")))
-    assert authority.version != version
+    resolver = IdentityResolver(rules(("web", ""), ("job", "")))
+    claim, version = resolver.token_claim("web"), resolver.version
+    resolver.put_in_force(rules(("job", "")))
+    assert resolver.version != version
     with pytest.raises(DeniedError):
-        authority.identify(claim, 0)
+        resolver.identify(claim, 0)
 
 
 def test_a_token_expires_by_the_clock_of_the_node_and_says_so():
-    authority = IdentityResolver(rules(("web", "expires = 2030-01-01T00:00:00Z")))
-    claim, end_ms = authority.token_claim("web"), 1_893_456_000_000
-    assert authority.identify(claim, end_ms - 1) == (
+    resolver = IdentityResolver(rules(("web", "expires = 2030-01-01T00:00:00Z")))
+    claim, end_ms = resolver.token_claim("web"), 1_893_456_000_000
+    assert resolver.identify(claim, end_ms - 1) == (
         Identity("web", frozenset({Scope.READ})),
         end_ms,
     )
     with pytest.raises(DeniedError, match=r"until 2030-01-01 00:00:00 UTC.*reads 2030-01-01 01:0"):
-        authority.identify(claim, end_ms + 3_600_000)
+        resolver.identify(claim, end_ms + 3_600_000)
 
 
 def test_peer_secrets_are_changed_without_a_moment_in_which_one_is_refused():
@@ -109,30 +116,32 @@ def test_peer_secrets_are_changed_without_a_moment_in_which_one_is_refused():
         sides = IdentityResolver(rules(secrets=before)), IdentityResolver(rules(secrets=after))
         for dials, answers in (sides, reversed(sides)):
             key = dials.rules.keys[0]
-            claim = answers.secret_claim(proof_of(key, TALK), TALK)
+            claim = answers.secret_claim(proof_of(key, TRANSCRIPT), TRANSCRIPT)
             assert answers.identify(claim, 0) == (NODE, 0)
             as_client = answers.token_claim(node_token(key))
             assert answers.identify(as_client, 0) == (NODE, 0)
     with pytest.raises(DeniedError, match="secret"):
-        IdentityResolver(rules(secrets=NEW)).secret_claim(proof_of(key_of(OLD), TALK), TALK)
+        IdentityResolver(rules(secrets=NEW)).secret_claim(
+            proof_of(key_of(OLD), TRANSCRIPT), TRANSCRIPT
+        )
 
 
 def test_a_name_in_a_certificate_is_an_identity():
     more = '[[identity]]\ncertificate_name = "ops"\nscopes = ["admin"]'
-    authority = IdentityResolver(rules(more=more))
-    found = authority.identify(Claim(Shown.CERTIFICATE, names=("ops.example", "ops")), 0)
+    resolver = IdentityResolver(rules(more=more))
+    found = resolver.identify(Claim(Shown.CERTIFICATE, names=("ops.example", "ops")), 0)
     assert found[0].scopes == {Scope.ADMIN}
     with pytest.raises(DeniedError, match="names in this client certificate"):
-        authority.identify(Claim(Shown.CERTIFICATE, names=("other",)), 0)
+        resolver.identify(Claim(Shown.CERTIFICATE, names=("other",)), 0)
 
 
 def test_a_verified_token_is_accepted_until_it_expires():
-    authority = IdentityResolver(rules())
-    claim, ada = authority.token_claim("a.b.c"), Identity("ada", ALL_SCOPES)
-    authority.remember_verified(claim, ada, 1000)
-    assert authority.identify(claim, 999) == (ada, 1000)
+    resolver = IdentityResolver(rules())
+    claim, ada = resolver.token_claim("a.b.c"), Identity("ada", ALL_SCOPES)
+    resolver.remember_verified(claim, ada, 1000)
+    assert resolver.identify(claim, 999) == (ada, 1000)
     with pytest.raises(DeniedError, match="expired"):
-        authority.identify(claim, 1000)
+        resolver.identify(claim, 1000)
 
 
 keys = st.binary(min_size=1, max_size=4).map(lambda key: bytes(each % 3 for each in key))

@@ -17,7 +17,7 @@ from cluster.core.identity.proofs import (
 
 nonces = st.binary(min_size=32, max_size=32)
 texts = st.text(max_size=20)
-talks = st.builds(
+transcripts = st.builds(
     Transcript,
     role=st.sampled_from(["client", "peer"]),
     caller=st.tuples(texts, texts, texts),
@@ -27,7 +27,7 @@ talks = st.builds(
 tokens = st.text(min_size=1, max_size=100)
 
 
-@given(tokens, talks)
+@given(tokens, transcripts)
 def test_a_covered_token_is_known_by_its_hash_alone(token, transcript):
     shown = covered(token, transcript)
     assert uncovers(shown, digest_of(token), transcript)
@@ -35,19 +35,19 @@ def test_a_covered_token_is_known_by_its_hash_alone(token, transcript):
         assert token.encode() not in shown
 
 
-@given(tokens, tokens, talks)
+@given(tokens, tokens, transcripts)
 def test_another_token_is_not_taken_for_it(token, other, transcript):
     if token != other:
         assert not uncovers(covered(other, transcript), digest_of(token), transcript)
 
 
-@given(tokens, talks, talks)
+@given(tokens, transcripts, transcripts)
 def test_a_recorded_proof_is_invalid_on_another_connection(token, transcript, later):
     if transcript != later:
         assert not uncovers(covered(token, transcript), digest_of(token), later)
 
 
-@given(tokens, talks)
+@given(tokens, transcripts)
 def test_the_hash_of_a_token_is_not_enough_to_make_a_proof(token, transcript):
     """The node's file contains the hash, so reading the file must not be enough to log in."""
     digest = digest_of(token)
@@ -56,12 +56,12 @@ def test_the_hash_of_a_token_is_not_enough_to_make_a_proof(token, transcript):
     assert not uncovers(digest, digest, transcript)
 
 
-@given(talks, talks, texts, st.integers(0, 2**64 - 1))
+@given(transcripts, transcripts, texts, st.integers(0, 2**64 - 1))
 def test_proofs_of_nodes_fit_one_key_one_connection_and_one_side(transcript, other, node, boot):
     key, stranger = key_of("a" * 32), key_of("b" * 32)
     proof = proof_of(key, transcript)
     assert proof != proof_of(stranger, transcript)
-    assert proof != seal_of(key, transcript, node, boot), "nobody is answered with its own words"
+    assert proof != seal_of(key, transcript, node, boot), "a proof is not valid as a seal"
     assert seal_of(key, transcript, node, boot) != seal_of(key, transcript, node + "x", boot)
     if transcript != other:
         assert proof != proof_of(key, other)

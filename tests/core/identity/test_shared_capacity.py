@@ -9,7 +9,10 @@ NEVER = float("inf")
 
 
 class Places:
-    """A `Room` whose holders are tuples `(tenant, number, due)`."""
+    """A `SharedCapacity` whose holders are tuples `(tenant, number, due)`.
+
+    From the time `due` on, a holder counts as idle. `ended` lists those that had to make room.
+    """
 
     def __init__(self, size):
         self.ended = []

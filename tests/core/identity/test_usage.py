@@ -7,6 +7,7 @@ from cluster.core.identity.usage import InFlight, Quota, Usage, Usages
 
 
 def flights(quota, count):
+    """Return the requests in flight of `count` connections that share this quota."""
     usage = Usage(quota, connections=count)
     return [InFlight(usage) for _ in range(count)]
 
@@ -37,7 +38,7 @@ def test_one_that_does_not_take_its_answers_holds_up_no_other():
     other.begin(49, 0)
     assert not other.is_full
     other.begin(1, 0)
-    assert other.is_full, "it has its part of all that there may be"
+    assert other.is_full, "it has its half of the quota"
 
 
 def test_bytes_count_too_and_leave_with_the_answers():
@@ -47,7 +48,7 @@ def test_bytes_count_too_and_leave_with_the_answers():
     told = []
     flight.on_room = lambda: told.append(flight.request_bytes)
     flight.answered(1)
-    assert told == [667]
+    assert told == [667], "one of three requests takes a third of the bytes with it"
     flight.answered(5)
     assert (flight.requests, flight.request_bytes) == (0, 0)
 
@@ -78,18 +79,18 @@ def test_the_sums_are_those_of_the_connections(steps):
 
 def test_http_requests_share_the_quota_like_one_more_connection():
     usages, quota = Usages(), Quota(connections=1, requests=100)
-    connected, asking = (
+    connected, over_http = (
         InFlight(usages.enter("web", quota, 9)),
         InFlight(usages.begin_http("web", quota)),
     )
-    assert connected.usage is asking.usage
+    assert connected.usage is over_http.usage
     connected.begin(100, 0)
-    asking.begin(49, 0)
-    assert not asking.is_full
-    asking.begin(1, 0)
-    assert asking.is_full
+    over_http.begin(49, 0)
+    assert not over_http.is_full
+    over_http.begin(1, 0)
+    assert over_http.is_full
     usages.leave("web")
-    assert usages.enter("web", quota, 9) is asking.usage, "it takes no place of a connection"
+    assert usages.enter("web", quota, 9) is over_http.usage, "it takes no place of a connection"
     usages.end_http("web")
     usages.leave("web")
     assert len(usages) == 0

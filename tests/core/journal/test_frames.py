@@ -1,3 +1,5 @@
+"""The frames of a journal segment are read back, and a torn end is told from damage."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
@@ -24,6 +26,7 @@ def segment_of(contents, synced=0):
 
 
 def contents_in(found):
+    """Return the content of each frame, and None for each damaged place."""
     return [each.content if isinstance(each, JournalFrame) else None for each in found]
 
 
@@ -47,6 +50,7 @@ def test_a_torn_end_costs_only_what_was_torn(contents, data):
 
 
 def ends_of(contents):
+    """Yield the offset at which each frame of a segment with these contents ends."""
     data = START
     for each in contents:
         data += framed(each, 0)
@@ -56,14 +60,16 @@ def ends_of(contents):
 @pytest.mark.slow
 @given(st.lists(st.binary(max_size=40), min_size=2, max_size=8), st.data())
 def test_a_damaged_frame_is_told_from_a_torn_one_by_what_was_synced(contents, data):
-    at = data.draw(st.integers(0, len(contents) - 2))
+    damaged_frame = data.draw(st.integers(0, len(contents) - 2))
     ends = [len(START), *ends_of(contents)]
-    place = data.draw(st.integers(ends[at], ends[at + 1] - 1))
+    damaged_byte = data.draw(st.integers(ends[damaged_frame], ends[damaged_frame + 1] - 1))
     for synced in (False, True):
         damaged = bytearray(segment_of(contents, synced))
-        damaged[place] ^= 0xFF
+        damaged[damaged_byte] ^= 0xFF
         found = contents_in(frames_in(bytes(damaged)))
-        assert found == contents[:at] + ([None, *contents[at + 1 :]] if synced else [])
+        assert found == contents[:damaged_frame] + (
+            [None, *contents[damaged_frame + 1 :]] if synced else []
+        )
 
 
 @given(CONTENTS, st.data())

@@ -8,7 +8,7 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, precondition, 
 from cluster.core.journal.replay import Moment, Replay
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.storage import record as r
-from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.clock import ballot, is_ballot, stamp
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion, Unsaved
 from tests.core.journal.test_upkeep import go_on
@@ -18,6 +18,7 @@ KEYS = [b"key %d" % number for number in range(10)]
 
 
 def contents(table):
+    """Return the records and the retired registers of a table, each by key."""
     held = {key: table.get(key) for key in KEYS if table.get(key) is not None}
     retired = {
         key: table.retired_registers.of(key) for key in KEYS if table.retired_registers.of(key)
@@ -26,6 +27,7 @@ def contents(table):
 
 
 def replayed(segments):
+    """Load these segments as after a crash, and return the same pair as `contents`."""
     replay = Replay(PARTITIONS)
     for number in sorted(segments):
         for moment, portion in segments[number]:
@@ -50,14 +52,17 @@ class Journalled(RuleBasedStateMachine):
         self.expected = ({}, {})
         self.hlc = 0
 
-    @rule(key=st.sampled_from(KEYS), kind=st.sampled_from(["value", "delete", "register", "over"]))
+    @rule(
+        key=st.sampled_from(KEYS),
+        kind=st.sampled_from(["value", "delete", "register", "deleted register"]),
+    )
     def write(self, key, kind):
         self.hlc += 1
         made = {
             "value": r.make(stamp(self.hlc, 1), b"\x01v"),
             "delete": r.tombstone(stamp(self.hlc, 1)),
             "register": r.make(ballot(self.hlc, 1), b"\x01v"),
-            "over": r.tombstone(ballot(self.hlc, 1)),
+            "deleted register": r.tombstone(ballot(self.hlc, 1)),
         }
         self.table.apply(key, made[kind])
 
@@ -65,7 +70,7 @@ class Journalled(RuleBasedStateMachine):
     def purge(self, key):
         held = self.table.get(key)
         if held is not None and r.is_tombstone(held):
-            if held[0] >= 0x80:
+            if is_ballot(held):
                 self.table.retire_record(key)
             else:
                 self.table.remove(key)
@@ -76,6 +81,7 @@ class Journalled(RuleBasedStateMachine):
 
     @rule(is_new=st.booleans(), again=st.booleans())
     def save(self, is_new, again):
+        """Flush the changes. `is_new` begins a segment, `again` a pass that saves all anew."""
         last = max(self.segments)
         if is_new or again or self.is_torn:
             self.is_torn = False
@@ -99,6 +105,7 @@ class Journalled(RuleBasedStateMachine):
 
     @rule(data=st.data())
     def fail_to_save(self, data):
+        """Write only some frames of a flush, without the frame that ends it."""
         unsaved = self.table.unsaved
         unsaved.begin()
         frames = self.frames()

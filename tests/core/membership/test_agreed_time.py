@@ -53,13 +53,13 @@ anything = st.integers(-(10**9), 10**9)
 @given(good=st.lists(near, min_size=3, max_size=5), bad=st.lists(anything, max_size=2))
 def test_a_minority_of_bad_clocks_leaves_all_nodes_within_the_limit(good, bad):
     skews_ms = {f"n{at}": skew_ms for at, skew_ms in enumerate([*good, *bad])}
-    used = []
+    errors_ms = []
     for own in skews_ms:
         time, _ = clock_of(own, skews_ms)
-        used.append(time.wall_ms() - wall_ms(0, 10.0))
-    assert max(used) - min(used) <= LIMIT_MS + 1
+        errors_ms.append(time.wall_ms() - wall_ms(0, 10.0))
+    assert max(errors_ms) - min(errors_ms) <= LIMIT_MS + 1
     # A bad clock that happens to be near counts as good, so twice the limit is the bound.
-    assert all(abs(each) <= 1.5 * LIMIT_MS for each in used)
+    assert all(abs(each) <= 1.5 * LIMIT_MS for each in errors_ms)
 
 
 def test_without_a_majority_all_go_by_the_lowest_clock():
@@ -84,7 +84,8 @@ def test_a_late_answer_and_a_release_that_does_not_tell_say_nothing():
     silent = time_of("n1", Machine(5000))
     silent.set_members(["n1", "n2"])
     assert silent.why_unsure()
-    silent.on_reading("n2", 0, 10.0)
+    no_reading = 0
+    silent.on_reading("n2", no_reading, 10.0)
     assert not silent.why_unsure()
     assert silent.wall_ms() == wall_ms(5000, 10.0)
 
@@ -102,7 +103,7 @@ def test_a_question_that_is_repeated_counts_from_the_first_time():
         machine.at = 10.3
         time.answered(node, 7, wall_ms(0, 10.3))
     machine.at = 11.0
-    assert time.wall_ms() == wall_ms(5000, 11.0), "too long ago to tell"
+    assert time.wall_ms() == wall_ms(5000, 11.0), "0.3 s since the first question is too long"
     for node in ("n2", "n3"):
         time.asked(node, 8)
         time.answered(node, 8, wall_ms(0, 11.0))

@@ -10,6 +10,7 @@ from cluster.core.membership.tickets import (
 
 
 def test_only_the_first_of_two_connections_continues_a_session():
+    """`replace` takes the session, the ticket that it should have, and its next ticket."""
     last = LastTickets()
     assert last.replace(1, NO_TICKET, 10)
     assert last.replace(1, 10, 11)
@@ -32,6 +33,6 @@ def test_a_client_knows_its_ticket_however_many_later_frames_were_lost():
         sent = own.resume("n1", 1)
         for ticket in range(3, 3 * UNREAD_MAX):
             sent.add(ticket)
-    assert own.resume("n1", 2) is None
+    assert own.resume("n1", 2) is None, "only a copy of the client can have sent ticket 2"
     sent.trim()
     assert 1 not in sent

@@ -18,7 +18,7 @@ ring = lru_cache(view_of)
 NODES = st.sets(st.sampled_from([f"n{each}" for each in range(1, 8)]))
 
 
-def lacks(row, reachable, recovering=()):
+def lacks_quorum(row, reachable, recovering=()):
     there = [owner for owner in row if owner in reachable and owner not in recovering]
     return len(there) < quorum(len(row))
 
@@ -27,7 +27,7 @@ def lacks(row, reachable, recovering=()):
 @given(st.integers(1, 7), st.integers(1, 5), NODES, NODES)
 def test_each_partition_needs_a_majority_of_its_owners(nodes, replicas, reachable, recovering):
     view = ring(nodes, replicas)
-    expected = sum(lacks(row, reachable, recovering) for row in view.table.rows)
+    expected = sum(lacks_quorum(row, reachable, recovering) for row in view.table.rows)
     assert partitions_without_quorum(view, reachable, recovering) == expected
 
 
@@ -36,5 +36,7 @@ def test_while_the_ring_changes_both_sets_of_owners_need_one():
     view = RingView.of(begin(before.spec, before.members[:3]))
     for reachable in ({"n1", "n2"}, {"n1", "n4"}, {"n1", "n2", "n3"}):
         rows = zip(view.table.rows, view.target_table.rows, strict=True)
-        expected = sum(lacks(now, reachable) or lacks(then, reachable) for now, then in rows)
+        expected = sum(
+            lacks_quorum(now, reachable) or lacks_quorum(then, reachable) for now, then in rows
+        )
         assert partitions_without_quorum(view, reachable, ()) == expected

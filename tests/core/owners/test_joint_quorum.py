@@ -1,4 +1,7 @@
-"""Joint quorums: any two quorums share an owner, whichever of the rings they use."""
+"""Joint quorums: any two quorums share an owner, whichever of the rings they use.
+
+Each letter is a node. A late owner is still recovering its replica, so it votes only in the target.
+"""
 
 import pytest
 from hypothesis import given
@@ -77,6 +80,7 @@ def test_a_late_owner_counts_only_in_the_target_quorum():
 
 
 def test_two_answers_do_where_one_of_three_changes():
+    """`choose` takes the peers by preference, the own node and the late ones; it returns peers."""
     joint = joint_of("abc", "abd")
     assert joint.choose("dcba", None, ()) == ["b", "a"]
     assert joint.choose("dcb", "a", ()) == ["b"]

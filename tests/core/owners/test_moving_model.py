@@ -2,6 +2,9 @@
 out.
 
 Each rule has a written schedule that needs it. A search shows that random schedules need most, too.
+
+`without` names the rule that is left out; empty: none. `world.apart` is one side of a network
+split. A write is known by its stamp, and 0 stands for no record.
 """
 
 import attrs
@@ -81,7 +84,7 @@ def test_without_a_rule_a_promise_is_broken(without, monkeypatch):
     assert play(seed, restarts=bool(seed % 2)) == ""
 
 
-class Written:
+class Schedule:
     """A fixed schedule: messages arrive at once, except at nodes that are cut off."""
 
     def __init__(self, without, first=FOUNDED.current):
@@ -97,16 +100,16 @@ class Written:
 
     def operate(self, number, ring, stamp=0, *, one=False):
         """Let a coordinator write by this ring, or read if no stamp is given."""
-        who = self.world.coordinators[number]
-        who.ring = ring
+        coordinator = self.world.coordinators[number]
+        coordinator.ring = ring
         reads, done = not stamp, self.world.done
-        who.operation = Operation(stamp, done, reads=reads, one=one, ring=ring)
+        coordinator.operation = Operation(stamp, done, reads=reads, one=one, ring=ring)
         self.ask_again(number)
 
     def ask_again(self, number):
         """Let a coordinator resend to the owners that have not answered."""
-        who = self.world.coordinators[number]
-        self.world.ask(who, who.operation)
+        coordinator = self.world.coordinators[number]
+        self.world.ask(coordinator, coordinator.operation)
         self.world.arrive()
 
     def restart(self, name):
@@ -123,6 +126,7 @@ class Written:
         world.arrive()
 
     def outcome(self):
+        """Let the world come to its end, and read. Return the violation; empty: there is none."""
         try:
             self.world.end()
             self.operate(0, self.world.last)
@@ -135,52 +139,53 @@ TO_D = Ring(2, 1, FOUNDED.current, ("d",))
 
 
 def a_write_misses_the_new_owner(without, ring):
-    written = Written(without)
-    written.decide(TO_D, *"abcd")
-    written.pull("d", *"abc")
-    written.world.apart = {"d"}
-    written.operate(0, ring or written.world.rings[0], stamp=200)
-    written.world.decide()
-    return written.outcome()
+    """The coordinator writes by `ring`, or by the first ring if that is None."""
+    schedule = Schedule(without)
+    schedule.decide(TO_D, *"abcd")
+    schedule.pull("d", *"abc")
+    schedule.world.apart = {"d"}
+    schedule.operate(0, ring or schedule.world.rings[0], stamp=200)
+    schedule.world.decide()
+    return schedule.outcome()
 
 
 def the_remaining_owner_has_missed_a_write(without):
-    written = Written(without)
-    written.world.apart = {"c"}
-    written.operate(0, written.world.last, stamp=200)
-    written.decide(Ring(2, 1, FOUNDED.current, ("c",)), *"abc")
-    written.world.decide()
-    return written.outcome()
+    schedule = Schedule(without)
+    schedule.world.apart = {"c"}
+    schedule.operate(0, schedule.world.last, stamp=200)
+    schedule.decide(Ring(2, 1, FOUNDED.current, ("c",)), *"abc")
+    schedule.world.decide()
+    return schedule.outcome()
 
 
 def the_last_source_alone_has_a_write(without):
-    written = Written(without)
-    written.world.apart = {"a", "b"}
-    written.operate(0, written.world.last, stamp=200, one=True)
-    written.world.apart = set()
-    written.decide(TO_D, *"abcd")
-    written.pull("d", "a", "b")
-    written.world.decide()
-    return written.outcome()
+    schedule = Schedule(without)
+    schedule.world.apart = {"a", "b"}
+    schedule.operate(0, schedule.world.last, stamp=200, one=True)
+    schedule.world.apart = set()
+    schedule.decide(TO_D, *"abcd")
+    schedule.pull("d", "a", "b")
+    schedule.world.decide()
+    return schedule.outcome()
 
 
 def a_restarted_owner_hears_old_rings_first(without):
     """It was the only owner once, so by the first ring it has no replica to pull."""
-    written = Written(without, "a")
-    world = written.world
-    written.decide(Ring(2, 1, ("a",), FOUNDED.current), *"abc")
+    schedule = Schedule(without, "a")
+    world = schedule.world
+    schedule.decide(Ring(2, 1, ("a",), FOUNDED.current), *"abc")
     world.end()
     world.apart = {"c"}
-    written.operate(0, world.last, stamp=200)
+    schedule.operate(0, world.last, stamp=200)
     world.nodes["a"] = Node("a", 2)
     for ring in world.rings:
         world.adopt(world.nodes["a"], ring, confirmed=ring is world.last)
     world.apart = {"b"}
     try:
-        written.operate(1, world.last)
+        schedule.operate(1, world.last)
     except ViolationError as violation:
         return str(violation)
-    return written.outcome()
+    return schedule.outcome()
 
 
 SCHEDULES = {
@@ -205,66 +210,66 @@ def test_a_new_owner_takes_no_write_before_it_has_heard_an_older_one(without, br
     """Otherwise it stores a write that is older than a delete, which the other owners purge
     meanwhile.
     """
-    written = Written(without)
-    world = written.world
+    schedule = Schedule(without)
+    world = schedule.world
     world.now = 100
     world.apart = {"d", world.coordinators[0]}
     changing = Ring(2, 1, FOUNDED.current, ("a", "b", "d"))
-    written.decide(changing, "d")
-    written.operate(0, changing, stamp=200)
+    schedule.decide(changing, "d")
+    schedule.operate(0, changing, stamp=200)
     world.now = 101
-    written.operate(1, world.rings[0], stamp=203)
+    schedule.operate(1, world.rings[0], stamp=203)
     world.deletes.add(203)
     assert world.done == 203
     for world.now in (101 + TTL + 1, 101 + TTL + 2 * LIFE):
         for one, two in ("ab", "bc", "ca"):
             world.compare_with(world.nodes[one], world.nodes[two], world.rings[0])
     assert [world.nodes[each].held for each in "abc"] == [0, 0, 0], "it is forgotten"
-    assert bool(written.outcome()) is broken
+    assert bool(schedule.outcome()) is broken
 
 
 @pytest.mark.parametrize(("without", "broken"), [("", False), ("pulls of this epoch", True)])
 def test_a_pull_for_a_cancelled_change_does_not_count_for_the_next(without, broken):
-    written = Written(without)
-    world = written.world
+    schedule = Schedule(without)
+    world = schedule.world
     world.now = 100
-    written.decide(Ring(2, 1, FOUNDED.current, ("d",)), *"abcd")
-    written.pull("d", "a", "b", "c")
+    schedule.decide(Ring(2, 1, FOUNDED.current, ("d",)), *"abcd")
+    schedule.pull("d", "a", "b", "c")
     cancelled = Ring(3, 1, FOUNDED.current)
-    written.decide(cancelled, *"abcd")
+    schedule.decide(cancelled, *"abcd")
     world.apart = {"a"}
-    written.operate(0, cancelled, stamp=200)
+    schedule.operate(0, cancelled, stamp=200)
     assert world.done == 200
     assert world.nodes["a"].held == 0
     world.apart = set()
-    written.decide(Ring(4, 1, FOUNDED.current, ("d",)), *"abcd")
-    written.pull("d", "a")
+    schedule.decide(Ring(4, 1, FOUNDED.current, ("d",)), *"abcd")
+    schedule.pull("d", "a")
     assert bool(world.nodes["d"].voting.unsynced) is not broken
     world.decide()
-    assert bool(written.outcome()) is broken
+    assert bool(schedule.outcome()) is broken
 
 
 @pytest.mark.parametrize(("without", "broken"), [("", False), ("pulls carry boots", True)])
 def test_a_recovering_owner_learns_of_earlier_restarts_from_its_sources(without, broken):
     """With five owners it need not ask the restarted one, whose old ack would otherwise count."""
-    written = Written(without, "abcde")
-    world, ring = written.world, written.world.last
+    schedule = Schedule(without, "abcde")
+    world, ring = schedule.world, schedule.world.last
     world.now = 100
     writer, reader = world.coordinators
     world.apart = {writer, "a"}
-    written.operate(0, ring, stamp=200)
+    schedule.operate(0, ring, stamp=200)
     world.apart = set()
     for name, sources in (("a", "bcd"), ("b", "cde")):
-        written.restart(name)
-        written.pull(name, *sources)
+        schedule.restart(name)
+        schedule.pull(name, *sources)
         assert not world.nodes[name].voting.recovering_bits, "its replica counts"
     world.apart = {writer, "b", "e"}
-    written.ask_again(0)
+    schedule.ask_again(0)
     assert [name for name in "abcde" if world.nodes[name].held] == ["b", "e"]
     assert bool(world.done) is broken
     world.apart = {reader, "a", "c", "d"}
     if broken:
         with pytest.raises(ViolationError, match="read 0, though 200 was done"):
-            written.operate(1, ring)
+            schedule.operate(1, ring)
     else:
-        written.operate(1, ring)
+        schedule.operate(1, ring)

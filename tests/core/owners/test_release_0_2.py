@@ -32,6 +32,7 @@ def write_without_n3(cluster, keys):
 
 
 def test_an_owner_is_reported_for_a_while_and_never_for_longer():
+    """`left_out` lists owners with the ms that remain. A shorter report does not shorten them."""
     peers = OldPeers("n1", RecordTable())
     assert peers.left_out([b"k"], 1.0) == []
     peers.note_write(write_of([b"k"], left_out=[("n3", 10 * LEFT_OUT_MS)]), 1.0)
@@ -44,7 +45,7 @@ def test_an_owner_is_reported_for_a_while_and_never_for_longer():
 def test_a_recovering_owner_leaves_itself_out_only_for_the_keys_of_an_old_coordinator(is_old):
     peers, ack = OldPeers("n1", RecordTable()), ReplicaWriteReply(1, 1, [], 0, NonVoting.CURRENT)
     peers.note_ack(write_of([b"k"], is_strict=not is_old), ack, 1.0)
-    assert [node for node, _ in peers.left_out([b"k"], 1.1)] == ["n1"] * is_old
+    assert [node for node, _ in peers.left_out([b"k"], 1.1)] == (["n1"] if is_old else [])
     assert peers.left_out([b"other"], 1.1) == []
     later = ReplicaWriteReply(2, 1, [])
     peers.note_ack(write_of([b"k"], origin=Origin.WRITE_BACK), later, 1.1)
@@ -59,7 +60,8 @@ def test_the_refusals_of_old_owners_are_sure_only_while_they_remember(late_ms, r
     cluster.run(late_ms / 1000)
     for node in (cluster.nodes["n2"], cluster.nodes["n3"]):
         higher = [(0, stamp(cluster.wall_ms(node) << COUNTER_BITS, 1))]
-        reply = ReplicaWriteReply(cluster.sent[0][2].round_id, node.boot, higher)
+        _, _, write = cluster.sent[0]
+        reply = ReplicaWriteReply(write.round_id, node.boot, higher)
         coordinator.on_reply(node.id, reply)
     assert coordinator.counters.restamps == restamps
 

@@ -31,6 +31,7 @@ RULES = (
 class Owner:
     boot: int = 0
     warm: bool = True
+    """Whether its replica votes; False while it recovers."""
     holds: bool = False
     knows: tuple[int, int, int] = (0, 0, 0)
     """The newest boot of each owner that this one knows."""
@@ -65,6 +66,7 @@ def is_lost(state):
 
 
 def steps(state, rules, crashes_max):
+    """Yield each state that can follow: by a write, a crash, a step of recovery, or an ack."""
     for at in OWNERS:
         owner = state.owners[at]
         yield from write(state, at, owner)
@@ -92,6 +94,7 @@ def write(state, at, owner):
 
 
 def recover(state, at, owner, rules):
+    """Yield the states after a pull from each source, and after the end of the recovery."""
     for source in OWNERS:
         other = state.owners[source]
         if source != at and other.warm and owner.pulled[source] != other.boot:
@@ -111,6 +114,7 @@ def recover(state, at, owner, rules):
 
 
 def arrive(state, ack, rules):
+    """Return the state after an ack has reached the coordinator."""
     at, boot, warm, knows = ack
     known = put(state.known, at, max(state.known[at], boot))
     if "answers carry boots" in rules:

@@ -1,4 +1,7 @@
-"""When a recovering replica may vote: after enough pulls, after a bootstrap, or after a loss."""
+"""When a recovering replica may vote: after enough pulls, after a bootstrap, or after a loss.
+
+`try_complete` returns the rule by which a replica gets its vote, or None if nothing changes.
+"""
 
 import pytest
 from hypothesis import given
@@ -20,14 +23,14 @@ VOTING = PulledFrom(1, recovering=False)
 RECOVERING = PulledFrom(1, recovering=True)
 
 
-def current(_node, _boot):
+def is_current_boot(_node, _boot):
     return True
 
 
-def voting(nodes=3, founding=(), boot=1, replicas=3):
-    made = VotingReplicas("n1", 256)
-    made.enter_ring(view_of(nodes, replicas), boot, dict(founding))
-    return made
+def voting(nodes=3, founding=(), boot=1, replication_factor=3):
+    own_replicas = VotingReplicas("n1", 256)
+    own_replicas.enter_ring(view_of(nodes, replication_factor), boot, dict(founding))
+    return own_replicas
 
 
 @given(owners=st.integers(1, 16))
@@ -68,44 +71,47 @@ def test_bits_are_told_in_ascending_order(numbers):
 
 
 def test_before_a_ring_is_known_nothing_votes():
-    made = VotingReplicas("n1", 256)
-    assert made.recovering_count == 256
-    assert made.any_of(made.recovering_bits, [b"key"])
+    own_replicas = VotingReplicas("n1", 256)
+    assert own_replicas.recovering_count == 256
+    assert own_replicas.any_of(own_replicas.recovering_bits, [b"key"])
 
 
 def test_every_own_partition_begins_recovering_and_others_are_none_of_its_business():
-    made = voting(5)
+    own_replicas = voting(5)
     rows = view_of(5).table.rows
     own = [p for p in range(256) if "n1" in rows[p]]
-    assert list(bits_of(made.recovering_bits)) == own
-    assert made.recovering_count == made.owned == len(own) < 256
-    assert [p for p in range(256) if made.is_own(p)] == own
+    assert list(bits_of(own_replicas.recovering_bits)) == own
+    assert own_replicas.recovering_count == own_replicas.owned == len(own) < 256
+    assert [p for p in range(256) if own_replicas.is_own(p)] == own
 
 
 def test_the_same_ring_again_makes_nothing_recovering_again():
-    made = voting()
-    assert made.try_complete(7, {"n2": VOTING, "n3": VOTING}, current) is VotingRule.QUORUM
-    assert made.enter_ring(view_of(3), 1, {}) == []
-    assert not made.is_non_voting(7)
-    assert made.recovering_count == 255
+    own_replicas = voting()
+    assert (
+        own_replicas.try_complete(7, {"n2": VOTING, "n3": VOTING}, is_current_boot)
+        is VotingRule.QUORUM
+    )
+    assert own_replicas.enter_ring(view_of(3), 1, {}) == []
+    assert not own_replicas.is_non_voting(7)
+    assert own_replicas.recovering_count == 255
 
 
 def test_a_source_that_has_restarted_counts_no_more():
-    made = voting()
+    own_replicas = voting()
     heard = {"n2": VOTING, "n3": VOTING}
-    assert made.try_complete(7, heard, lambda node, _: node != "n3") is None
-    assert made.is_non_voting(7)
-    assert made.try_complete(7, heard, current) is VotingRule.QUORUM
-    assert made.try_complete(7, heard, current) is None, "it is warm already"
+    assert own_replicas.try_complete(7, heard, lambda node, _: node != "n3") is None
+    assert own_replicas.is_non_voting(7)
+    assert own_replicas.try_complete(7, heard, is_current_boot) is VotingRule.QUORUM
+    assert own_replicas.try_complete(7, heard, is_current_boot) is None, "it votes already"
 
 
 def test_a_non_owner_is_no_source_for_a_partition():
-    made = voting(5)
-    partition = next(bits_of(made.recovering_bits))
+    own_replicas = voting(5)
+    partition = next(bits_of(own_replicas.recovering_bits))
     others = set(view_of(5).table.rows[partition])
     strangers = {f"n{each}": VOTING for each in range(2, 6) if f"n{each}" not in others}
     assert len(strangers) == 2
-    assert made.try_complete(partition, strangers, current) is None
+    assert own_replicas.try_complete(partition, strangers, is_current_boot) is None
 
 
 @pytest.mark.parametrize(
@@ -125,21 +131,22 @@ def test_a_non_owner_is_no_source_for_a_partition():
 def test_a_loss_is_possible_if_a_majority_is_recovering_in_boots_after_the_founding(
     founding, heard, how
 ):
-    made = voting(founding=founding)
-    assert made.try_complete(1, heard, current) is how
-    assert made.lost == (how is VotingRule.LOSS)
+    """All nodes run in boot 1, so one that has founded the ring in boot 9 has restarted."""
+    own_replicas = voting(founding=founding)
+    assert own_replicas.try_complete(1, heard, is_current_boot) is how
+    assert own_replicas.lost == (how is VotingRule.LOSS)
 
 
 def test_a_founder_alone_has_nothing_to_lose_and_one_that_comes_back_has():
-    assert voting(1, {"n1": 1}).try_complete(1, {}, current) is VotingRule.EVERYONE
-    assert voting(1, {"n1": 1}, boot=2).try_complete(1, {}, current) is VotingRule.LOSS
+    assert voting(1, {"n1": 1}).try_complete(1, {}, is_current_boot) is VotingRule.EVERYONE
+    assert voting(1, {"n1": 1}, boot=2).try_complete(1, {}, is_current_boot) is VotingRule.LOSS
 
 
 def after_return(void, *, was_confirmed=True):
-    made = VotingReplicas("n1", 256)
-    made.enter_ring(void, 1, {}, confirmed=was_confirmed)
-    made.enter_ring(returned(void, "n1"), 1, {})
-    return made
+    own_replicas = VotingReplicas("n1", 256)
+    own_replicas.enter_ring(void, 1, {}, confirmed=was_confirmed)
+    own_replicas.enter_ring(returned(void, "n1"), 1, {})
+    return own_replicas
 
 
 @pytest.mark.parametrize(
@@ -156,7 +163,7 @@ def test_a_member_that_returns_has_forgotten_nothing_unless_an_earlier_boot_may_
     was_confirmed, heard, rule
 ):
     replicas = after_return(voided(view_of(3), "n1"), was_confirmed=was_confirmed)
-    assert replicas.try_complete(0, heard, current) is rule
+    assert replicas.try_complete(0, heard, is_current_boot) is rule
 
 
 def test_a_member_that_returns_takes_no_write_until_an_owner_that_could_purge_has_the_ring():

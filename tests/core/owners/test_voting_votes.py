@@ -9,8 +9,8 @@ from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.values import COUNTER_BITS, Level
 from tests.core.replicator.replication.coordination import Cluster
 
-ALL = (1 << 256) - 1
-NOBODY = 0
+ALL_PARTITIONS = (1 << 256) - 1
+NO_PARTITIONS = 0
 
 
 def recovering(cluster, *nodes):
@@ -26,7 +26,7 @@ def recovered(cluster, *nodes):
         cluster.nodes[node].replica._voting = None
 
 
-def tell(cluster, node, about, bits):
+def set_recovering(cluster, node, about, bits):
     """Set which replicas of a node are recovering, as another node or that node itself sees it."""
     told = cluster.nodes[node]
     told.coordinator.set_recovering(about, bits)
@@ -59,7 +59,7 @@ def test_a_write_that_everybody_has_is_done_when_enough_of_them_may_vote():
     cluster.run(0.5)
     assert cluster.reply(write) is None
     recovered(cluster, "n2")
-    tell(cluster, "n1", "n2", NOBODY)
+    set_recovering(cluster, "n1", "n2", NO_PARTITIONS)
     cluster.run(0.1)
     assert cluster.reply(write).failures == []
 
@@ -72,15 +72,15 @@ def test_an_owner_whose_ack_is_overtaken_by_the_news_that_it_is_warm_is_asked_ag
     write = cluster.write("n1", {b"k": b"v"}, timeout_s=2.0)
     cluster.run(0.02)
     recovered(cluster, "n2")
-    tell(cluster, "n1", "n2", NOBODY)
+    set_recovering(cluster, "n1", "n2", NO_PARTITIONS)
     cluster.run(1.0)
     assert cluster.reply(write).failures == []
 
 
 def test_a_write_is_unavailable_at_once_if_a_majority_is_recovering():
     cluster = Cluster()
-    tell(cluster, "n1", "n2", ALL)
-    tell(cluster, "n1", "n3", ALL)
+    set_recovering(cluster, "n1", "n2", ALL_PARTITIONS)
+    set_recovering(cluster, "n1", "n3", ALL_PARTITIONS)
     write = cluster.write("n1", {b"k": b"v"})
     failure = cluster.reply(write)
     assert failure.code is FailureCode.UNAVAILABLE
@@ -108,7 +108,7 @@ def test_the_own_replica_of_a_coordinator_that_recovers_is_no_answer_and_no_ack(
     cluster.write("n2", {b"k": b"v"}, Level.ALL)
     cluster.run(0.1)
     cluster.cut = {("n2", "n1"), ("n1", "n2")}
-    tell(cluster, "n1", "n1", ALL)
+    set_recovering(cluster, "n1", "n1", ALL_PARTITIONS)
     read = cluster.read("n1", [b"k"], timeout_s=1.0)
     write = cluster.write("n1", {b"k": b"w"}, timeout_s=1.0)
     cluster.run(2.0)
@@ -120,8 +120,8 @@ def test_keys_whose_owners_recover_travel_apart_from_others():
     cluster = Cluster()
     keys = [b"k%d" % number for number in range(20)]
     first = cluster.view.partition_of(keys[0])
-    tell(cluster, "n1", "n2", 1 << first)
-    tell(cluster, "n1", "n3", 1 << first)
+    set_recovering(cluster, "n1", "n2", 1 << first)
+    set_recovering(cluster, "n1", "n3", 1 << first)
     write = cluster.write("n1", dict.fromkeys(keys, b"v"))
     cluster.run(0.1)
     same = {at for at, key in enumerate(keys) if cluster.view.partition_of(key) == first}
@@ -130,21 +130,21 @@ def test_keys_whose_owners_recover_travel_apart_from_others():
 
 
 def test_an_answer_that_tells_of_a_restart_voids_what_the_older_life_has_acked():
-    """C acks and restarts. B has pulled for C and acks later: its ack names the new boot of C."""
+    """One owner acks and restarts. The later ack of a second owner names that new boot."""
     cluster = Cluster(5, replication_factor=3)
     key = next(
         key for key in (b"k%d" % n for n in range(100)) if "n1" not in cluster.view.owners_of(key)
     )
-    third, second, first = cluster.view.owners_of(key)
-    cluster.cut = {("n1", second), ("n1", first)}
+    restarted, witness, silent = cluster.view.owners_of(key)
+    cluster.cut = {("n1", witness), ("n1", silent)}
     write = cluster.write("n1", {key: b"v"}, timeout_s=3.0)
     cluster.run(0.1)
     assert cluster.reply(write) is None
-    (message,) = {id(m): m for s, t, m in cluster.sent if t == second}.values()
+    (message,) = {id(m): m for s, t, m in cluster.sent if t == witness}.values()
     node, coordinator = cluster.nodes["n1"], cluster.nodes["n1"].coordinator
-    ack = ReplicaWriteReply(message.round_id, cluster.nodes[second].boot, [])
-    later = attrs.evolve(ack, boots=[(third, cluster.nodes[third].boot + 100)])
-    coordinator.on_reply(second, later)
+    ack = ReplicaWriteReply(message.round_id, cluster.nodes[witness].boot, [])
+    later = attrs.evolve(ack, boots=[(restarted, cluster.nodes[restarted].boot + 100)])
+    coordinator.on_reply(witness, later)
     cluster.pump(node)
     assert cluster.reply(write) is None, "only one owner is known to hold it"
     assert coordinator.counters.answers_void == 1
@@ -178,8 +178,8 @@ def test_a_node_that_restarted_is_believed_to_recover_until_it_tells():
     routes = cluster.nodes["n1"].coordinator.routes
     assert routes.recovering_of("n2") == 0
     cluster.nodes["n1"].coordinator.learn_boot("n2", 9999)
-    assert routes.recovering_of("n2") == ALL
+    assert routes.recovering_of("n2") == ALL_PARTITIONS
     assert routes.route(routes.groups[0]).reachable == 2
-    tell(cluster, "n1", "n2", NOBODY)
+    set_recovering(cluster, "n1", "n2", NO_PARTITIONS)
     assert routes.route(routes.groups[0]).reachable == 3
     assert routes.groups is cluster.view.table.groups

@@ -13,8 +13,9 @@ SOURCES = 3
 
 
 def play(pace, seconds, took_s, **how):
-    """Pull from some sources for a while; return when each page was requested, and when it was
-    merged.
+    """Pull from the time 100 on; return when each page was requested and when it was merged.
+
+    `took_s` gives the duration of a page for the time at which it is requested.
     """
     due = dict.fromkeys(range(SOURCES), 100.0)
     played = []
@@ -42,7 +43,7 @@ def test_an_existing_owner_pulls_more_slowly_than_a_joining_node():
 
 def test_sources_take_turns():
     played = play(MovePace(), 10.0, lambda _: 0.002)[SOURCES:]
-    gaps = [later[0] - earlier[1] for earlier, later in pairwise(played)]
+    gaps = [next_asked - merged for (_, merged), (next_asked, _) in pairwise(played)]
     assert min(gaps) > 0.002 * (REST_FACTOR - 2)
 
 

@@ -1,4 +1,8 @@
-"""Pulling partitions: pages, restarts and silence of sources, and what a source guarantees."""
+"""Pulling partitions: pages, restarts and silence of sources, and what a source guarantees.
+
+In a page, `done` counts the partitions that it completes, and `after` is the key at which the next
+page goes on. The root of a partition is the digest of all its records.
+"""
 
 import itertools
 import random
@@ -31,11 +35,13 @@ from tests.core.anti_entropy.digests import fold
 from tests.core.replicator.replication.coordination import view_of
 
 PARTITIONS = 256
+SHIFT = 56
+"""Leaves the 8 bits of a key's hash that are its partition."""
 OWN = "n1"
 
 
 def record_of(text):
-    return b"\x00" * 7 + b"\x01" + b"\x00" * 8 + b"\x01" + text
+    return make(stamp(1, 0), b"\x01" + text)
 
 
 class Source:
@@ -51,6 +57,7 @@ class Source:
         self.boots = [("n9", 9)]
 
     def warm(self):
+        """Give all replicas their votes."""
         others = {f"n{each}": PulledFrom(1, recovering=False) for each in range(1, 10)}
         for partition in range(PARTITIONS):
             self.voting.try_complete(partition, others, lambda *_: True)
@@ -60,8 +67,10 @@ class Source:
             self.table.apply(text, record_of(text))
 
     def answer(self, request, *, same_ring=True):
-        desk = TransferSource(self.boot, self.table, self.voting, lambda: self.boots, lambda _: {})
-        return desk.answer(request, same_ring=same_ring)
+        transfer = TransferSource(
+            self.boot, self.table, self.voting, lambda: self.boots, lambda _: {}
+        )
+        return transfer.answer(request, same_ring=same_ring)
 
 
 class World:
@@ -75,10 +84,11 @@ class World:
         self.pulls = Pulls(OWN, lambda: next(ids), page_bytes=page_bytes, sources_max=sources_max)
         self.voting = VotingReplicas(OWN, PARTITIONS)
         self.table = RecordTable(PARTITIONS)
-        self.known = {}
-        self.how = {}
+        self.known_boots = {}
+        self.completed_by = {}
 
     def begin(self, *nodes):
+        """Want all own partitions, and connect to these sources; to all if none is named."""
         self.voting.enter_ring(self.view, 1, {})
         self.finish(self.pulls.set_wanted(self.view, [*bits_of(self.voting.recovering_bits)]))
         for node in nodes or self.sources:
@@ -88,18 +98,19 @@ class World:
         for each in pulled:
             how = self.voting.try_complete(each.partition, each.heard, self.is_current)
             if how is not None:
-                self.how[each.partition] = how
+                self.completed_by[each.partition] = how
                 self.pulls.stop_pulling([each.partition])
-        for node, boot in self.known.items():
+        for node, boot in self.known_boots.items():
             self.pulls.learn_boot(node, boot)
 
     def is_current(self, node, boot):
-        return self.known.get(node, 0) <= boot
+        return self.known_boots.get(node, 0) <= boot
 
     def hear(self, node, reply):
+        """Merge a page, look up the digests that the pulls want, and complete the replicas."""
         page = self.pulls.on_reply(node, reply, self.now)
         if page is not None:
-            self.known[node] = max(self.known.get(node, 0), page.boot)
+            self.known_boots[node] = max(self.known_boots.get(node, 0), page.boot)
             wanted = self.pulls.roots_wanted(node)
             self.table.apply_many(page.keys, page.records)
             sizes = itertools.accumulate(len(self.table.partition(each)) for each in wanted)
@@ -109,6 +120,7 @@ class World:
             self.finish(self.pulls.merged(node, self.now, ok=True))
 
     def step(self, lost=lambda: False):
+        """Answer the due requests, except for lost ones, and advance to the next timer."""
         for node, request in self.pulls.requests(self.now):
             reply = self.sources[node].answer(request)
             if not lost():
@@ -133,7 +145,7 @@ def test_an_empty_cluster_is_pulled_in_a_few_questions():
     world = World()
     world.begin()
     world.run(steps=2)
-    assert {*world.how.values()} == {VotingRule.QUORUM}
+    assert {*world.completed_by.values()} == {VotingRule.QUORUM}
     assert world.voting.recovering_count == 0
     assert world.pulls.wake_at is None
 
@@ -150,6 +162,7 @@ def test_keys_that_only_one_source_holds_are_pulled():
 
 @pytest.mark.slow
 def test_keys_that_both_sources_hold_are_pulled_about_once():
+    """For each source, a page of 500 keys and one partition may come twice."""
     world = World()
     for source in world.sources.values():
         source.put(*texts(5000))
@@ -157,8 +170,8 @@ def test_keys_that_both_sources_hold_are_pulled_about_once():
     world.begin()
     world.run()
     assert len(world.table) == 5001
-    partition = max(len(world.table.partition(each)) for each in range(PARTITIONS))
-    assert 5001 <= world.pulls.counters.keys <= 5001 + 2 * 500 + 2 * partition
+    largest_partition = max(len(world.table.partition(each)) for each in range(PARTITIONS))
+    assert 5001 <= world.pulls.counters.keys <= 5001 + 2 * 500 + 2 * largest_partition
 
 
 @pytest.mark.slow
@@ -176,7 +189,8 @@ def test_keys_that_all_sources_hold_are_pulled_about_once_despite_a_slow_one(slo
             late.append((step + (5 if node == slow else 0), node, request))
         for due in [each for each in late if each[0] <= step]:
             late.remove(due)
-            world.hear(due[1], world.sources[due[1]].answer(due[2]))
+            _, node, request = due
+            world.hear(node, world.sources[node].answer(request))
     assert len(world.table) == 20_000
     assert world.pulls.counters.keys < 1.1 * 20_000
 
@@ -213,7 +227,7 @@ def test_replicas_are_completed_at_the_pace_of_the_pull(nodes, sources_max):
         world.now += 0.001
         world.step()
         begun = sum(bool(world.table.partition(each)) for each in range(PARTITIONS))
-        assert begun - len(world.how) <= 32
+        assert begun - len(world.completed_by) <= 32
 
 
 def test_digests_of_what_is_warm_or_not_wanted_any_more_are_forgotten():
@@ -317,7 +331,7 @@ def test_a_source_that_restarts_is_pulled_anew():
     world.pulls.peer_up("n3", 1, world.now)
     world.run()
     assert len(world.table) == 120
-    assert {*world.how.values()} == {VotingRule.QUORUM}
+    assert {*world.completed_by.values()} == {VotingRule.QUORUM}
 
 
 def test_an_answer_of_a_boot_that_is_gone_is_no_answer():
@@ -336,7 +350,7 @@ def test_owners_that_are_recovering_too_give_what_they_have_once_all_are_there()
     world.sources["n2"].put(*texts(10, "a"))
     world.begin()
     world.run()
-    assert {*world.how.values()} == {VotingRule.LOSS}
+    assert {*world.completed_by.values()} == {VotingRule.LOSS}
     assert world.voting.lost == PARTITIONS
     assert len(world.table) == 20
 
@@ -351,7 +365,7 @@ def test_a_source_that_was_recovering_is_asked_again_later():
     world.sources["n2"].warm()
     world.now += ASK_AGAIN_S
     world.run(steps=10)
-    assert {*world.how.values()} == {VotingRule.QUORUM}
+    assert {*world.completed_by.values()} == {VotingRule.QUORUM}
 
 
 def test_a_refusal_is_no_answer_and_senseless_ones_are_refused():
@@ -440,15 +454,15 @@ def test_a_page_says_who_is_recovering_and_which_boots_are_known():
 def test_a_page_lists_new_keys_last_and_restarts_if_its_cursor_is_gone():
     source = Source("n2", view_of(3))
     partition = source.view.partition_of(b"k0")
-    same = [key for key in texts(20_000) if source.view.partition_of(key) == partition]
-    source.put(*same[:20])
+    partition_keys = [key for key in texts(20_000) if source.view.partition_of(key) == partition]
+    source.put(*partition_keys[:20])
     first = ask(source, [partition], bytes_max=200)
     assert (first.done, first.after) == (0, first.keys[-1])
-    source.put(same[20])
+    source.put(partition_keys[20])
     rest = ask(source, [partition], first.after)
-    assert [*first.keys, *rest.keys] == same[:21]
+    assert [*first.keys, *rest.keys] == partition_keys[:21]
     assert rest.done == 1
-    assert ask(source, [partition], b"never was").keys == same[:21]
+    assert ask(source, [partition], b"never was").keys == partition_keys[:21]
 
 
 def forget(source, key):
@@ -460,50 +474,54 @@ def test_a_key_that_was_forgotten_and_has_come_again_is_no_place_to_go_on_from()
     """Such a key is now at the end of its partition, so all keys before it would never be sent."""
     source = Source("n2", view_of(3))
     partition = source.view.partition_of(b"k0")
-    same = [key for key in texts(20_000) if source.view.partition_of(key) == partition][:40]
-    source.put(*same)
+    partition_keys = [key for key in texts(20_000) if source.view.partition_of(key) == partition][
+        :40
+    ]
+    source.put(*partition_keys)
     first = ask(source, [partition], bytes_max=200)
     forget(source, first.after)
     source.put(first.after)
     second = ask(source, [partition], first.after, 200, first.removals)
-    assert second.keys[0] == same[0], "begun anew"
+    assert second.keys[0] == partition_keys[0], "begun anew"
     rest = ask(source, [partition], second.after, removals=second.removals)
-    assert sorted([*second.keys, *rest.keys]) == sorted(same)
+    assert sorted([*second.keys, *rest.keys]) == sorted(partition_keys)
     assert (rest.done, rest.after, rest.removals) == (1, b"", 0)
 
 
 def test_a_pull_ends_though_the_source_removes_another_record_after_each_page():
     source = Source("n2", view_of(3))
-    same = [key for key in texts(20_000) if source.view.partition_of(key) == 0][:40]
-    source.put(*same)
+    partition_keys = [key for key in texts(20_000) if source.view.partition_of(key) == 0][:40]
+    source.put(*partition_keys)
     pages = [ask(source, [0], bytes_max=200)]
-    for gone in same[:20]:
+    for gone in partition_keys[:20]:
         if not pages[-1].done:
             forget(source, gone)
             pages.append(ask(source, [0], pages[-1].after, 200, pages[-1].removals))
     assert len(pages) > 5
-    assert [key for page in pages for key in page.keys] == same
+    assert [key for page in pages for key in page.keys] == partition_keys
 
 
 def test_a_key_that_has_come_again_is_no_place_to_go_on_from_though_another_pull_pauses_there():
     source = Source("n2", view_of(3))
-    same = [key for key in texts(20_000) if source.view.partition_of(key) == 0][:40]
-    source.put(*same[:20])
+    partition_keys = [key for key in texts(20_000) if source.view.partition_of(key) == 0][:40]
+    source.put(*partition_keys[:20])
     first = ask(source, [0], bytes_max=200)
     forget(source, first.after)
-    source.put(first.after, *same[20:])
+    source.put(first.after, *partition_keys[20:])
     other = ask(source, [0], bytes_max=1)
     while other.after != first.after:
         other = ask(source, [0], other.after, 1, other.removals)
-    assert ask(source, [0], first.after, removals=first.removals).keys[0] == same[0]
-    assert ask(source, [0], other.after, removals=other.removals).keys == same[20:]
+    assert ask(source, [0], first.after, removals=first.removals).keys[0] == partition_keys[0]
+    assert ask(source, [0], other.after, removals=other.removals).keys == partition_keys[20:]
 
 
 def test_a_pull_is_whole_though_a_key_was_forgotten_and_came_again_between_two_pages():
     world = World(page_bytes=300)
     partition = world.view.partition_of(b"k0")
-    same = [key for key in texts(20_000) if world.view.partition_of(key) == partition][:40]
-    world.sources["n2"].put(*same)
+    partition_keys = [key for key in texts(20_000) if world.view.partition_of(key) == partition][
+        :40
+    ]
+    world.sources["n2"].put(*partition_keys)
     world.begin("n2")
     answered = [world.sources["n2"].answer(each) for _, each in world.pulls.requests(world.now)]
     while not answered[0].after:
@@ -516,7 +534,7 @@ def test_a_pull_is_whole_though_a_key_was_forgotten_and_came_again_between_two_p
     for node in ("n2", "n3"):
         world.pulls.peer_up(node, 1, world.now)
     world.run()
-    assert all(world.table.get(key) == record_of(key) for key in same)
+    assert all(world.table.get(key) == record_of(key) for key in partition_keys)
 
 
 @pytest.mark.parametrize(
@@ -541,14 +559,14 @@ def test_a_page_never_outgrows_its_limits_but_for_one_record():
     assert len(ask(source, list(range(PARTITIONS)), bytes_max=0).keys) == 1
 
 
-def holding(source, partitions=range(PARTITIONS)):
+def roots_of(source, partitions=range(PARTITIONS)):
     return [root_of(source.table, each) for each in partitions]
 
 
 def test_of_what_is_the_same_nothing_is_sent():
     source = Source("n2", view_of(3))
     source.put(*texts(300))
-    roots = holding(source)
+    roots = roots_of(source)
     changed = source.view.partition_of(b"new")
     source.put(b"new")
     reply = source.answer(TransferRead(1, list(range(PARTITIONS)), roots, b"", 1 << 20))
@@ -569,16 +587,16 @@ def test_where_little_differs_a_sixteenth_of_the_partition_is_sent(page_bytes):
     source.put(
         missed := next(k for k in texts(9_999, "m") if source.view.partition_of(k) == partition)
     )
-    ours = root_of(other.table, partition), sums_of(other.table, partition)
-    ask = TransferRead(1, [partition], [ours[0]], b"", page_bytes, 0, [ours[1]])
-    page, came = source.answer(ask), []
+    root, sums = root_of(other.table, partition), sums_of(other.table, partition)
+    request = TransferRead(1, [partition], [root], b"", page_bytes, 0, [sums])
+    page, came = source.answer(request), []
     while not page.done:
         came += page.keys
-        page = source.answer(attrs.evolve(ask, after=page.after, removals=page.removals))
+        page = source.answer(attrs.evolve(request, after=page.after, removals=page.removals))
     came += page.keys
     assert missed in came
     assert len(came) == len(set(came)) < len(texts_there) / 8
-    senseless = attrs.evolve(ask, sums=[b"no digests"], bytes_max=1 << 20)
+    senseless = attrs.evolve(request, sums=[b"no digests"], bytes_max=1 << 20)
     assert len(source.answer(senseless).keys) == len(texts_there) + 1
 
 
@@ -596,7 +614,7 @@ def test_no_answer_looks_at_more_digests_than_its_bound():
     source.warm()
     sizes = [len(source.table.partition(each)) for each in range(PARTITIONS)]
     left, answers = list(range(PARTITIONS)), 0
-    roots = holding(source)
+    roots = roots_of(source)
     source.table.digests._stale[:] = [True] * PARTITIONS  # as after a burst
     while left:
         page = source.answer(TransferRead(1, left, [roots[p] for p in left], b"", 1 << 20))
@@ -608,6 +626,7 @@ def test_no_answer_looks_at_more_digests_than_its_bound():
 
 
 def test_only_what_is_named_is_built_anew():
+    """Bursts of writes leave digests stale. The request has a root only for partition 3."""
     source = Source("n2", view_of(3))
     keys = texts(12_000)
     source.table.apply_many(keys, [record_of(key) for key in keys])
@@ -694,37 +713,39 @@ def test_promises_come_with_the_first_page_of_their_partition(page_bytes):
     for key, at in made.items():
         acceptor.prepare(key, at)
     acceptor.recover((), [(7, ballot(1000, 1))])
-    desk = TransferSource(1, source.table, source.voting, list, acceptor.promised_in)
+    transfer = TransferSource(1, source.table, source.voting, list, acceptor.promised_in)
     wanted, after, told, floors = list(range(PARTITIONS)), b"", set(), set()
     while wanted:
-        page = desk.answer(TransferRead(1, wanted, [], after, page_bytes), same_ring=True)
+        page = transfer.answer(TransferRead(1, wanted, [], after, page_bytes), same_ring=True)
         told |= {*page.promised}
         floors |= {*page.promises}
         if after:
-            assert wanted[0] not in {partition_of(key, 56) for key, _ in page.promised}
+            assert wanted[0] not in {partition_of(key, SHIFT) for key, _ in page.promised}
         wanted, after = wanted[page.done :], page.after
     assert told == {*made.items()}
-    highest = {partition_of(key, 56): at for key, at in made.items()}
+    highest = {partition_of(key, SHIFT): at for key, at in made.items()}
     assert floors == {*highest.items(), (7, ballot(1000, 1))}, "for owners that know no others"
 
 
 def test_retired_registers_come_with_the_last_page_of_their_partition():
     source = Source("n2", view_of(3))
-    texts = [b"%d" % number for number in range(2000)]
-    source.put(*(text for text in texts if partition_of(text, 56) == 7))
+    keys = [b"%d" % number for number in range(2000)]
+    source.put(*(text for text in keys if partition_of(text, SHIFT) == 7))
     table, gone = source.table, b"gone"
     table.apply(gone, tombstone(ballot(5, 2)))
     table.retire_record(gone)
-    first, request = (
-        partition_of(gone, 56),
-        TransferRead(1, [7, partition_of(gone, 56)], [], b"", 1),
+    its_partition, request = (
+        partition_of(gone, SHIFT),
+        TransferRead(1, [7, partition_of(gone, SHIFT)], [], b"", 1),
     )
-    assert first != 7
+    assert its_partition != 7
     assert source.answer(request).given_up == []
     whole = source.answer(attrs.evolve(request, bytes_max=1 << 20))
     assert (whole.done, whole.given_up) == (2, [(gone, ballot(5, 2))])
-    root = root_of(table, first)
-    assert source.answer(TransferRead(1, [first], [root], b"", 1)).given_up == whole.given_up
+    root = root_of(table, its_partition)
+    assert (
+        source.answer(TransferRead(1, [its_partition], [root], b"", 1)).given_up == whole.given_up
+    )
 
 
 def test_a_recovery_does_not_wait_behind_the_paced_moves_of_a_ring_change():
@@ -750,4 +771,4 @@ def test_a_recovering_partition_is_asked_for_again_while_moves_go_on(reason):
         page = TransferReply(request.request_id, 1, 1, warming, [], [], b"", [])
         assert pulls.on_reply("n2", attrs.evolve(page, withheld=reason == "withheld"), now)
         pulls.merged("n2", now, ok=True)
-    assert asked == [0, 1, 2, 0, 3, 4, 0]
+    assert asked == [0, 1, 2, 0, 3, 4, 0], "the recovering partition 0 returns between the moves"

@@ -1,5 +1,8 @@
 """A plan lists exactly what would move. It refuses changes that could not finish or would lose
 data.
+
+Each letter of a string such as "abc" is a node. A seat is a placement id, which decides the
+partitions that a member gets.
 """
 
 import attrs
@@ -32,7 +35,7 @@ def ring_of(names="abc", replicas=3):
     return RingSpec(1, tuple(map(member, names)), PARTITIONS, replicas)
 
 
-def known(names="abcdefgh", silent="", **details):
+def reports_of(names="abcdefgh", silent="", **details):
     """Return reports of nodes with default options; those in `silent` did not answer."""
     return {
         each: NodeReport(
@@ -54,19 +57,19 @@ def table(members):
 
 
 def test_a_join_shows_what_the_new_one_gets():
-    held = known("abcd", held_bytes=30 * MIB)
+    held = reports_of("abcd", held_bytes=30 * MIB)
     held["d"] = attrs.evolve(held["d"], held_bytes=0)
-    made = planned(ring_of(), ChangeRequest(join=["d"]), held)
-    assert made.epoch == 1
-    assert made.target.joining == ("d",)
-    new = made.loads[-1]
+    plan = planned(ring_of(), ChangeRequest(join=["d"]), held)
+    assert plan.epoch == 1
+    assert plan.target.joining == ("d",)
+    new = plan.loads[-1]
     assert (new.node, new.replicas, new.held_bytes) == ("d", 0, 0)
-    assert new.replicas_after == new.receives == made.moves == made.moves_least
+    assert new.replicas_after == new.receives == plan.moves == plan.moves_least
     assert new.replicas_after == pytest.approx(256 * 3 / 4, rel=0.06)
-    assert new.held_bytes_after == made.moved_bytes == round(new.replicas_after * 30 * MIB / 256)
-    assert [each.receives for each in made.loads[:3]] == [0, 0, 0]
-    assert sum(each.replicas_after for each in made.loads) == 256 * 3
-    assert sum(each.primaries_after for each in made.loads) == 256
+    assert new.held_bytes_after == plan.moved_bytes == round(new.replicas_after * 30 * MIB / 256)
+    assert [each.receives for each in plan.loads[:3]] == [0, 0, 0]
+    assert sum(each.replicas_after for each in plan.loads) == 256 * 3
+    assert sum(each.primaries_after for each in plan.loads) == 256
 
 
 changes = st.builds(
@@ -84,12 +87,12 @@ changes = st.builds(
 def test_a_plan_matches_the_placement_tables_before_and_after(change, replicas):
     join, leave, remove, weights = change
     weights = {each: weight for each, weight in weights.items() if each not in leave | remove}
-    ring, reports = ring_of("abcde", replicas), known(silent=remove)
+    ring, reports = ring_of("abcde", replicas), reports_of(silent=remove)
     if not (join or leave or remove or weights):
         return
     wish = ChangeRequest(join=join, leave=leave, remove=remove, weights=weights)
-    made = planned(ring, wish, reports, accept_data_loss=True, force=True)
-    target = made.target.members
+    plan = planned(ring, wish, reports, accept_data_loss=True, force=True)
+    target = plan.target.members
     assert {each.id for each in target} == (set("abcde") | join) - leave - remove
     assert {each.id: each.weight for each in target if each.id in weights} == weights
     before = place(map(_placed, ring.members), PARTITIONS, replicas)
@@ -100,15 +103,15 @@ def test_a_plan_matches_the_placement_tables_before_and_after(change, replicas):
         for owner in after.rows[partition]
         if owner not in before.rows[partition]
     ]
-    assert made.moves == len(arriving) >= made.moves_least
-    for load in made.loads:
+    assert plan.moves == len(arriving) >= plan.moves_least
+    for load in plan.loads:
         assert load.receives == sum(owner == load.node for _, owner in arriving)
         assert load.replicas == before.replicas().get(load.node, 0)
         assert load.replicas_after == after.replicas().get(load.node, 0)
         assert load.primaries_after == after.primaries().get(load.node, 0)
     lost = [row for row in before.rows if len(remove.intersection(row)) > len(row) // 2]
-    assert made.lost_partitions == len(lost)
-    assert made.loss == bool(lost)
+    assert plan.lost_partitions == len(lost)
+    assert plan.loss == bool(lost)
 
 
 def _placed(each):
@@ -118,30 +121,30 @@ def _placed(each):
 @pytest.mark.parametrize("silent", ["", "c"])
 def test_a_machine_is_replaced_with_only_its_replicas_moved(silent):
     ring = ring_of("abcde")
-    made = planned(ring, ChangeRequest(replace={"c": "x"}), known("abcdex", silent=silent))
-    assert made.target.joining == ("x",)
-    assert (made.target.removed, made.target.leaving) == (("c",), ()) if silent else ((), ("c",))
-    loads = {each.node: each for each in made.loads}
-    assert loads["x"].receives == loads["c"].replicas == made.moves
-    assert {each.placement_id for each in made.target.members} == set("abcde")
+    plan = planned(ring, ChangeRequest(replace={"c": "x"}), reports_of("abcdex", silent=silent))
+    assert plan.target.joining == ("x",)
+    assert (plan.target.removed, plan.target.leaving) == (("c",), ()) if silent else ((), ("c",))
+    loads = {each.node: each for each in plan.loads}
+    assert loads["x"].receives == loads["c"].replicas == plan.moves
+    assert {each.placement_id for each in plan.target.members} == set("abcde")
 
 
 def test_a_seat_stays_with_who_sits_there():
     changing, _ = ring_spec_of(
-        ring_of(), ChangeRequest(replace={"c": "x"}), known("abcx", silent="c")
+        ring_of(), ChangeRequest(replace={"c": "x"}), reports_of("abcx", silent="c")
     )
     ring = finish(changing)
-    again, _ = ring_spec_of(ring, ChangeRequest(join=["c"]), known("abcx"))
+    again, _ = ring_spec_of(ring, ChangeRequest(join=["c"]), reports_of("abcx"))
     seats = {each.id: each.placement_id for each in again.target}
     assert seats == {"a": "a", "b": "b", "c": "c-2", "x": "c"}
     twice, _ = ring_spec_of(
-        finish(again), ChangeRequest(replace={"x": "y"}), known("abcxy", silent="x")
+        finish(again), ChangeRequest(replace={"x": "y"}), reports_of("abcxy", silent="x")
     )
     assert {each.placement_id for each in twice.target} == {"a", "b", "c", "c-2"}
 
 
 def test_a_node_is_weighed_as_it_runs_or_as_is_said():
-    reports = known("abc")
+    reports = reports_of("abc")
     reports["b"] = attrs.evolve(reports["b"], running=member("b", weight=2.0, zone="z"))
     for weight, wanted in ((None, (2.0, "z")), (0.5, (0.5, ""))):
         changing, _ = ring_spec_of(ring_of(), ChangeRequest(weights={"b": weight}), reports)
@@ -152,32 +155,47 @@ def test_a_node_is_weighed_as_it_runs_or_as_is_said():
 @pytest.mark.parametrize(
     ("wish", "reports", "error", "told"),
     [
-        ({"join": "x"}, known("abc"), NotNowError, "x is not known here: start it first"),
-        ({"join": "x"}, known("abcx", silent="x"), NotNowError, "x cannot be reached .* again$"),
+        ({"join": "x"}, reports_of("abc"), NotNowError, "x is not known here: start it first"),
+        (
+            {"join": "x"},
+            reports_of("abcx", silent="x"),
+            NotNowError,
+            "x cannot be reached .* again$",
+        ),
         (
             {"join": "d"},
-            known(silent="b"),
+            reports_of(silent="b"),
             NotNowError,
             "again; .* plan replace b --with d --commit$",
         ),
-        ({"leave": "c"}, known(silent="b"), NotNowError, "again; .* plan remove b --commit$"),
-        ({"join": "b"}, known(), ChangeRefusedError, "b is a member already"),
-        ({"join": "b"}, known(silent="b"), ChangeRefusedError, "started again under its name"),
+        ({"leave": "c"}, reports_of(silent="b"), NotNowError, "again; .* plan remove b --commit$"),
+        ({"join": "b"}, reports_of(), ChangeRefusedError, "b is a member already"),
+        ({"join": "b"}, reports_of(silent="b"), ChangeRefusedError, "started again under its name"),
         (
             {"join": "d"},
-            known(unfit="an old release"),
+            reports_of(unfit="an old release"),
             ChangeRefusedError,
             "a cannot .* an old rel",
         ),
-        ({"join": "d"}, known(silent="ab"), NotNowError, "of 3 only 1 can be .*: start a, b again"),
-        ({"leave": "x"}, known(), ChangeRefusedError, "x is no member; these are: a, b, c"),
-        ({"leave": "c"}, known(), ChangeRefusedError, "2 instead of 3 replicas.*--force"),
-        ({"leave": "abc"}, known(), ChangeRefusedError, "nobody would be left"),
-        ({"leave": "c"}, known(silent="c"), NotNowError, "hypercache plan remove c"),
-        ({"remove": "c"}, known(), ChangeRefusedError, "hypercache plan leave c"),
-        ({"weights": {"a": 1.0}}, known(), ChangeRefusedError, "like that already"),
-        ({"weights": {"a": 1e9}}, known(), ChangeRefusedError, "a weight is a float from"),
-        ({"weights": {"a": None}}, known(silent="a"), NotNowError, "a cannot be .* its weight"),
+        (
+            {"join": "d"},
+            reports_of(silent="ab"),
+            NotNowError,
+            "of 3 only 1 can be .*: start a, b again",
+        ),
+        ({"leave": "x"}, reports_of(), ChangeRefusedError, "x is no member; these are: a, b, c"),
+        ({"leave": "c"}, reports_of(), ChangeRefusedError, "2 instead of 3 replicas.*--force"),
+        ({"leave": "abc"}, reports_of(), ChangeRefusedError, "nobody would be left"),
+        ({"leave": "c"}, reports_of(silent="c"), NotNowError, "hypercache plan remove c"),
+        ({"remove": "c"}, reports_of(), ChangeRefusedError, "hypercache plan leave c"),
+        ({"weights": {"a": 1.0}}, reports_of(), ChangeRefusedError, "like that already"),
+        ({"weights": {"a": 1e9}}, reports_of(), ChangeRefusedError, "a weight is a float from"),
+        (
+            {"weights": {"a": None}},
+            reports_of(silent="a"),
+            NotNowError,
+            "a cannot be .* its weight",
+        ),
     ],
 )
 def test_an_impossible_change_is_refused_in_one_line(wish, reports, error, told):
@@ -205,21 +223,21 @@ def test_one_change_at_a_time_for_the_ring_that_it_was_planned_for():
 
 
 def test_a_loss_is_named_and_has_to_be_accepted():
-    ring, reports = ring_of("abcde"), known(silent="de")
+    ring, reports = ring_of("abcde"), reports_of(silent="de")
     wish = ChangeRequest(remove="de")
     with pytest.raises(
         ChangeRefusedError, match=r"that only d, e had, in \d+ of 256.*--accept-data"
     ):
         planned(ring, wish, reports)
-    made = planned(ring, wish, reports, accept_data_loss=True)
+    plan = planned(ring, wish, reports, accept_data_loss=True)
     both = [row for row in table(ring.members).rows if {"d", "e"} <= set(row)]
-    assert (made.loss, made.lost_partitions) == (True, len(both))
-    alone = planned(ring, ChangeRequest(remove="d"), known(silent="d"))
+    assert (plan.loss, plan.lost_partitions) == (True, len(both))
+    alone = planned(ring, ChangeRequest(remove="d"), reports_of(silent="d"))
     assert (alone.loss, alone.lost_partitions) == (False, 0)
 
 
 def test_a_plan_that_overfills_a_node_is_refused_by_name_unless_forced():
-    reports = known("abcd", memory_bytes=60 * MIB, memory_max_bytes=70 * MIB)
+    reports = reports_of("abcd", memory_bytes=60 * MIB, memory_max_bytes=70 * MIB)
     with pytest.raises(ChangeRefusedError, match=r"a would need .* --memory-max .*--force"):
         planned(ring_of("abcd"), ChangeRequest(leave="d"), reports)
     assert planned(ring_of("abcd"), ChangeRequest(leave="d"), reports, force=True).costs
@@ -234,7 +252,7 @@ def test_a_change_is_told_in_words():
 
 
 def test_members_that_are_away_together_are_given_up_together():
-    ring, reports = ring_of("abcde"), known("abcdef", silent="bc")
+    ring, reports = ring_of("abcde"), reports_of("abcdef", silent="bc")
     with pytest.raises(NotNowError, match=r"hypercache plan remove b c --commit$"):
         ring_spec_of(ring, ChangeRequest(replace={"b": "f"}), reports)
     _, target = ring_spec_of(ring, ChangeRequest(remove="bc"), reports)

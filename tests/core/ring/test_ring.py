@@ -1,4 +1,8 @@
-"""All nodes compute the same ring; a node bootstraps or joins once, and then keeps its ring."""
+"""All nodes compute the same ring; a node bootstraps or joins once, and then keeps its ring.
+
+`introduced` takes a peer with the epoch and digest of its ring. In a `RingOutput`, `ask` and `tell`
+mean to ask the peer for its ring and to send it ours. A founding has the boot of each founder.
+"""
 
 import itertools
 import random
@@ -22,6 +26,7 @@ from cluster.core.ring.ring_spec import (
 from cluster.core.ring_keeper.ring_tracker import NO_EPOCH, RingOutput, RingTracker
 from cluster.core.values import CoreError, InvalidNodeIdError, partition_of
 
+NO_DIGEST = 0
 A, B, C, D = (RingMember(name, f"10.0.0.{n}:7000") for n, name in enumerate("abcd"))
 
 
@@ -40,9 +45,9 @@ def state(own, expect=3, virtual_nodes=256, replication_factor=3):
 
 def settled(own, ring):
     """Return the state of a node that has learned this ring."""
-    made = state(own, expect=0)
-    assert made.learn(ring.members[-1].id, ring).changed is not None
-    return made
+    tracker = state(own, expect=0)
+    assert tracker.learn(ring.members[-1].id, ring).changed is not None
+    return tracker
 
 
 @pytest.mark.swarm
@@ -53,18 +58,18 @@ def test_no_node_is_in_two_first_rings_however_many_there_are(expect):
     for seed in range(200):
         rng = random.Random(seed)
         members = {name: RingMember(name, f"{name}:1") for name in names}
-        states = {name: state(members[name], expect) for name in names}
+        trackers = {name: state(members[name], expect) for name in names}
         known = {name: {name} for name in names}
         late = []
         for _ in range(200):
             sender, to = rng.sample(names, 2)
-            ring = states[sender].epoch, states[sender].digest
+            ring = trackers[sender].epoch, trackers[sender].digest
             late.append((sender, to, ring, frozenset(known[sender])))
             if rng.random() < 0.5:
                 sender, to, ring, said = late.pop(rng.randrange(len(late)))
                 known[to] |= said
-                states[to].introduced(members[sender], *ring, 0, said, known[to])
-        rings = [frozenset(m.id for m in s.view.members) for s in states.values() if s.view]
+                trackers[to].introduced(members[sender], *ring, 0, said, known[to])
+        rings = [frozenset(m.id for m in s.view.members) for s in trackers.values() if s.view]
         founded += len(rings)
         assert all(one == other or not one & other for one in rings for other in rings)
     assert bool(founded) is (expect > 1)
@@ -151,6 +156,10 @@ def test_later_fields_on_the_wire_are_ignored():
 
 
 def broken_wires():
+    """Yield values that are no ring, and rings with one bad field.
+
+    The fields 0 to 4 are epoch, phase, partitions, replication factor and members.
+    """
     good = list(view(A, B).as_wire())
     replacements = {
         0: [0, -1, 1.0, True, "1", EPOCH_MAX + 1],
@@ -203,77 +212,83 @@ def test_a_malformed_view_is_refused(wire):
 
 
 def test_every_founder_founds_the_same_ring():
-    states = {member.id: state(member) for member in (A, B, C)}
-    for made in states.values():
-        assert made.start() == RingOutput()
-        assert (made.view, made.epoch, made.digest, made.awaited_count) == (None, NO_EPOCH, 0, 2)
-    for order in ((A, [B, C]), (B, [C, A]), (C, [A, B])):
-        own, others = order
-        assert states[own.id].introduced(others[0], NO_EPOCH, 0).changed is None
-        assert states[own.id].introduced(others[0], NO_EPOCH, 0).changed is None
-        assert (states[own.id].awaited_count, states[own.id].met) == (1, 2)
-        output = states[own.id].introduced(others[1], NO_EPOCH, 0)
+    trackers = {member.id: state(member) for member in (A, B, C)}
+    for tracker in trackers.values():
+        assert tracker.start() == RingOutput()
+        assert (tracker.view, tracker.epoch, tracker.digest, tracker.awaited_count) == (
+            None,
+            NO_EPOCH,
+            NO_DIGEST,
+            2,
+        )
+    for own, others in ((A, [B, C]), (B, [C, A]), (C, [A, B])):
+        assert trackers[own.id].introduced(others[0], NO_EPOCH, NO_DIGEST).changed is None
+        assert trackers[own.id].introduced(others[0], NO_EPOCH, NO_DIGEST).changed is None
+        assert (trackers[own.id].awaited_count, trackers[own.id].met) == (1, 2)
+        output = trackers[own.id].introduced(others[1], NO_EPOCH, NO_DIGEST)
         assert output == RingOutput(changed=view(A, B, C), tell=True)
-        assert states[own.id].awaited_count == 0
+        assert trackers[own.id].awaited_count == 0
 
 
 def test_a_node_that_expects_itself_alone_founds_at_once():
-    made = state(A, expect=1)
-    assert made.start().changed == view(A)
-    assert made.start() == RingOutput()
+    tracker = state(A, expect=1)
+    assert tracker.start().changed == view(A)
+    assert tracker.start() == RingOutput()
 
 
 def test_a_node_that_expects_nobody_never_founds():
-    made = state(A, expect=0)
-    assert made.start() == RingOutput()
+    tracker = state(A, expect=0)
+    assert tracker.start() == RingOutput()
     for member in (B, C, D):
-        assert made.introduced(member, NO_EPOCH, 0) == RingOutput()
-    assert made.view is None
+        assert tracker.introduced(member, NO_EPOCH, NO_DIGEST) == RingOutput()
+    assert tracker.view is None
 
 
 def test_a_ring_that_exists_is_learned_and_not_founded_again():
     """A node restarts with empty memory while the others are at a later epoch."""
     ring = view(A, B, D, epoch=4)
-    made = state(A)
-    assert made.introduced(B, 4, ring.digest) == RingOutput(ask=True)
-    assert made.introduced(C, NO_EPOCH, 0) == RingOutput()
-    assert made.view is None
-    assert made.learn("b", ring) == RingOutput(changed=ring)
-    assert made.introduced(C, NO_EPOCH, 0) == RingOutput(tell=True)
+    tracker = state(A)
+    assert tracker.introduced(B, 4, ring.digest) == RingOutput(ask=True)
+    assert tracker.introduced(C, NO_EPOCH, NO_DIGEST) == RingOutput()
+    assert tracker.view is None
+    assert tracker.learn("b", ring) == RingOutput(changed=ring)
+    assert tracker.introduced(C, NO_EPOCH, NO_DIGEST) == RingOutput(tell=True)
 
 
 def test_a_founder_that_lost_its_ring_before_it_told_anybody_founds_it_again():
-    made = state(A)
-    made.introduced(B, 1, view(A, B, C).digest)
-    made.introduced(C, NO_EPOCH, 0)
-    assert made.view is None
-    assert made.introduced(B, NO_EPOCH, 0).changed == view(A, B, C)
+    tracker = state(A)
+    tracker.introduced(B, 1, view(A, B, C).digest)
+    tracker.introduced(C, NO_EPOCH, NO_DIGEST)
+    assert tracker.view is None
+    assert tracker.introduced(B, NO_EPOCH, NO_DIGEST).changed == view(A, B, C)
 
 
 @pytest.mark.parametrize("epoch", [1, 2, EPOCH_MAX])
 def test_a_ring_stays_and_another_one_of_whatever_epoch_is_a_conflict(epoch):
     ours = view(A, B, C, epoch=2)
-    made = settled(A, ours)
+    tracker = settled(A, ours)
     other = view(A, B, D, epoch=epoch)
     for output in (
-        made.learn("d", other),
-        made.compare_ring("d", epoch, other.digest),
-        made.introduced(D, epoch, other.digest),
+        tracker.learn("d", other),
+        tracker.compare_ring("d", epoch, other.digest),
+        tracker.introduced(D, epoch, other.digest),
     ):
         assert output == RingOutput(conflict=output.conflict)
         assert output.conflict.startswith(f"d has another ring: epoch {epoch}, digest")
         assert f"{other.digest:016x}" in output.conflict
-    assert made.view == ours
-    assert made.learn("b", ours) == made.compare_ring("b", 2, ours.digest) == RingOutput()
-    assert made.compare_ring("e", NO_EPOCH, 0) == RingOutput(tell=True), "who has none is told ours"
+    assert tracker.view == ours
+    assert tracker.learn("b", ours) == tracker.compare_ring("b", 2, ours.digest) == RingOutput()
+    assert tracker.compare_ring("e", NO_EPOCH, NO_DIGEST) == RingOutput(tell=True), (
+        "who has none is told ours"
+    )
 
 
 def test_a_ring_is_taken_over_only_from_or_by_a_member():
     ring = view(B, C)
-    made = state(A, expect=0)
-    assert made.learn("d", ring) == RingOutput(), "nor is it a conflict: d may be as new"
-    assert not made.would_adopt("d", ring)
-    assert made.learn("b", ring).changed == ring
+    tracker = state(A, expect=0)
+    assert tracker.learn("d", ring) == RingOutput(), "nor is it a conflict: d may be as new"
+    assert not tracker.would_adopt("d", ring)
+    assert tracker.learn("b", ring).changed == ring
     again = state(A, expect=0)
     assert again.learn("a", ring).changed == ring, "what it held before a crash"
     again = state(A, expect=0)
@@ -285,32 +300,32 @@ def test_a_ring_that_is_refused_is_not_placed(monkeypatch):
     many = tuple((f"m{n}", f"h:{n + 1}", 1.0 + n / 70, "") for n in range(MEMBERS_MAX))
     placed = []
     monkeypatch.setattr(ring_module, "place", lambda *_: placed.append(1))
-    made = state(A, expect=0)
+    tracker = state(A, expect=0)
     for sender, wire in (
         ("m1", (1, "stable", 65_536, 3, many)),
         ("z", (1, "stable", 256, 3, many)),
     ):
-        assert made.learn(sender, RingSpec.from_wire(wire)).changed is None
+        assert tracker.learn(sender, RingSpec.from_wire(wire)).changed is None
     assert placed == []
 
 
 def test_a_ring_with_other_parameters_is_refused():
-    made = state(A, expect=0, replication_factor=2)
-    output = made.learn("b", view(A, B, epoch=9))
+    tracker = state(A, expect=0, replication_factor=2)
+    output = tracker.learn("b", view(A, B, epoch=9))
     assert output.changed is None
     assert "configured for (256, 2)" in output.conflict
-    assert made.view is None
+    assert tracker.view is None
 
 
 def test_a_member_that_moved_is_found_at_its_new_address():
-    made = settled(A, view(A, B, C))
+    tracker = settled(A, view(A, B, C))
     moved = attrs.evolve(B, address="[::1]:9")
-    output = made.introduced(moved, 1, made.digest)
+    output = tracker.introduced(moved, 1, tracker.digest)
     assert output == RingOutput(changed=view(A, moved, C))
-    assert made.digest == view(A, B, C).digest
-    assert made.introduced(moved, 1, made.digest) == RingOutput()
+    assert tracker.digest == view(A, B, C).digest
+    assert tracker.introduced(moved, 1, tracker.digest) == RingOutput()
     before = state(A, expect=0)
-    before.introduced(moved, NO_EPOCH, 0)
+    before.introduced(moved, NO_EPOCH, NO_DIGEST)
     assert before.learn("c", view(A, B, C)).changed == view(A, moved, C)
 
 
@@ -320,27 +335,29 @@ def test_the_own_address_wins_over_a_learned_one():
 
 
 def test_a_member_that_is_configured_otherwise_is_told_of():
-    made = settled(A, view(A, B, C))
-    output = made.introduced(attrs.evolve(B, weight=2.0), 1, made.digest)
+    tracker = settled(A, view(A, B, C))
+    output = tracker.introduced(attrs.evolve(B, weight=2.0), 1, tracker.digest)
     assert output.changed is None
     assert output.conflict.startswith("b is configured for weight 2.0")
-    assert made.view == view(A, B, C)
+    assert tracker.view == view(A, B, C)
 
 
 def test_nodes_met_are_limited():
-    made = state(A, expect=0)
+    tracker = state(A, expect=0)
     for number in range(MEMBERS_MAX - 1):
-        assert made.introduced(RingMember(f"n{number}", "h:1"), NO_EPOCH, 0) == RingOutput()
-    assert "more than 256" in made.introduced(B, NO_EPOCH, 0).conflict
-    assert made.introduced(RingMember("n0", "h:2"), NO_EPOCH, 0).conflict is None
+        assert (
+            tracker.introduced(RingMember(f"n{number}", "h:1"), NO_EPOCH, NO_DIGEST) == RingOutput()
+        )
+    assert "more than 256" in tracker.introduced(B, NO_EPOCH, NO_DIGEST).conflict
+    assert tracker.introduced(RingMember("n0", "h:2"), NO_EPOCH, NO_DIGEST).conflict is None
 
 
 def test_any_number_of_nodes_that_own_nothing_may_come_and_go():
-    made = settled(A, view(A, B))
+    tracker = settled(A, view(A, B))
     for number in range(MEMBERS_MAX + 1):
         newcomer = RingMember(f"n{number}", "h:1")
-        assert made.introduced(newcomer, NO_EPOCH, 0) == RingOutput(tell=True)
-        assert made.introduced(newcomer, 1, made.digest) == RingOutput()
+        assert tracker.introduced(newcomer, NO_EPOCH, NO_DIGEST) == RingOutput(tell=True)
+        assert tracker.introduced(newcomer, 1, tracker.digest) == RingOutput()
 
 
 @pytest.mark.parametrize("expect", [-1, MEMBERS_MAX + 1])
@@ -354,20 +371,20 @@ def test_all_nodes_reach_the_same_ring_in_any_order_of_messages(seed):
     """Nodes exchange introductions and views at random, as their outputs ask for."""
     rng = random.Random(seed)
     members = [RingMember(f"n{n}", f"h{n}:1") for n in range(5)]
-    states = {member.id: state(member, expect=5) for member in members}
-    for made in states.values():
-        made.start()
+    trackers = {member.id: state(member, expect=5) for member in members}
+    for tracker in trackers.values():
+        tracker.start()
     for _ in range(400):
         one, two = rng.sample(members, 2)
-        ours, theirs = states[one.id], states[two.id]
+        ours, theirs = trackers[one.id], trackers[two.id]
         output = ours.introduced(two, theirs.epoch, theirs.digest)
         assert output.conflict is None
         if output.ask and rng.random() < 0.7:
             ours.learn(two.id, theirs.view)
         if output.tell and ours.view is not None and rng.random() < 0.7:
             theirs.learn(one.id, ours.view)
-    assert {made.digest for made in states.values()} == {view(*members).digest}
-    assert {made.epoch for made in states.values()} == {1}
+    assert {tracker.digest for tracker in trackers.values()} == {view(*members).digest}
+    assert {tracker.epoch for tracker in trackers.values()} == {1}
 
 
 def test_a_later_ring_of_the_same_founding_takes_the_place_of_an_earlier_one():
@@ -386,6 +403,7 @@ def test_a_later_ring_of_the_same_founding_takes_the_place_of_an_earlier_one():
     [(False, {}, False), (False, {"a": 0}, False), (False, {"a": -1}, True), (True, {}, True)],
 )
 def test_a_first_node_notices_that_it_has_founded_its_cluster_again(has_ended, founding, doubt):
+    """The node runs in boot 0, so a founding in boot -1 is that of an earlier cluster."""
     first = state(A, expect=1)
     later = begin(first.start().changed.spec, [A, B, C])
     if has_ended:
@@ -398,8 +416,9 @@ def test_a_first_node_notices_that_it_has_founded_its_cluster_again(has_ended, f
     ("founding", "doubt"), [({"a": 0, "b": 9}, False), ({"a": -1, "b": 8}, True), ({}, True)]
 )
 def test_one_of_two_founders_judges_a_ring_change_that_it_has_missed(founding, doubt):
+    """This cluster was founded in the boots 0 and 9. Another founding, or none, raises a doubt."""
     first = state(A, expect=2)
-    founded = first.introduced(B, NO_EPOCH, 0, boot=9).changed
+    founded = first.introduced(B, NO_EPOCH, NO_DIGEST, boot=9).changed
     later = finish(begin(founded.spec, [A, B, C]))
     assert first.learn("c", later, founding.items()).doubt == doubt
 
@@ -427,12 +446,12 @@ def test_another_ring_of_one_epoch_and_founding_is_asked_for_once():
     """If it were requested each time it is named, two nodes would do nothing else."""
     founded = view(A, B, C)
     ours, theirs = (begin(founded.spec, members) for members in ((A, B), (A, B, C, D)))
-    made = settled(A, founded.spec)
-    made.learn("a", ours)
-    assert made.compare_ring("b", theirs.epoch, theirs.digest).ask
-    told = made.learn("b", theirs)
+    tracker = settled(A, founded.spec)
+    tracker.learn("a", ours)
+    assert tracker.compare_ring("b", theirs.epoch, theirs.digest).ask
+    told = tracker.learn("b", theirs)
     assert "b has another ring: epoch 2" in told.conflict
-    assert (told.ask, made.digest) == (False, ours.digest)
+    assert (told.ask, tracker.digest) == (False, ours.digest)
     later = finish(theirs)
-    assert made.learn("b", later).changed.digest == later.digest, "one of them goes on"
-    assert made.compare_ring("b", later.epoch, later.digest) == RingOutput()
+    assert tracker.learn("b", later).changed.digest == later.digest, "one of them goes on"
+    assert tracker.compare_ring("b", later.epoch, later.digest) == RingOutput()

@@ -28,6 +28,10 @@ def subsets(nodes):
     ("current", "target"), [(1, 0), (2, 0), (3, 0), (4, 0), (5, 0), (3, 5), (5, 2)]
 )
 def test_skippers_are_a_proof_exactly_if_every_majority_has_one(current, target):
+    """A skipper is a member that has skipped the next ring.
+
+    `current` and `target` are numbers of members; a target of 0 means that the ring is stable.
+    """
     left = first_ring(current)
     if target:
         left = RingView.of(begin(left.spec, members(target)))

@@ -2,6 +2,8 @@
 
 Then rules are left out, one by one (`left_out`). Each time something breaks, which shows that the
 model would notice.
+
+Each letter is a node. A wish is a proposer and the members that it proposes. A guest is no member.
 """
 
 import pytest

@@ -1,4 +1,9 @@
-"""A write that goes on in another round, ring or coordinator keeps what is known about it."""
+"""A write that goes on in another round, ring or coordinator keeps what is known about it.
+
+`seen` plays steps of docs/internals/explorer.md. `set n2 xy Q 1` lets n2 write 1 to the keys x and
+y at QUORUM; O, A and L are the other levels. It returns a result for each key of each call.
+`unheard("n2", "13", call)` loses what n2 sends to n1 and n3 for the call.
+"""
 
 import pytest
 
@@ -62,7 +67,7 @@ def test_a_client_does_not_stamp_again_while_an_owner_may_hold_its_write(before,
         suspect n3 n2; get n3 x; wait 30; delete n3 x; heal; wait 700; get n1 x"""
     *first, last = seen("", steps)
     assert first == ["ok", "ok", "ok", 2, "ok"]
-    assert last != 2
+    assert last != 2, "the deleted value must not return"
 
 
 def test_a_chosen_write_waiting_for_all_is_not_repeated_in_the_next_ring():

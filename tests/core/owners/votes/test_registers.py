@@ -1,4 +1,8 @@
-"""An answer counts as what its owner was when it gave it, whichever rounds follow."""
+"""An answer counts as what its owner was when it gave it, whichever rounds follow.
+
+`seen` plays steps of docs/internals/explorer.md. `set n1 xy L 1` lets n1 write 1 to the keys x and
+y at LINEARIZABLE; Q is QUORUM. It returns a result for each key of each call.
+"""
 
 import pytest
 
@@ -26,7 +30,7 @@ def test_a_partial_answer_gives_no_vote_to_what_an_owner_told_while_it_recovered
         get n1 xz L; wait 20; pull n2; wait 700"""
     told = seen(SHORT_ANSWERS, steps)
     assert told[:3] == ["ok", "ok", 1]
-    assert told[3] is not None
+    assert told[3] is not None, "z must not be read as absent"
 
 
 def test_a_recovering_owner_gets_no_vote_by_the_last_part_of_a_long_answer():
@@ -73,6 +77,7 @@ def test_a_retired_register_is_no_vote_for_an_ordinary_record():
 
 
 def test_a_write_that_is_adopted_and_continued_in_one_proposal_takes_effect_once():
+    """The increment and the last read see the set either after the increment or before it."""
     steps = """suspect n2 n1; incr n2 x L 5; wait 20000; trust n2 n1; hold n1 n2; hold n1 n3
         set n1 x Q 100; get n1 x L; repair n2 n1 x HINT; incr n1 x L 1
         heal; wait 700; get n3 x L"""

@@ -1,4 +1,9 @@
-"""A write takes effect once, and is not lost, beside an owner that recovers or refuses."""
+"""A write takes effect once, and is not lost, beside an owner that recovers or refuses.
+
+`seen` plays steps of docs/internals/explorer.md. `set n1 xy Q 2` lets n1 write 2 to the keys x and
+y at QUORUM. It returns a result for each key of each call. `skew=0,2` puts the clock of n2 ahead by
+2 ms.
+"""
 
 import pytest
 
@@ -34,13 +39,14 @@ def test_a_write_is_not_acknowledged_below_a_record_that_an_owner_has_pulled_sin
 )
 def test_a_value_that_was_read_and_deleted_is_not_written_again(before, after, lag_ms):
     steps = f"{RIVAL}; {before}; set n1 x Q 2; {after}; {READ_AND_DELETE}; wait {lag_ms}; {END}"
-    *first, last = seen("skew=0,2", steps)
-    assert first == ["ok", "ok", 2, "ok"]
-    assert last != 2
+    *earlier_results, last_read = seen("skew=0,2", steps)
+    assert earlier_results == ["ok", "ok", 2, "ok"]
+    assert last_read != 2, "the deleted value must not return"
 
 
 @pytest.mark.parametrize(("before", "after"), [("pull n3 x", ""), ("", "pull n3 x")])
 def test_nor_beside_an_owner_that_votes_for_one_key_of_a_batch(before, after):
+    """A value that was read and deleted is not written again, though n3 has recovered only x."""
     steps = f"""{RESTART}; {before}; hold n2 n1 1; hold n1 n2 1; set n1 xy Q 2; {after}
         {READ_AND_DELETE}; {END}"""
     assert seen("", steps) == ["ok", "ok", 2, "ok", None]
@@ -51,18 +57,18 @@ def test_nor_beside_an_owner_that_votes_for_one_key_of_a_batch(before, after):
 def test_a_value_that_an_earlier_boot_may_have_held_is_not_written_again(pull, ahead_ms):
     steps = f"""{RIVAL}; hold n3 n1; set n1 x Q 2; lose n3 n1; {READ_AND_DELETE}; lose n2 n3
         {RESTART}; {pull}; heal; wait 500; {END}"""
-    *first, last = seen(f"skew={ahead_ms},{ahead_ms + 2}", steps)
-    assert first[2:] == [2, "ok"]
-    assert last != 2
+    *earlier_results, last_read = seen(f"skew={ahead_ms},{ahead_ms + 2}", steps)
+    assert earlier_results[2:] == [2, "ok"]
+    assert last_read != 2, "the deleted value must not return"
 
 
 @pytest.mark.parametrize("silence", ["hold n3 n1", "suspect n1 n3", "hold n3 n1; ring n1 134"])
 def test_a_silent_owner_may_have_held_a_value(silence):
     steps = f"""{RIVAL}; hold n3 n1; set n1 x Q 2; lose n3 n1; {READ_AND_DELETE}; {silence}
         free n2 n1; wait 500; {END}"""
-    *first, last = seen("nodes=4 skew=0,2", steps)
-    assert first[1:] == ["ok", 2, "ok"]
-    assert last != 2
+    *earlier_results, last_read = seen("nodes=4 skew=0,2", steps)
+    assert earlier_results[1:] == ["ok", 2, "ok"]
+    assert last_read != 2, "the deleted value must not return"
 
 
 @pytest.mark.parametrize("slow", ["n2", "n3"])

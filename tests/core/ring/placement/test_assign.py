@@ -1,5 +1,7 @@
 """The partition table is balanced, changes little, uses all zones and depends only on the
 members.
+
+By default a table has 1024 partitions with 3 replicas each.
 """
 
 import random
@@ -124,13 +126,13 @@ def test_a_large_table_is_made_in_short_steps():
     members = [Member(f"large-{n}") for n in range(100)]
     steps = list(placing(members))
     assert len(steps) > len(members)
-    assert list(placing(members)) == []
+    assert list(placing(members)) == [], "the table is cached now"
     assert place(members) is place(reversed(members))
 
 
 def test_groups_share_the_set_of_owners():
     table = place(ids(2, 5))
-    assert len(table.group_sets) == len(set(table.group_sets)) == 10
+    assert len(table.group_sets) == len(set(table.group_sets)) == 10, "the ways to pick 3 of 5"
     for partition, group in enumerate(table.groups):
         assert table.group_owners(group) == tuple(sorted(table.rows[partition]))
     assert set(table.groups) == set(range(10))
@@ -226,6 +228,7 @@ def test_a_zone_holds_no_more_replicas_than_it_must(zones, replicas, limit):
 
 
 def test_shares_fill_the_heavy_to_the_brim():
+    """A share is at most 1. The arguments are weights, zones, replicas and replicas per zone."""
     assert fair_shares([1.0, 1.0, 8.0], [0, 0, 0], 2, 2) == [0.5, 0.5, 1.0]
     assert fair_shares([1.0, 1.0, 1.0, 1.0], [0, 1, 1, 1], 2, 1) == pytest.approx(
         [1.0, 1 / 3, 1 / 3, 1 / 3]

@@ -10,6 +10,11 @@ from cluster.core.slices import run_all
 
 
 def balancer(held, takers, costs, bounds, may_shift=lambda *_: True):
+    """Return a balancer of members that are numbered from 0.
+
+    For each partition, `held` has the members that hold it, `takers` those that may, and `costs`
+    the cost at each member. For each member, `bounds` has its lowest and highest load.
+    """
     rows = [{taker: row[taker] for taker in able} for able, row in zip(takers, costs, strict=True)]
     bounds = [Bounds(*pair) for pair in bounds]
     return Balancer(held, takers, PairCosts(rows), bounds, may_shift)
@@ -62,6 +67,7 @@ def test_a_chain_fills_who_is_under_its_floor():
 
 
 def test_impossible_bounds_are_admitted():
+    """`balance` returns False if a member cannot get below its cap, or up to its floor."""
     work = balancer([[0], [0]], [[0], [0, 1]], [[0.0] * 2] * 2, [(0, 0), (0, 2)])
     assert not run_all(work.balance())
     work = balancer([[0], [0]], [[0], [0]], [[0.0] * 2] * 2, [(0, 2), (1, 2)])
