@@ -28,5 +28,6 @@ def test_the_count_follows_every_kind_of_change():
                 table.drop(partition)
                 if rng.getrandbits(1):
                     table.restore(partition, records)
-        held = filter(None, table.get_many(KEYS[:10]))
+        reserved = [key for key in KEYS if key.startswith(PREFIX)]
+        held = filter(None, table.get_many(reserved))
         assert table.statistics().reserved == sum(bool(rec.value_of(each)) for each in held)

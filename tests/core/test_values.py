@@ -1,3 +1,5 @@
+"""The basic values of a cluster: keys, node ids, boot ids, partitions, quorums and levels."""
+
 import random
 
 import pytest
@@ -85,6 +87,7 @@ def test_any_two_quorums_meet():
 
 
 def test_levels_say_how_many_answers_they_need():
+    """The levels are ONE, QUORUM, ALL and LINEARIZABLE. Their numbers are sent, so they stay."""
     assert [level.needed(3) for level in Level] == [1, 2, 3, 2]
     assert [level.needed(1) for level in Level] == [1, 1, 1, 1]
     assert [int(level) for level in Level] == [1, 2, 3, 4]

@@ -103,6 +103,7 @@ def test_haproxy_remembers_its_node_while_all_connections_open_at_once():
 
 
 def check_for_applications(config, limit_mib):
+    """Check that a node is set up for Redis applications, and fits a container of this size."""
     assert config.resp_ordered
     assert config.resp_redeliver == "all"
     assert {host_of(each) for each in config.ports.values()} == {"::"}, "for IPv4 and IPv6"
@@ -145,7 +146,10 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
 
 
 def pod_of(folder, **fields):
-    """The variables of a container as Kubernetes sets them: each may use those above it."""
+    """Return the spec of the StatefulSet in a file, its container, and the variables of that.
+
+    They are set as by Kubernetes: each may use those above it, or one of the pod's `fields`.
+    """
     given = {}
     [stateful_set] = [
         each
@@ -227,14 +231,16 @@ def test_secure_pods_know_each_other_by_names_of_their_certificate():
     """The service name stands for several addresses, and is not in the certificate."""
     _, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     _, container, given = pod_of("kubernetes-secure/patch.yaml", **FIELDS)
-    _, below, identities = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
+    _, redis_container, identities = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
     config = started_with(plain | identities | given)
-    assert "resources" not in container | below, "the limit of the base holds"
+    assert "resources" not in container | redis_container, "the limit of the base holds"
     check_for_applications(config, int(base["resources"]["limits"]["memory"].removesuffix("Mi")))
     names = [f"hypercache-{number}.hypercache.shop.svc:7946" for number in range(3)]
     assert config.advertise == given["HYPERCACHE_TARGET"] == names[1]
     assert list(config.seeds) == names
-    mounts = [each["mountPath"] for each in container["volumeMounts"] + below["volumeMounts"]]
+    mounts = [
+        each["mountPath"] for each in container["volumeMounts"] + redis_container["volumeMounts"]
+    ]
     files = (config.tls_cert, config.tls_key, config.tls_ca, config.auth_file)
     assert sorted({str(Path(each).parent) for each in files}) == sorted(mounts)
 
@@ -268,6 +274,7 @@ def pod_script(monkeypatch):
 def test_a_pod_leaves_the_ring_only_if_it_does_not_come_back(
     pod, replicas, commands, pod_script, monkeypatch, capsys
 ):
+    """`replicas` is the size of the StatefulSet. None: it is unknown, and the pod prints advice."""
     ran = []
     script = pod_script(
         find_replicas={"hypercache": replicas}.get,

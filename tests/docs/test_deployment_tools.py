@@ -132,6 +132,8 @@ def databases_led_by(node):
 
 
 def cut_off(node, nodes):
+    """Return a context in which this node is cut off from the others."""
+
     def by_clients():
         return sorted(nodes, key=lambda each: each is node)
 

@@ -98,6 +98,7 @@ async def test_the_client_of_the_http_port_waits_for_no_silent_owner(restarts_po
             with patch.object(simulated, "Node", partial(Node, http_listeners=[listener])):
                 await cluster.start("n1", seeds=("n2",))
             await cluster.serving()
+            # The first argument of `DataEndpoints` returns the client of the port.
             cache = await endpoints.call_args.args[0]()
             await trio.sleep(1)
             async with silent(cluster, "n2"):

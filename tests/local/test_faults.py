@@ -134,7 +134,7 @@ def test_celery_sends_a_task_twice_if_the_answer_is_lost(cluster):
         app.pool.force_close_all()
     with dial(node) as link:
         answer(link, "SELECT 16")
-        assert answer(link, "LLEN celery") == b":3\r\n"
+        assert answer(link, "LLEN celery") == b":3\r\n", "connect once, and pay twice"
 
 
 def test_a_fault_outlasts_a_restart():

@@ -35,6 +35,7 @@ def connect(node):
 
 
 def refusal(kind, node):
+    """Start a node, expect an error of this kind in one line, and return its text."""
     with pytest.raises(kind) as raised:
         node.start()
     assert "\n" not in str(raised.value)
@@ -204,12 +205,17 @@ def test_without_a_timeout_the_first_call_waits_for_the_start(directory, monkeyp
 
 
 def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directory, monkeypatch):
-    spent, given = [], []
-    monkeypatch.setattr(framework_store, "host", SimpleNamespace(now=lambda: sum(spent)))
+    """Each request takes 10 s of the 100.
+
+    The third one is made by the function for the default, and the last one is another call: both
+    get a whole timeout.
+    """
+    spent_s, timeouts_s = [], []
+    monkeypatch.setattr(framework_store, "host", SimpleNamespace(now=lambda: sum(spent_s)))
 
     def get(_key, default, timeout, **_):
-        given.append(timeout)
-        spent.append(10)
+        timeouts_s.append(timeout)
+        spent_s.append(10)
         return default
 
     async def decide(key, *_, **options):
@@ -222,7 +228,7 @@ def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directo
     cache = django.Cache(node, {"OPTIONS": {"timeout": 100}})
     assert cache.get_or_set("k", lambda: cache.get("other", "made")) == "made"
     cache.get("k")
-    assert given == [100, 90, 100, 80, 70, 100]
+    assert timeouts_s == [100, 90, 100, 80, 70, 100]
 
 
 def test_a_backport_beside_the_package_does_not_hide_the_standard_library(tmp_path, monkeypatch):

@@ -25,6 +25,10 @@ class Clock:
 
 @virtual()
 async def test_samples_are_taken_at_the_steps_of_the_wall_clock():
+    """A step is 5 s, and the actor starts 2 s before one.
+
+    A sample's number is its time in steps.
+    """
     clock = Clock(ahead_ms=1_700_000_003_000 - round(trio.current_time() * 1000))
     spec = ChildSpec("history", lambda: HistoryKeeper(context))
     system = ActorSystem("n1", SupervisorSpec("", (spec,)), rng=random.Random(1))

@@ -17,7 +17,7 @@ from tests.core.ring_keeper.register_model import UnsoundError, founded, member
 
 NAMES = "abcde"
 STEPS = 600
-PATIENCE = 400
+SETTLING_ROUNDS_MAX = 400
 LATE_MAX = 60
 """The most late messages that are kept for a later delivery."""
 
@@ -30,11 +30,11 @@ class Play:
         ring = founded(NAMES[: self.rng.randint(1, 4)])
         self.history = {1: ring}
         self.boots = 0
-        self.past = dict.fromkeys(NAMES, 0)
-        self.nodes = {name: self.born(name, ring, founder=True) for name in NAMES}
+        self.epoch_before_restart = dict.fromkeys(NAMES, 0)
+        self.nodes = {name: self.start_node(name, ring, founder=True) for name in NAMES}
         self.late = []
 
-    def born(self, name, ring, *, founder=False):
+    def start_node(self, name, ring, *, founder=False):
         self.boots += 1
         register = RingConsensus(name, self.boots)
         register.enter(ring, founded=founder)
@@ -43,23 +43,26 @@ class Play:
     # ------------------------------------------------------------------ what happens
 
     def step(self):
+        """Let one random thing happen; the rarest ones end a start or restart a node."""
         name = self.rng.choice(NAMES)
         register = self.nodes[name]
-        what = self.rng.random()
-        if what < 0.65:
+        draw = self.rng.random()
+        if draw < 0.65:
             self.deliver()
-        elif what < 0.85:
+        elif draw < 0.85:
             self.ask(register)
-        elif what < 0.93:
-            self.wish(register)
-        elif what < 0.97:
-            self.tell(register, self.nodes[self.rng.choice(NAMES)])
-        elif what < 0.98:
-            self.listened(register)
+        elif draw < 0.93:
+            self.propose_if_idle(register)
+        elif draw < 0.97:
+            self.pass_on_ring(register, self.nodes[self.rng.choice(NAMES)])
+        elif draw < 0.98:
+            self.catch_up(register)
         elif self.may_restart(name):
-            self.past[name] = max(self.past[name], register.ring.epoch * register.confirmed)
-            self.nodes[name] = self.born(name, self.rng.choice(list(self.history.values())))
-        self.look()
+            self.epoch_before_restart[name] = max(
+                self.epoch_before_restart[name], register.ring.epoch * register.confirmed
+            )
+            self.nodes[name] = self.start_node(name, self.rng.choice(list(self.history.values())))
+        self.check_and_adopt_decisions()
 
     def ask(self, register):
         if register.is_preempted and self.rng.random() < 0.3:
@@ -68,6 +71,7 @@ class Play:
             self.send(register, to, question)
 
     def send(self, sender, to, message):
+        """Queue a message for a later delivery; one in five is lost."""
         if self.rng.random() < 0.8:
             self.late.append((sender.own, sender.boot, to, message))
         if len(self.late) > LATE_MAX:
@@ -80,9 +84,9 @@ class Play:
         sender, boot, to, message = self.late[at]
         if self.rng.random() < 0.9:  # else it arrives again later
             self.late.pop(at)
-        register, asks = self.nodes[to], self.nodes[sender]
+        register, sending_node = self.nodes[to], self.nodes[sender]
         if message.epoch < register.ring.epoch:
-            self.tell(register, asks)
+            self.pass_on_ring(register, sending_node)
         elif isinstance(message, RingPrepare | RingAccept):
             answer = register.answer(sender, boot, message)
             if answer is not None:
@@ -90,10 +94,10 @@ class Play:
         else:
             register.on_answer(sender, message)
 
-    def tell(self, register, other):
+    def pass_on_ring(self, register, other):
         other.enter(register.ring)
 
-    def wish(self, register):
+    def propose_if_idle(self, register):
         ring = register.ring
         if not register.confirmed or register.proposal is not None:
             return
@@ -103,7 +107,7 @@ class Play:
             names = self.rng.sample(NAMES, self.rng.randint(1, 4))
             register.propose(begin(ring, map(member, names)))
 
-    def listened(self, register):
+    def catch_up(self, register):
         """Let a node adopt the latest ring and end its wait at the start."""
         register.enter(self.history[max(self.history)])
         register.end_startup_wait()
@@ -118,7 +122,7 @@ class Play:
 
     # ------------------------------------------------------------------ what must hold
 
-    def look(self):
+    def check_and_adopt_decisions(self):
         for name, register in self.nodes.items():
             decided = register.decided
             if decided is not None:
@@ -126,28 +130,29 @@ class Play:
                 if known.digest != decided.digest:
                     raise UnsoundError(f"two rings of epoch {decided.epoch}")
                 register.enter(decided)
-            if register.confirmed and register.ring.epoch < self.past[name]:
+            if register.confirmed and register.ring.epoch < self.epoch_before_restart[name]:
                 raise UnsoundError(f"{name} works by a ring from before its restart")
 
     def settle(self):
         """End all losses, and let all nodes exchange messages until they agree."""
         self.late.clear()
         for register in self.nodes.values():
-            self.listened(register)
-        for _ in range(PATIENCE):
+            self.catch_up(register)
+        for _ in range(SETTLING_ROUNDS_MAX):
             for register in self.nodes.values():
                 self.ask(register)
                 while self.late:
                     self.deliver()
-                    self.look()
+                    self.check_and_adopt_decisions()
                 for other in self.nodes.values():
-                    self.tell(register, other)
+                    self.pass_on_ring(register, other)
             if all(each.confirmed and each.proposal is None for each in self.nodes.values()):
                 return
         raise UnsoundError("it does not come to an end")
 
 
 def play(seed):
+    """Play one schedule, and check that all nodes agree. Returns the number of its rings."""
     world = Play(seed)
     for _ in range(STEPS):
         world.step()
@@ -158,6 +163,7 @@ def play(seed):
 
 @pytest.mark.slow
 def test_rings_follow_each_other():
+    """`play` checks the rules. The sum shows that the schedules do decide many rings."""
     assert sum(play(seed) for seed in range(60)) > 200
 
 

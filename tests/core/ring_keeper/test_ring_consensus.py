@@ -1,4 +1,7 @@
-"""The consensus on the next ring, step by step."""
+"""The consensus on the next ring, step by step.
+
+A proposal takes two calls of `ask`: one for the promises, and one for the accepts.
+"""
 
 import attrs
 import pytest
@@ -15,18 +18,19 @@ LARGER, SMALLER = (begin(RING, map(member, names)) for names in ("abcd", "ab"))
 
 
 def node(name, boot=1, *, founder=True):
+    """Return a node in `RING`, with a boot id of its own. One that is no founder has restarted."""
     register = RingConsensus(name, boot * 10 + ord(name))
     register.enter(RING, founded=founder)
     return register
 
 
-def ask(asks, *others):
+def ask(asker, *others):
     """Let these nodes answer the first one, if it has a question for them."""
-    questions = dict(asks.questions())
+    questions = dict(asker.questions())
     for other in others:
-        answer = other.answer(asks.own, asks.boot, questions[other.own])
+        answer = other.answer(asker.own, asker.boot, questions[other.own])
         if answer is not None:
-            asks.on_answer(other.own, answer)
+            asker.on_answer(other.own, answer)
 
 
 def test_a_majority_decides():
@@ -116,7 +120,10 @@ def test_a_member_of_a_release_without_votes_has_none():
 
 
 def decide_twice():
-    """Let a node that is no member count a vote of an earlier boot of b."""
+    """Let d, which is no member, count a vote of an earlier boot of b.
+
+    Returns the rings that a and d have decided; None for no decision.
+    """
     a, b, c, d = map(node, "abcd")
     d.propose(LARGER)
     ask(d, b, c)
@@ -135,11 +142,14 @@ def test_a_vote_counts_no_more_once_its_node_has_started_anew():
     smaller, other = decide_twice()
     assert (smaller.digest, other) == (SMALLER.digest, None)
     with left_out.old_lives_count_no_more():
-        assert None not in decide_twice()
+        assert None not in decide_twice(), "without this rule both nodes decide"
 
 
 def promise_twice():
-    """Let a promise from an earlier boot of b meet a lower ballot."""
+    """Let a promise from an earlier boot of b meet a lower ballot.
+
+    Returns the rings that a and d have decided; None for no decision.
+    """
     a, b, c, d = map(node, "abcd")
     d.propose(LARGER)
     d.retry()
@@ -158,7 +168,7 @@ def test_a_restarted_node_keeps_its_earlier_promise():
     smaller, larger = promise_twice()
     assert (smaller, larger.digest) == (None, LARGER.digest)
     with left_out.promises_are_read_too():
-        assert None not in promise_twice()
+        assert None not in promise_twice(), "without this rule both nodes decide"
 
 
 def test_an_invalid_ballot_or_ring_is_refused_and_leaves_the_vote_unchanged():

@@ -1,4 +1,7 @@
-"""Properties of one node's rules for rings. The explorer plays several nodes together."""
+"""Properties of one node's rules for rings. The explorer plays several nodes together.
+
+Each letter of a text such as "abc" is the id of a node.
+"""
 
 import random
 
@@ -60,6 +63,7 @@ class Founder:
 
 
 def later_rings(members):
+    """Return the next three rings: a change, its cancellation, and another change."""
     changing = begin(founded(members), [member("a")])
     return [changing, cancel(changing), begin(cancel(changing), [member("b")])]
 
@@ -106,4 +110,4 @@ def test_a_ring_is_adopted_once_all_reachable_members_accept_or_most_and_time_is
     node.now += READY_S
     node.core.agreement.tick()
     adopted += node.published()
-    assert bool(adopted) == (len(voters & set("bcde")) >= 2)
+    assert bool(adopted) == (len(voters & set("bcde")) >= 2), "with a, three of five"

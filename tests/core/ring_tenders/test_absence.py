@@ -32,12 +32,14 @@ from cluster.core.ring_tenders.absence import (
     change_without,
 )
 
-ROOM = 1000
+MARKER_BYTES_MAX = 1000
 LONG_S = 1000
+MUCH_LATER_S = 1e6
 WALL_MS = 1_800_000_000_000
 
 
 def ring(count=3, replicas=3, zones=""):
+    """Return a ring of n1, n2 and so on; `zones` has a letter for each member."""
     members = [
         RingMember(f"n{n + 1}", f"host{n + 1}:1", zone=zones[n : n + 1]) for n in range(count)
     ]
@@ -45,6 +47,7 @@ def ring(count=3, replicas=3, zones=""):
 
 
 def begun(view, *away):
+    """Return the ring during the change after which exactly the members in `away` are void."""
     change = change_without(view, away)
     return RingView.of(begin(view.spec, change.target, removed=change.removed))
 
@@ -58,12 +61,18 @@ class Watcher:
 
     def __init__(self, view, own="n1", usual_bytes=0, *, limited=True, sync_interval_s=10):
         self.view, self.own, self.now_s = view, own, 0.0
-        self.watch = AbsenceWatch(own, ROOM, sync_interval_s, has_memory_limit=limited)
+        self.watch = AbsenceWatch(own, MARKER_BYTES_MAX, sync_interval_s, has_memory_limit=limited)
         self.boots = {each.id: 1 for each in view.everyone()}
         self.compared = Counter()
         self.look(usual_bytes)
 
     def look(self, marker_bytes, shares=(), lost=(), unreachable=(), lacking=(), **state):
+        """Show the watch one observation, and let 5 s pass. Returns its request, or None.
+
+        `shares` has, by peer, the part of the leaves that comparisons find equal; 1.0 by default.
+        `lacking` has, by node, the replicas that it has yet to pull. This node does not reach the
+        `unreachable` nodes, and no member reaches the `lost` ones.
+        """
         everyone = {each.id for each in self.view.everyone()}
         peers = everyone.intersection(chain(*chain(*self.view.owner_sets))) - {self.own}
         for node in peers.difference(lost, unreachable):
@@ -83,11 +92,13 @@ class Watcher:
         return self.watch.due(self.view, seen)
 
     def due_within(self, seconds, marker_bytes=0, **state):
+        """Look for this long, up to the first request of the watch. Returns that, or None."""
         looks = (self.look(marker_bytes, **state) for _ in range(int(seconds) // 5 + 1))
         return next(filter(None, looks), None)
 
 
 def void_after(request):
+    """Return the members that are void after the requested change."""
     assert isinstance(request, BeginChange)
     return [each.id for each in request.target if each.is_void]
 
@@ -100,7 +111,7 @@ def returned(view, node, at_s=0):
     ("away_s", "usual_bytes", "marker_bytes", "limited", "is_due"),
     [
         (LONG_AWAY_S, 0, 501, True, True),
-        (LONG_AWAY_S - 5, 0, 10 * ROOM, True, False),
+        (LONG_AWAY_S - 5, 0, 10 * MARKER_BYTES_MAX, True, False),
         (LONG_S, 0, 500, True, False),
         (LONG_S, 400, 900, True, False),
         (LONG_S, 400, 901, True, True),
@@ -113,6 +124,10 @@ def returned(view, node, at_s=0):
 def test_the_growth_of_markers_decides_when_a_member_becomes_void(
     away_s, usual_bytes, marker_bytes, limited, is_due
 ):
+    """They have to grow by over half of their maximum.
+
+    At a node with a memory limit, any growth beyond the maximum is enough.
+    """
     watcher = Watcher(ring(), usual_bytes=usual_bytes, limited=limited)
     due = watcher.due_within(away_s, marker_bytes, lost=["n3"])
     assert (due is not None) == is_due
@@ -121,7 +136,7 @@ def test_the_growth_of_markers_decides_when_a_member_becomes_void(
 
 @pytest.mark.parametrize("state", [{"unreachable": ["n3"]}, {"shares": {"n3": 0.0}}])
 def test_a_running_member_becomes_void_if_it_is_not_compared(state):
-    assert void_after(Watcher(ring()).due_within(LONG_AWAY_S, ROOM, **state)) == ["n3"]
+    assert void_after(Watcher(ring()).due_within(LONG_AWAY_S, MARKER_BYTES_MAX, **state)) == ["n3"]
 
 
 @pytest.mark.parametrize(
@@ -135,7 +150,7 @@ def test_a_running_member_becomes_void_if_it_is_not_compared(state):
     ],
 )
 def test_no_member_becomes_void_unless_the_others_can_do_without_it(view, state):
-    assert Watcher(view).due_within(LONG_S, 10 * ROOM, **state) is None
+    assert Watcher(view).due_within(LONG_S, 10 * MARKER_BYTES_MAX, **state) is None
 
 
 @pytest.mark.slow
@@ -144,38 +159,40 @@ def test_no_member_is_blamed_for_what_hinders_all_comparisons(share, ratio, late
     watcher = Watcher(ring())
     for step in range(60):
         shares = {"n2": 1.0 if step < later else share, "n3": share * ratio}
-        assert watcher.look(ROOM * (step + 1), shares) is None
+        assert watcher.look(MARKER_BYTES_MAX * (step + 1), shares) is None
 
 
 def test_markers_that_a_node_loads_or_pulls_at_its_start_are_no_growth():
     watcher = Watcher(ring(5))
-    assert watcher.due_within(20, 3 * ROOM, lost=["n3"], is_recovering=True) is None
-    assert watcher.due_within(LONG_S, 5 * ROOM, lost=["n3"]) is None
+    assert watcher.due_within(20, 3 * MARKER_BYTES_MAX, lost=["n3"], is_recovering=True) is None
+    assert watcher.due_within(LONG_S, 5 * MARKER_BYTES_MAX, lost=["n3"]) is None
 
 
 def test_a_member_may_restart_and_recover_for_long_while_markers_press():
     watcher = Watcher(ring())
-    assert watcher.due_within(40, ROOM, lost=["n3"]) is None
+    assert watcher.due_within(40, MARKER_BYTES_MAX, lost=["n3"]) is None
     watcher.boots["n3"] += 1
     for lacking in range(256, 1, -1):
-        assert watcher.look(2 * ROOM, {"n3": 0.0}, lacking={"n3": lacking}) is None
+        assert watcher.look(2 * MARKER_BYTES_MAX, {"n3": 0.0}, lacking={"n3": lacking}) is None
     pulls = {"shares": {"n3": 0.0}, "lacking": {"n3": 2}}
-    assert watcher.due_within(LONG_AWAY_S - 10, 2 * ROOM, **pulls) is None
-    assert void_after(watcher.due_within(10, 2 * ROOM, **pulls)) == ["n3"]
+    assert watcher.due_within(LONG_AWAY_S - 10, 2 * MARKER_BYTES_MAX, **pulls) is None
+    assert void_after(watcher.due_within(10, 2 * MARKER_BYTES_MAX, **pulls)) == ["n3"]
 
 
 def test_a_join_is_cancelled_only_once_it_is_stuck():
     watcher = Watcher(RingView.of(begin(ring().spec, ring(4).members)))
     for lacking in range(190, 100, -1):
         pulls = {"shares": {"n4": 0.0}, "lacking": {"n4": lacking}}
-        assert watcher.due_within(LONG_AWAY_S - 10, ROOM, **pulls) is None
-    assert watcher.due_within(10, ROOM, **pulls) == EndChange("it cannot end without n4")
+        assert watcher.due_within(LONG_AWAY_S - 10, MARKER_BYTES_MAX, **pulls) is None
+    assert watcher.due_within(10, MARKER_BYTES_MAX, **pulls) == EndChange(
+        "it cannot end without n4"
+    )
 
 
 def test_a_member_is_not_blamed_for_a_long_sync_interval():
     watcher = Watcher(ring(), sync_interval_s=600)
-    assert watcher.due_within(3 * 600, ROOM, shares={"n3": 0.0}) is None
-    assert void_after(watcher.due_within(600, ROOM, shares={"n3": 0.0})) == ["n3"]
+    assert watcher.due_within(3 * 600, MARKER_BYTES_MAX, shares={"n3": 0.0}) is None
+    assert void_after(watcher.due_within(600, MARKER_BYTES_MAX, shares={"n3": 0.0})) == ["n3"]
 
 
 @pytest.mark.parametrize("share", [1.0, 0.0])
@@ -183,13 +200,14 @@ def test_a_member_that_stays_up_after_two_restarts_is_judged_by_its_comparisons(
     watcher, requests = Watcher(ring()), []
     for step in range(60):
         watcher.boots["n3"] += step in (1, 5)
-        requests.append(watcher.look(ROOM * (step + 1), {"n3": share}))
+        requests.append(watcher.look(MARKER_BYTES_MAX * (step + 1), {"n3": share}))
     assert any(requests) == (not share)
 
 
 @pytest.mark.slow
 @given(st.integers(1, 40), st.integers(1, 40))
 def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up, down):
+    """n3 runs for `up` looks and is lost for `down` looks, again and again; a look takes 5 s."""
     watcher, requests = Watcher(ring(), limited=False), []
     for step in range(320):
         is_up = step % (up + down) < up
@@ -200,17 +218,19 @@ def test_a_crash_loop_ends_in_a_void_member_unless_its_boots_last_for_a_purge(up
 
 @pytest.mark.parametrize("view", [ring(5, replicas=5), ring(6, zones="aabbcc")])
 def test_two_members_become_void_if_each_partition_keeps_a_majority(view):
-    due = Watcher(view, "n3").due_within(LONG_S, ROOM, lost=["n1", "n2"])
+    due = Watcher(view, "n3").due_within(LONG_S, MARKER_BYTES_MAX, lost=["n1", "n2"])
     assert void_after(due) == ["n1", "n2"]
 
 
 def test_markers_still_press_after_a_return_that_came_before_their_purge():
     watcher = Watcher(ring())
-    assert watcher.due_within(LONG_AWAY_S, ROOM, lost=["n3"])
+    assert watcher.due_within(LONG_AWAY_S, MARKER_BYTES_MAX, lost=["n3"])
     watcher.view = voided(ring(), "n3")
-    assert watcher.due_within(LONG_S, ROOM) is None, "only the member asks for its return"
+    assert watcher.due_within(LONG_S, MARKER_BYTES_MAX) is None, (
+        "only the member asks for its return"
+    )
     watcher.view, watcher.compared["n3"] = returned(watcher.view, "n3"), 0
-    assert void_after(watcher.due_within(LONG_AWAY_S, ROOM, lost=["n3"])) == ["n3"]
+    assert void_after(watcher.due_within(LONG_AWAY_S, MARKER_BYTES_MAX, lost=["n3"])) == ["n3"]
 
 
 @pytest.mark.parametrize(
@@ -241,7 +261,7 @@ def test_a_second_return_waits_unless_the_member_is_needed():
 def test_a_member_that_soon_fails_again_stays_void_for_a_whole_pause(well_s, void_s):
     other = Watcher(returned(voided(ring(), "n3"), "n3"))
     assert other.due_within(well_s) is None
-    change = other.due_within(LONG_AWAY_S, ROOM, lost=["n3"])
+    change = other.due_within(LONG_AWAY_S, MARKER_BYTES_MAX, lost=["n3"])
     void = finish(begin(other.view.spec, change.target, removed=change.removed))
     member = Watcher(RingView.of(void), "n3")
     member.now_s = other.now_s
@@ -250,10 +270,13 @@ def test_a_member_that_soon_fails_again_stays_void_for_a_whole_pause(well_s, voi
 
 
 def test_a_degraded_node_blames_only_a_dead_member_and_returns_only_if_it_is_needed():
-    assert Watcher(ring()).due_within(LONG_S, ROOM, unreachable=["n3"], is_degraded=True) is None
-    assert void_after(Watcher(ring()).due_within(LONG_S, ROOM, lost=["n3"], is_degraded=True)) == [
-        "n3"
-    ]
+    assert (
+        Watcher(ring()).due_within(LONG_S, MARKER_BYTES_MAX, unreachable=["n3"], is_degraded=True)
+        is None
+    )
+    assert void_after(
+        Watcher(ring()).due_within(LONG_S, MARKER_BYTES_MAX, lost=["n3"], is_degraded=True)
+    ) == ["n3"]
     member = Watcher(voided(ring(), "n3"), "n3")
     assert member.due_within(LONG_S, is_degraded=True) is None
     assert member.due_within(AWAY_S, lost=["n2"], is_degraded=True) == Return()
@@ -270,34 +293,36 @@ def test_the_change_of_an_operator_is_cancelled_only_if_it_stops_purging_for_too
     leaving = RingView.of(begin(view.spec, view.members[:3]))
     removing = RingView.of(begin(view.spec, view.members[:3], removed=["n4"]))
     assert Watcher(leaving).due_within(LONG_S, 0, lost=["n4"]) is None
-    due = Watcher(leaving).due_within(LONG_AWAY_S, ROOM, lost=["n4"])
+    due = Watcher(leaving).due_within(LONG_AWAY_S, MARKER_BYTES_MAX, lost=["n4"])
     assert due == EndChange("it cannot end without n4")
-    assert Watcher(leaving).due_within(LONG_S, ROOM, lost=["n3", "n4"]) is None
-    assert Watcher(removing).due_within(LONG_S, ROOM, lost=["n4"]) is None
+    assert Watcher(leaving).due_within(LONG_S, MARKER_BYTES_MAX, lost=["n3", "n4"]) is None
+    assert Watcher(removing).due_within(LONG_S, MARKER_BYTES_MAX, lost=["n4"]) is None
     watcher = Watcher(leaving)
     for lacking in range(64, 0, -1):
-        assert watcher.look(ROOM, {"n4": 0.0}, lacking={"n2": lacking}) is None, "it goes on"
+        assert watcher.look(MARKER_BYTES_MAX, {"n4": 0.0}, lacking={"n2": lacking}) is None, (
+            "it goes on"
+        )
 
 
 def test_a_cancelled_change_does_not_begin_again_at_once():
     watcher = Watcher(ring())
-    assert watcher.due_within(LONG_AWAY_S, ROOM, lost=["n3"])
+    assert watcher.due_within(LONG_AWAY_S, MARKER_BYTES_MAX, lost=["n3"])
     watcher.view = RingView.of(cancel(begun(ring(), "n3").spec))
-    assert watcher.due_within(LONG_AWAY_S - 5, ROOM, lost=["n3"]) is None
-    assert watcher.look(ROOM, lost=["n3"])
+    assert watcher.due_within(LONG_AWAY_S - 5, MARKER_BYTES_MAX, lost=["n3"]) is None
+    assert watcher.look(MARKER_BYTES_MAX, lost=["n3"])
 
 
 def test_the_end_of_a_broken_link_that_becomes_void_does_not_cancel_that():
     voiding, driver = begun(ring(), "n1"), ChangeDriver("n1", 1)
-    assert Watcher(voiding).due_within(LONG_S, ROOM, unreachable=["n2"]) is None
-    driver.up("n3", 1)
+    assert Watcher(voiding).due_within(LONG_S, MARKER_BYTES_MAX, unreachable=["n2"]) is None
+    driver.up("n3", boot=1)
     driver.enter(voiding.spec, "n2", 0.0)
-    assert driver.next_ring(1e6) is None
+    assert driver.next_ring(MUCH_LATER_S) is None
 
 
 def test_the_driver_cancels_a_voiding_that_has_lost_another_member():
     voiding, driver = begun(ring(), "n3"), ChangeDriver("n1", 1)
-    driver.up("n2", 1)
+    driver.up("n2", boot=1)
     driver.enter(voiding.spec, "n1", 0.0)
     driver.down("n2", 5.0)
     assert driver.next_ring(4.0 + AWAY_S) is None
@@ -318,12 +343,12 @@ def test_a_return_changes_only_the_name_and_earlier_releases_agree():
 
 def test_the_driver_finishes_without_a_report_of_the_void_member():
     voiding, driver = begun(ring(), "n3"), ChangeDriver("n1", 1)
-    driver.up("n2", 1)
+    driver.up("n2", boot=1)
     driver.enter(voiding.spec, "n1", 0.0)
-    driver.progress(voiding.epoch, "n1", 1, 0)
-    assert (driver.next_ring(1e6), driver.waits_for()) == (None, ())
-    driver.progress(voiding.epoch, "n2", 1, 0)
-    assert driver.next_ring(1e6).void == {"n3"}
+    driver.progress(voiding.epoch, "n1", boot=1, unsynced=0)
+    assert (driver.next_ring(MUCH_LATER_S), driver.waits_for()) == (None, ())
+    driver.progress(voiding.epoch, "n2", boot=1, unsynced=0)
+    assert driver.next_ring(MUCH_LATER_S).void == {"n3"}
 
 
 def test_people_are_told_what_such_a_change_does():
@@ -342,7 +367,8 @@ def test_the_longest_id_that_can_be_void():
 
 def as_earlier_releases_read(wire):
     """They take a placeholder for an ordinary member, and ignore its sixth field."""
-    members, target = ([RingMember(*row[:5]) for row in wire[at]] for at in (4, 7))
+    members_at, target_at = 4, 7
+    members, target = ([RingMember(*row[:5]) for row in wire[at]] for at in (members_at, target_at))
     spec = RingSpec.from_wire(wire)
     return RingView.of(attrs.evolve(spec, members=members, target=target))
 

@@ -26,7 +26,7 @@ def record_of(rng, number):
     return make(at, b"\x01" + b"v" * rng.randrange(50), rng.choice((0, 0, 50, 10_000)))
 
 
-def told(table):
+def state_of(table):
     """Return everything that a table reports about its partitions."""
     table.digests.refresh(iter(range(PARTITIONS)), 1 << 30)
     return (
@@ -47,11 +47,11 @@ def test_a_table_that_dropped_partitions_is_as_if_it_never_had_them(seed):
     table, other = RecordTable(PARTITIONS), RecordTable(PARTITIONS)
     for number, key in enumerate(KEYS):
         record = record_of(rng, number)
-        given_up = rng.random() < 0.1
+        is_retired = rng.random() < 0.1
         for each in (table, other):
             if each is table or hash_of(key) >> SHIFT not in gone:
                 each.apply(key, record)
-                if given_up:
+                if is_retired:
                     each.retire_record(key)
     for partition in gone:
         table.drop(partition)
@@ -59,11 +59,11 @@ def test_a_table_that_dropped_partitions_is_as_if_it_never_had_them(seed):
     assert table.statistics().bytes > other.statistics().bytes, "it takes memory still"
     while table.free_dropped(100):
         pass
-    assert told(table) == told(other)
+    assert state_of(table) == state_of(other)
     key = next(each for each in KEYS if hash_of(each) >> SHIFT in gone)
     for each in (table, other):
         each.apply(key, make(stamp(1, 1), b"\x01older"))
-    assert told(table) == told(other), "and what is older comes in anew"
+    assert state_of(table) == state_of(other), "and what is older comes in anew"
 
 
 def test_dropping_a_partition_changes_only_its_own_removal_count():
@@ -79,7 +79,7 @@ def test_dropping_a_partition_clears_its_eviction_watermarks():
     table.watermarks.raise_for(b"key", tombstone(stamp(50, 1)))
     table.drop(hash_of(b"key") >> SHIFT)
     assert table.watermarks.marker_for(b"key") == b""
-    assert table.apply(b"key", make(stamp(10, 1), b"\x01v")) is None
+    assert table.apply(b"key", make(stamp(10, 1), b"\x01v")) is None, "an older record is accepted"
 
 
 def test_promises_go_with_the_replica():

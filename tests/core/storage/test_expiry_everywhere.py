@@ -34,15 +34,18 @@ steps = st.lists(
 )
 
 
-def change(held, kind, what):
-    """Return what a coordinator that reads this replica would write; None: nothing."""
+def change(held, kind, argument):
+    """Return what a coordinator that reads this replica would write; None: nothing.
+
+    The argument is the record of a write, the clock reading of a delete, or else a time in ms.
+    """
     if kind == "write":
-        return what
+        return argument
     if kind == "delete":
-        return rec.tombstone(stamp(what, 1))
+        return rec.tombstone(stamp(argument, 1))
     if held is None or not held[rec.FLAGS_AT] & rec.ENCODING_MASK:
         return None
-    return rec.prolonged(held, what) if kind == "touch" else eviction_marker(held, what)
+    return rec.prolonged(held, argument) if kind == "touch" else eviction_marker(held, argument)
 
 
 @pytest.mark.swarm
@@ -52,11 +55,11 @@ def test_replicas_that_got_the_same_agree_on_every_version(some, rng, skew_ms):
     one, other = RecordTable(256), RecordTable(256)
     delivered = []
     now_ms = 1
-    for kind, key, what in some:
+    for kind, key, argument in some:
         if kind == "wait":
-            now_ms += what
+            now_ms += argument
         else:
-            new = change(one.get(key), kind, what)
+            new = change(one.get(key), kind, argument)
             if new is not None:
                 one.apply(key, new)
                 delivered.append((key, new))
@@ -86,8 +89,8 @@ def test_sweeping_and_reading_leave_alone_what_has_not_expired(held, now_ms):
     table.expire(now_ms, 10_000)
     table.get_many(KEYS)
     for key, record in held.items():
-        over = rec.is_expired(record, now_ms)
-        assert table.get(key) == (rec.expiry_marker(record) if over else record)
+        has_expired = rec.is_expired(record, now_ms)
+        assert table.get(key) == (rec.expiry_marker(record) if has_expired else record)
     assert len(table) == len(held)
 
 

@@ -1,4 +1,7 @@
-"""The store encodes integers as msgpack does, byte for byte."""
+"""The store encodes integers as msgpack does, byte for byte.
+
+The first byte of a body is its encoding: 1 bytes, 2 text, 3 msgpack, 4 a custom serializer.
+"""
 
 import msgpack
 import pytest
@@ -35,7 +38,7 @@ def test_a_body_of_another_type_is_not_read_as_an_integer(value):
     assert integer_of_body(b"\x03" + msgpack.packb(value)) is None
 
 
-@pytest.mark.parametrize("body", [b"", b"\x03", b"\x021", b"\x01\x01", b"\x03\xd3\x00"])
+@pytest.mark.parametrize("body", [b"", b"\x03", b"\x02" + b"1", b"\x01\x01", b"\x03\xd3\x00"])
 def test_bodies_that_hold_none(body):
     assert integer_of_body(body) is None
 
@@ -65,4 +68,4 @@ def test_texts_that_are_no_counter(text):
 
 
 def test_a_body_from_a_custom_serializer_is_not_a_counter():
-    assert count_of_body(b"\x047") is None
+    assert count_of_body(b"\x04" + b"7") is None

@@ -7,8 +7,9 @@ import pytest
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.record import LEASE_OWNER_BITS, is_lease, lease_body
+from cluster.core.values import COUNTER_BITS
 
-BALLOT = ballot(5 << 16, 1)
+BALLOT = ballot(5 << COUNTER_BITS, 1)
 END_MS = 1_700_000_000_000
 
 
@@ -16,7 +17,7 @@ END_MS = 1_700_000_000_000
 def test_a_lease_is_known_also_once_it_was_written_anew(owner):
     lease = rec.make(BALLOT, lease_body(owner), END_MS)
     assert is_lease(lease)
-    assert is_lease(rec.rewritten_as(lease, ballot(6 << 16, 2)))
+    assert is_lease(rec.rewritten_as(lease, ballot(6 << COUNTER_BITS, 2)))
 
 
 def test_leases_of_clients_of_the_first_release_are_known():
@@ -27,7 +28,7 @@ def test_leases_of_clients_of_the_first_release_are_known():
     "other",
     [
         rec.make(BALLOT, lease_body(1)),
-        rec.make(stamp(5 << 16, 1), lease_body(1), END_MS),
+        rec.make(stamp(5 << COUNTER_BITS, 1), lease_body(1), END_MS),
         rec.make(BALLOT, b"\x01" + lease_body(1)[1:], END_MS),
         rec.make(BALLOT, lease_body(1)[:-1], END_MS),
         rec.make(BALLOT, lease_body(1) + b"0", END_MS),

@@ -16,7 +16,7 @@ from cluster.core.storage.merkle import (
     packed,
 )
 from cluster.core.storage.table import DELETED_TOGETHER_MIN, RecordTable
-from cluster.core.values import hash_of
+from cluster.core.values import COUNTER_BITS, hash_of, partition_shift
 from tests.core.anti_entropy.digests import fold
 
 PARTITIONS = 4
@@ -65,6 +65,7 @@ def all_leaves(table):
 
 
 def burst(table):
+    """Announce so many writes that changes only mark their partitions as stale from now on."""
     for _ in range(ATTENTION):
         table.digests.begin(10 * BURST_KEYS)
         table.digests.check_burst()
@@ -104,16 +105,17 @@ def built_from(records, partitions=PARTITIONS):
 @settings(max_examples=300, deadline=None)
 @given(STEPS)
 def test_digests_are_those_of_a_table_built_from_what_is_held(steps):
+    """Also, roots and inner digests are the XOR of the leaves below them."""
     table = play(steps)
     assert all_leaves(table) == all_leaves(built_from(contents(table)))
-    xor = 0
+    xor_of_leaves = 0
     for leaf in all_leaves(table):
-        xor ^= leaf
+        xor_of_leaves ^= leaf
     roots = [table.digests.root(each) for each in range(PARTITIONS)]
-    together = 0
+    xor_of_roots = 0
     for root in roots:
-        together ^= root
-    assert together == xor
+        xor_of_roots ^= root
+    assert xor_of_roots == xor_of_leaves
     for partition in range(PARTITIONS):
         for number, inner in enumerate(table.digests.inner(partition)):
             below = 0
@@ -168,19 +170,24 @@ def test_all_removed_is_as_if_nothing_had_been():
 def test_the_digest_of_a_version_never_changes():
     """Nodes of neighbouring releases compare these digests."""
     table = RecordTable(256)
-    table.apply(b"key", r.make(stamp(7 << 16, 9), b"\x01value"))
-    partition = hash_of(b"key") >> 56
+    table.apply(b"key", r.make(stamp(7 << COUNTER_BITS, 9), b"\x01value"))
+    partition = hash_of(b"key") >> partition_shift(256)
     assert table.digests.root(partition) == GOLDEN
     assert packed([1, GOLDEN]) == b"\0" * 7 + b"\1" + GOLDEN.to_bytes(8, "big")
 
 
 def write(table, batches, keys, hlc=1):
+    """Write batches of `keys` keys each. Every call uses the same names."""
     for batch in range(batches):
         names = [b"%d %d" % (batch, number) for number in range(keys)]
         table.apply_many(names, [r.make(stamp(hlc, 1), b"\x01v")] * keys)
 
 
 def test_few_changes_are_taken_in_at_once_and_more_than_there_are_records_leave_marks():
+    """`folded` counts the records that go into digests at once, `stale` the marked partitions.
+
+    A burst ends slowly while few writes come, and at once if none comes.
+    """
     table = RecordTable()
     digests = table.digests
     hlc = 0
@@ -194,7 +201,7 @@ def test_few_changes_are_taken_in_at_once_and_more_than_there_are_records_leave_
     write(table, 1, 1, hlc=100)
     assert (digests.folded, digests.stale) == (hlc * 10_000, 1)
     write(table, 10, 1_000, hlc=101)
-    assert digests.stale == 1024
+    assert digests.stale == 1024, "all partitions"
     digests.check_burst()
     assert digests.in_burst
     calms = 0
@@ -284,14 +291,14 @@ def test_digests_requested_in_a_burst_are_built_in_slices_and_then_exact():
 
 def test_nothing_is_noted_of_what_was_not_taken():
     table = RecordTable(PARTITIONS)
-    table.apply(b"k", r.tombstone(stamp(5 << 16, 1)))
-    partition = hash_of(b"k") >> 62
-    assert table.digests.tombstones == {partition: stamp(5 << 16, 1)[:8]}
+    table.apply(b"k", r.tombstone(stamp(5 << COUNTER_BITS, 1)))
+    partition = hash_of(b"k") >> partition_shift(PARTITIONS)
+    assert table.digests.tombstones == {partition: stamp(5 << COUNTER_BITS, 1)[:8]}
     table.digests.tombstones.clear()
-    table.apply(b"k", r.make(stamp(4 << 16, 1), b"\x01v", 7))
+    table.apply(b"k", r.make(stamp(4 << COUNTER_BITS, 1), b"\x01v", 7))
     assert not table.digests.tombstones
     assert not table.digests.expiries
-    table.apply(b"k", r.make(stamp(6 << 16, 1), b"\x01v", 7))
+    table.apply(b"k", r.make(stamp(6 << COUNTER_BITS, 1), b"\x01v", 7))
     assert table.digests.expiries == {partition: (7).to_bytes(8, "big")}
 
 

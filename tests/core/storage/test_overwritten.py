@@ -21,13 +21,14 @@ def value(reading, pack=stamp):
 
 def table_with(*records):
     table = RecordTable(PARTITIONS)
-    table.overwritten.forget(0.0, 0)
+    table.overwritten.forget(0.0, reading=0)
     for record in records:
         table.apply(KEY, record)
     return table
 
 
-def said(table, record):
+def answer_to(table, record):
+    """Write a record to the table, and return the owner's answer as its coordinator reads it."""
     higher = table.apply_many([KEY], [record])
     refused, forgotten = table.overwritten.refused_among([KEY], [record], higher)
     return Refusals(dict(refused), forgotten).about(0, record)
@@ -35,26 +36,26 @@ def said(table, record):
 
 def test_an_owner_acknowledges_the_records_that_it_held_and_always_refuses_the_others():
     table = table_with(value(1), value(3))
-    answers = [said(table, value(reading)) for reading in (1, 2, 2, 3)]
+    answers = [answer_to(table, value(reading)) for reading in (1, 2, 2, 3)]
     assert answers == [Said.HELD, Said.REFUSED, Said.REFUSED, Said.HELD]
 
 
 def test_a_final_stamp_is_refused_only_by_a_register():
-    assert said(table_with(value(3)), value(2, final_stamp)) is Said.HELD
-    assert said(table_with(value(3, ballot)), value(2, final_stamp)) is Said.REGISTER
+    assert answer_to(table_with(value(3)), value(2, final_stamp)) is Said.HELD
+    assert answer_to(table_with(value(3, ballot)), value(2, final_stamp)) is Said.REGISTER
 
 
 def test_a_write_that_a_register_replaced_is_refused():
-    assert said(table_with(value(1), value(2, ballot)), value(1)) is Said.REGISTER
+    assert answer_to(table_with(value(1), value(2, ballot)), value(1)) is Said.REGISTER
 
 
 def test_records_are_remembered_long_enough_and_then_take_no_memory():
     table = table_with(value(1), value(2))
-    table.overwritten.forget(KEPT_S, 2)
-    table.overwritten.forget(2 * KEPT_S - 0.1, 2)
-    assert said(table, value(1)) is Said.HELD
-    table.overwritten.forget(2 * KEPT_S, 2)
-    assert said(table, value(1)) is Said.UNSURE
+    table.overwritten.forget(KEPT_S, reading=2)
+    table.overwritten.forget(2 * KEPT_S - 0.1, reading=2)
+    assert answer_to(table, value(1)) is Said.HELD
+    table.overwritten.forget(2 * KEPT_S, reading=2)
+    assert answer_to(table, value(1)) is Said.UNSURE
     table.apply(KEY, value(9))
     assert not table.overwritten.marks
 
@@ -64,18 +65,18 @@ def test_an_owner_that_forgets_early_says_so(monkeypatch):
     table = table_with(value(1))
     for reading in (2, 3):
         table.apply(KEY, value(reading))
-        table.overwritten.forget(0.0, 0)
-    assert [said(table, value(reading)) for reading in (1, 2)] == [Said.UNSURE, Said.HELD]
+        table.overwritten.forget(0.0, reading=0)
+    assert [answer_to(table, value(reading)) for reading in (1, 2)] == [Said.UNSURE, Said.HELD]
 
 
 def test_records_from_before_the_vote_are_neither_acknowledged_nor_surely_refused():
     table = table_with(value(1), value(3))
-    table.overwritten.non_voting = -1
-    assert said(table, value(1)) is Said.UNSURE
+    table.overwritten.non_voting = -1  # a bitmap of all partitions
+    assert answer_to(table, value(1)) is Said.UNSURE
     table.overwritten.non_voting = 0
     table.overwritten.begin_again(range(PARTITIONS), 3)
     table.apply(KEY, value(5))
-    answers = [said(table, value(reading)) for reading in (1, 2, 3, 4)]
+    answers = [answer_to(table, value(reading)) for reading in (1, 2, 3, 4)]
     assert answers == [Said.UNSURE] * 3 + [Said.REFUSED]
 
 
@@ -83,10 +84,10 @@ def test_records_from_before_the_vote_are_neither_acknowledged_nor_surely_refuse
 def test_an_owner_that_had_a_value_only_with_a_new_expiry_has_held_it(boot):
     guess = stamp(1, boot)
     table = table_with(rec.make(above(guess), b"\x01v", 1000))
-    assert said(table, guess + b"\x01v") is Said.HELD
+    assert answer_to(table, guess + b"\x01v") is Said.HELD
     table.apply(KEY, value(2))
-    assert said(table, guess + b"\x01v") is Said.HELD
-    assert said(table, above(guess, 2) + b"\x01v") is Said.REFUSED
+    assert answer_to(table, guess + b"\x01v") is Said.HELD
+    assert answer_to(table, above(guess, 2) + b"\x01v") is Said.REFUSED
 
 
 ACTS = st.sampled_from(["write", "write", "delete many", "remove", "forget"])
@@ -109,4 +110,4 @@ def test_sure_answers_are_true_whatever_the_clocks_show(steps):
     table.apply(KEY, value(9))
     for reading in range(1, 9):
         truth = Said.HELD if stamp(reading, 1) in held else Said.REFUSED
-        assert said(table, value(reading)) in (truth, Said.UNSURE)
+        assert answer_to(table, value(reading)) in (truth, Said.UNSURE)

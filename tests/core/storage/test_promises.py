@@ -1,3 +1,8 @@
+"""Promises of Paxos block the ordinary writes that clients wait for.
+
+`apply` returns the refused writes: the position of each, and the ballot or stamp that blocks it.
+"""
+
 import pytest
 
 from cluster.core.messages.operations import Origin
@@ -34,7 +39,7 @@ def test_a_repeated_write_is_refused_under_an_open_promise(promises, table):
     table.apply(KEY, ordinary(3))
     promises.open[KEY] = ballot(5, 2)
     assert promises.apply([KEY], [ordinary(3)], Origin.CLIENT) == [(0, ballot(5, 2))], (
-        "it may have come since"
+        "the record may have come after the promise, so that the proposer does not know it"
     )
 
 
@@ -53,7 +58,7 @@ def test_a_promise_that_was_kept_stands_against_nothing(promises, table):
     table.apply(KEY, make(ballot(5, 2), b"\x01value"))
     assert promises.open_promise(KEY) == b""
     assert promises.apply([KEY], [ordinary(7)], Origin.CLIENT) == [(0, ballot(5, 2))], (
-        "the record does"
+        "the record of the register blocks it"
     )
 
 
@@ -78,7 +83,7 @@ def test_it_says_whose_replicas_are_no_vote(promises, table):
     assert promises.with_open_promise([KEY, OTHER]) == []
     promises.open.update({KEY: ballot(5, 2), OTHER: ballot(5, 2)})
     table.apply(KEY, make(ballot(5, 2), b"\x01value"))
-    assert promises.with_open_promise([b"third", KEY, OTHER]) == [2]
+    assert promises.with_open_promise([b"third", KEY, OTHER]) == [2], "the position of OTHER"
 
 
 def test_a_register_that_is_given_up_takes_no_ordinary_write_and_voids_no_vote(promises, table):

@@ -5,7 +5,7 @@ import pytest
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.table import RecordTable
-from cluster.core.values import hash_of, partition_of, partition_shift
+from cluster.core.values import COUNTER_BITS, hash_of, partition_of, partition_shift
 
 KEY = b"key"
 PARTITION = partition_of(KEY, partition_shift(256))
@@ -13,8 +13,9 @@ NOW_MS = 1_700_000_000_000
 
 
 def proven(but=frozenset()):
-    """Return a table in which deletes up to the reading 100 were purged, and expiries up to
-    `NOW_MS`.
+    """Return a table that has purged deletes up to the reading 100, and expiries up to `NOW_MS`.
+
+    The leaves in `but` were left out.
     """
     table = RecordTable(256)
     reading, expiry = (100).to_bytes(8, "big"), NOW_MS.to_bytes(8, "big")
@@ -24,27 +25,36 @@ def proven(but=frozenset()):
 
 @pytest.mark.parametrize("make", [stamp, ballot])
 def test_records_below_the_purge_cutoff_are_dropped_and_others_are_merged(make):
+    """Neither kind is refused: `apply` returns None."""
     value = b"\x01v"
-    over = [r.tombstone(make(100, 1)), r.make(make(NOW_MS << 16, 1), value, NOW_MS)]
-    over.append(r.expiry_marker(over[-1]))
-    lives = [
+    below_cutoff = [
+        r.tombstone(make(100, 1)),
+        r.make(make(NOW_MS << COUNTER_BITS, 1), value, NOW_MS),
+    ]
+    below_cutoff.append(r.expiry_marker(below_cutoff[-1]))
+    above_cutoff = [
         r.tombstone(make(101, 1)),
         r.make(make(1, 1), value, NOW_MS + 1),
-        r.make(make(NOW_MS + 1 << 16, 1), value, NOW_MS - 1),  # by a clock that was set back since
+        # This one is written by a clock that was set back since.
+        r.make(make(NOW_MS + 1 << COUNTER_BITS, 1), value, NOW_MS - 1),
         r.make(make(1, 1), value),
     ]
-    for record in over:
+    for record in below_cutoff:
         table = proven()
         assert table.apply(KEY, record) is None
         assert (table.get(KEY), table.held_bytes, len(table)) == (None, 0, 0)
         assert table.statistics().tombstones == table.gone == table.expiring == 0
-    for record in lives:
+    for record in above_cutoff:
         table = proven()
         assert table.apply(KEY, record) is None
         assert table.get(KEY) == record
 
 
 def test_it_says_nothing_of_what_is_held_of_other_leaves_and_of_other_rings():
+    """A tombstone below the cutoff is stored in three cases.
+
+    Its key has an older record, or its leaf was left out of the purge, or the cutoffs were cleared.
+    """
     over = r.tombstone(stamp(100, 1))
     table = proven()
     table.apply(KEY, r.make(stamp(50, 1), b"\x01v"))

@@ -1,3 +1,9 @@
+"""Records: their fields, their order as bytes, and the checks of those from other nodes.
+
+A record is a stamp, a byte of flags, perhaps an expiry of 8 bytes, and the value. The flag 0x80
+marks a tombstone, 0x40 an expiry; the lowest three bits are the encoding of the value.
+"""
+
 import itertools
 
 import pytest
@@ -6,9 +12,9 @@ from hypothesis import strategies as st
 
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, hlc_of, stamp
-from cluster.core.values import WALL_MS_MAX
+from cluster.core.values import COUNTER_BITS, WALL_MS_MAX
 
-STAMP = stamp(1000 << 16, 7)
+STAMP = stamp(1000 << COUNTER_BITS, 7)
 VALUE_MAX = 64
 
 # few distinct stamps and expiries, so that ties are common
@@ -29,9 +35,9 @@ def _kept(record, hlc):
 
 
 plain = st.builds(r.make, stamps, bodies, expiries)
-left = plain.filter(r.expiry_of).map(r.expiry_marker)
+expiry_markers = plain.filter(r.expiry_of).map(r.expiry_marker)
 tombstones = st.builds(r.tombstone, stamps)
-of_ordinary = plain | left | tombstones
+of_ordinary = plain | expiry_markers | tombstones
 records = of_ordinary | st.builds(_kept, of_ordinary, st.integers(1, 3))
 
 
@@ -77,7 +83,7 @@ def test_the_order_at_one_stamp():
         r.make(STAMP, b"\x01v", 10),
         r.make(STAMP, b"\x01v", 20),
         r.tombstone(STAMP),
-        r.make(stamp(1000 << 16 | 1, 1), b"\x01a"),
+        r.make(stamp(1000 << COUNTER_BITS | 1, 1), b"\x01a"),
     ]
     for lower, higher in itertools.pairwise(ascending):
         assert r.merge(lower, higher) == higher
@@ -121,12 +127,12 @@ def test_a_record_expires_at_its_expiry_and_not_before():
 
 @given(plain.filter(r.expiry_of))
 def test_a_record_that_is_gone_keeps_what_replicas_compare(record):
-    left = r.expiry_marker(record)
-    assert r.version(left) == r.version(record)
-    assert r.value_of(left) == b""
-    assert not r.is_visible(left, 0)
-    assert r.expiry_marker(left) == left
-    assert r.merge(left, record) == record
+    marker = r.expiry_marker(record)
+    assert r.version(marker) == r.version(record)
+    assert r.value_of(marker) == b""
+    assert not r.is_visible(marker, 0)
+    assert r.expiry_marker(marker) == marker
+    assert r.merge(marker, record) == record
 
 
 @given(plain, st.integers(1, WALL_MS_MAX), st.integers(1, WALL_MS_MAX))
@@ -171,7 +177,7 @@ def test_a_touch_wins_over_having_let_the_value_go():
 @pytest.mark.slow
 @given(records, records)
 def test_versions_are_short_and_order_like_their_records(a, b):
-    assert len(r.version(a)) <= 25
+    assert len(r.version(a)) <= 25, "stamp, flags and expiry"
     if r.stamp_of(a) != r.stamp_of(b) or r.flags_of(a) == r.flags_of(b):
         assert r.version(r.merge(a, b)) == max(r.version(a), r.version(b))
 
@@ -238,20 +244,22 @@ def test_any_bytes_are_refused_or_a_record_whose_fields_can_be_read(data):
 
 def test_a_record_rewritten_under_a_higher_ballot_keeps_its_age():
     """The record is a value, with or without an expiry, a tombstone, or that of an absent key."""
-    written, ended_ms, higher = 5000, 7000, ballot(9000 << 16, 2)
-    at, body = stamp(written << 16, 1), b"\x01v"
-    left = r.expiry_marker(r.make(at, body, ended_ms))
+    written_ms, ended_ms, higher = 5000, 7000, ballot(9000 << COUNTER_BITS, 2)
+    at, body = stamp(written_ms << COUNTER_BITS, 1), b"\x01v"
+    marker = r.expiry_marker(r.make(at, body, ended_ms))
     for record, since_ms in [
-        (r.make(at, body), written),
-        (r.make(at, body, ended_ms), written),
-        (r.tombstone(at), written),
-        (r.absent(at), 1),
+        (r.make(at, body), written_ms),
+        (r.make(at, body, ended_ms), written_ms),
+        (r.tombstone(at), written_ms),
+        (r.absent(at), r.LONG_AGO_MS),
     ]:
-        assert r.reading_since(record) == since_ms << 16
+        assert r.reading_since(record) == since_ms << COUNTER_BITS
         anew = r.rewritten_as(record, higher)
         assert r.check(anew, VALUE_MAX) == anew
         assert r.stamp_of(anew) == higher
-        assert r.reading_since(anew) == since_ms << 16
+        assert r.reading_since(anew) == since_ms << COUNTER_BITS
         assert r.is_visible(anew, 6000) == r.is_visible(record, 6000)
-    assert r.reading_since(left) == written << 16
-    assert r.reading_since(r.rewritten_as(left, higher)) == ended_ms << 16, "its own stamp is gone"
+    assert r.reading_since(marker) == written_ms << COUNTER_BITS
+    assert r.reading_since(r.rewritten_as(marker, higher)) == ended_ms << COUNTER_BITS, (
+        "its own stamp is gone"
+    )

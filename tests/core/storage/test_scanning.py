@@ -1,3 +1,5 @@
+"""Scans of a table in pages, and the search for its largest records."""
+
 import pytest
 
 from cluster.core.storage import record as r
@@ -54,6 +56,7 @@ def test_a_page_has_room_for_as_many_visible_keys_as_were_asked_for():
 
 
 def test_a_page_ends_early_when_few_keys_match():
+    """A page ends once it has looked at `SCAN_LOOKED_MAX` records, so this scan takes two."""
     table = RecordTable(PARTITIONS)
     keys = [b"%d" % number for number in range(15_000)]
     table.apply_many(keys, [record(1)] * len(keys))
@@ -79,8 +82,8 @@ def test_the_largest_records_are_found_in_slices():
     table.apply(b"deleted", r.tombstone(stamp(1, 1)))
     found, partition, slices = [], 0, 0
     while partition is not None:
-        over = found[-1][0] if len(found) == 20 else 0
-        more, partition = largest(table, partition, 20, 0, over)
+        over = min(size for size, _ in found) if len(found) == 20 else 0
+        more, partition = largest(table, partition, limit=20, wall_ms=0, over=over)
         assert all(size > over for size, _ in more)
         found = sorted([*found, *more], reverse=True)[:20]
         slices += 1

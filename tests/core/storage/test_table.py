@@ -1,3 +1,10 @@
+"""The table of records: merging, expiry, and exact counts.
+
+`apply` returns None if it accepts a record, and otherwise the stamp of the newer one that it keeps.
+`expire` takes the time in milliseconds and the most records to look at, and returns how many values
+it has dropped.
+"""
+
 import json
 import os
 import random
@@ -121,6 +128,7 @@ def test_expiry_works_in_slices():
 
 
 def test_sweeps_in_vain_are_followed_by_a_rest():
+    """The rest is 1 ms for every four records that were looked at in vain: here 1000 ms."""
     table = RecordTable(1)
     keys = [b"%d" % number for number in range(4000)]
     table.apply_many(keys, [record(1, expiry_ms=10_000)] * len(keys))
@@ -147,15 +155,16 @@ def test_values_that_are_over_stay_a_small_part_of_a_busy_table():
     table = RecordTable(256)
     stays = [b"stays %d" % number for number in range(20_000)]
     table.apply_many(stays, [record(1)] * len(stays))
-    worst = 0.0
+    worst_share = 0.0
     for now_ms in range(0, 60_000, 50):
         keys = [b"%d %d" % (now_ms, number) for number in range(50)]
         table.apply_many(keys, [record(1, expiry_ms=now_ms + 2000)] * len(keys))
         table.expire(now_ms, 1000)
-        over = table.statistics().expiring - min(now_ms // 50 + 1, 40) * 50
-        worst = max(worst, over / len(table))
+        unexpired_batches = min(now_ms // 50 + 1, 2000 // 50)
+        expired_but_held = table.statistics().expiring - unexpired_batches * len(keys)
+        worst_share = max(worst_share, expired_but_held / len(table))
     assert table.statistics().gone > 40_000
-    assert worst < 0.14
+    assert worst_share < 0.14
 
 
 keys = st.sampled_from(KEYS)
@@ -186,7 +195,8 @@ class TableMatchesModel(RuleBasedStateMachine):
         self.table = RecordTable(PARTITIONS)
         self.model = {}
 
-    def expected(self, key, record):
+    def apply_to_model(self, key, record):
+        """Merge a record into the model, and return what the table has to answer."""
         held = self.model.get(key, record)
         self.model[key] = merged(held, record)
         if self.model[key] == record or r.stamp_of(held) == r.stamp_of(record):
@@ -195,17 +205,17 @@ class TableMatchesModel(RuleBasedStateMachine):
 
     @rule(key=keys, record=records)
     def apply(self, key, record):
-        assert self.table.apply(key, record) == self.expected(key, record)
+        assert self.table.apply(key, record) == self.apply_to_model(key, record)
 
     @rule(batch=st.lists(st.tuples(keys, records), max_size=8))
     def apply_many(self, batch):
-        answers = [self.expected(key, record) for key, record in batch]
+        answers = [self.apply_to_model(key, record) for key, record in batch]
         refused = self.table.apply_many([key for key, _ in batch], [each for _, each in batch])
         assert refused == [(index, won) for index, won in enumerate(answers) if won is not None]
 
     @rule(batch=st.lists(keys, min_size=DELETED_TOGETHER_MIN, max_size=20), record=tombstones)
     def delete_many(self, batch, record):
-        answers = [self.expected(key, record) for key in batch]
+        answers = [self.apply_to_model(key, record) for key in batch]
         refused = self.table.apply_many(batch, [record] * len(batch))
         assert refused == [(index, won) for index, won in enumerate(answers) if won is not None]
 

@@ -1,3 +1,5 @@
+"""The changes of a table that the next flush has to save. An empty record stands for a removal."""
+
 from cluster.core.storage import record as r
 from cluster.core.storage import unsaved as module
 from cluster.core.storage.clock import ballot, stamp
@@ -15,8 +17,8 @@ def watched(partitions=4):
     return table, table.unsaved
 
 
-def states(table, unsaved):
-    """Return what one pass saves: states by key, and the dropped partitions."""
+def flush(table, unsaved):
+    """Play one flush. Returns the saved records by key, and the dropped partitions."""
     unsaved.begin()
     found, dropped = {}, []
     for portion in unsaved.portions(table):
@@ -30,18 +32,18 @@ def test_a_flush_saves_the_last_state_of_what_has_changed_since_the_one_before()
     table, unsaved = watched()
     table.apply_many([b"a", b"b"], [record(1), record(1)])
     table.apply(b"a", record(2))
-    assert states(table, unsaved) == ({b"a": record(2), b"b": record(1)}, [])
-    assert states(table, unsaved) == ({}, [])
+    assert flush(table, unsaved) == ({b"a": record(2), b"b": record(1)}, [])
+    assert flush(table, unsaved) == ({}, [])
     table.remove(b"a")
-    assert states(table, unsaved) == ({b"a": b""}, [])
+    assert flush(table, unsaved) == ({b"a": b""}, [])
 
 
 def test_expired_values_and_retired_registers_are_saved():
     table, unsaved = watched()
     table.apply(b"a", r.make(stamp(1, 1), b"\x01v", 10))
-    over = r.tombstone(ballot(5, 1))
-    table.apply(b"b", over)
-    states(table, unsaved)
+    deleted = r.tombstone(ballot(5, 1))
+    table.apply(b"b", deleted)
+    flush(table, unsaved)
     table.expire(11, 100)
     table.retire_record(b"b")
     unsaved.begin()
@@ -50,7 +52,7 @@ def test_expired_values_and_retired_registers_are_saved():
         b"a": table.get(b"a"),
         b"b": b"",
     }
-    assert portion.retired == [(b"b", over[:16])]
+    assert portion.retired == [(b"b", r.stamp_of(deleted))]
 
 
 def test_a_dropped_partition_is_saved_as_such_with_what_it_holds_now():
@@ -71,18 +73,19 @@ def test_a_flush_that_has_failed_is_saved_by_the_next_one():
     list(unsaved.portions(table))
     table.apply(b"b", record(1))
     unsaved.failed()
-    found, dropped = states(table, unsaved)
+    found, dropped = flush(table, unsaved)
     assert found.keys() >= {b"a", b"b"}
     assert dropped == [3]
 
 
 def test_too_many_keys_become_partitions(monkeypatch):
+    """Beyond the limit, the only partition is saved as dropped, with all that it holds."""
     monkeypatch.setattr(module, "NOTED_KEYS_MAX", 2)
     table, unsaved = watched(1)
     for key in (b"a", b"b", b"c"):
         table.apply(key, record(1))
     assert len(unsaved) == 3
-    assert states(table, unsaved) == (dict.fromkeys((b"a", b"b", b"c"), record(1)), [0])
+    assert flush(table, unsaved) == (dict.fromkeys((b"a", b"b", b"c"), record(1)), [0])
 
 
 def test_portions_are_short(monkeypatch):

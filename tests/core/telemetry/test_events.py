@@ -1,4 +1,7 @@
-"""Events: numbered, bounded, and sent to listeners."""
+"""Events: numbered, bounded, and sent to listeners.
+
+The number of a log's first event is its time in milliseconds; later ones count on from there.
+"""
 
 from cluster.core.telemetry.events import EVENTS_MAX, EventLog
 
@@ -40,7 +43,7 @@ def test_listeners_are_called_until_they_go():
     forget = events.listen(lambda: called.append(events.last))
     events.add(1, "ring", "", "changed")
     events.end()
-    assert called == [1, 1]
+    assert called == [1, 1], "once for the event, and once for the end"
     assert events.over
     forget()
     events.add(1, "ring", "", "changed")

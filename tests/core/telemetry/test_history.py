@@ -1,4 +1,7 @@
-"""The samples of a node: what they count, how many are kept, and sums over several nodes."""
+"""The samples of a node: what they count, how many are kept, and sums over several nodes.
+
+The `latency` and `waits` of a sample are pairs: an index into `SECONDS_BOUNDS`, and a count.
+"""
 
 import attrs
 import pytest
@@ -40,6 +43,7 @@ class Node:
 
 
 def sample(number, **fields):
+    """Return a sample of 5 s, with 0 in all required fields that are not given."""
     empty = dict.fromkeys(
         (it.name for it in attrs.fields(Sample) if it.default is attrs.NOTHING), 0
     )
@@ -96,11 +100,12 @@ def test_the_timed_requests_of_the_direct_path_stand_for_all_of_them():
 
 
 def test_each_owner_counts_its_share_of_a_request_on_the_direct_path():
+    """With three replicas, a read goes to two owners and a write to all three."""
     reads = [sample(1, direct_reads=n) for n in (10, 6, 4)]
     writes = [sample(1, direct_writes=10) for _ in range(3)]
     [total] = added_up([*reads, *writes, sample(1, requests=5)])
-    assert total.asked(3) == 10 + 10 + 5
-    assert sample(1, direct_reads=4).asked(0) == 4, "without a ring"
+    assert total.asked(replicas=3) == 10 + 10 + 5
+    assert sample(1, direct_reads=4).asked(replicas=0) == 4, "without a ring"
 
 
 def test_a_node_that_has_no_metrics_yet_has_empty_samples():

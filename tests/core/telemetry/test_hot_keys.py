@@ -42,6 +42,7 @@ def test_requests_to_several_owners_count_once_in_the_sum_over_nodes():
 
 
 def test_a_large_batch_stands_for_all_its_keys():
+    """The client sends 32 batches of 160 keys a second."""
     frames = [[b"%d" % key for key in range(160)]] * 3200
     rates = play(frames, 100.0).top(100.0, 1000)
     total = sum(each.per_s for each in rates)

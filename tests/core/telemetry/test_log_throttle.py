@@ -1,4 +1,8 @@
-"""Repeated log lines: written once, then ever more rarely, with a count."""
+"""Repeated log lines: written once, then ever more rarely, with a count.
+
+`suffix` returns None if a line is suppressed. Otherwise it returns the end of the line: the count
+of suppressed repeats, or "" if there were none.
+"""
 
 import pytest
 
@@ -40,7 +44,9 @@ def test_the_last_word_of_what_came_and_went_is_said_when_it_is_quiet():
 def test_subjects_without_end_take_no_memory_and_no_lines():
     lines = LogThrottle()
     said = [lines.suffix(f"host-{number}", 1.0) for number in range(10 * SUBJECTS_MAX)]
-    assert sum(each is not None for each in said) == SUBJECTS_MAX + 1
+    assert sum(each is not None for each in said) == SUBJECTS_MAX + 1, (
+        "all further ones share a line"
+    )
     assert lines.suffix("new", 1.0) is None
     assert lines.suffix("new", 61.0) == "", "what was not heard of for a minute made room"
 

@@ -265,6 +265,7 @@ def unescape(text):
 
 
 def parse_sample(line):
+    """Return the name, the pairs of labels and the value of a line such as `name{a="b"} 1`."""
     at = next(index for index, char in enumerate(line) if char in "{ ")
     name, labels = line[:at], []
     while line[at] != " ":

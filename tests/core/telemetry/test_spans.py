@@ -1,3 +1,5 @@
+"""The context of a trace, from a `traceparent` header or from the wire; empty if there is none."""
+
 import pytest
 
 from cluster.core.telemetry.spans import checked, context_of

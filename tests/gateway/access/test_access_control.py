@@ -1,4 +1,9 @@
-"""Access control: accepted and refused credentials, log lines, and waiting times."""
+"""Access control: accepted and refused credentials, log lines, and waiting times.
+
+The identities of `known()` have their names as tokens. "reader", "writer" and "admin" have one
+scope each, and "all" has all three; so has "some", but only for keys that begin with `own:`. The
+argument of `client_hello` is the id of a session.
+"""
 
 import threading
 from contextlib import ExitStack
@@ -52,11 +57,11 @@ def nonce(numbers=iter(range(1000))):  # noqa: B008 - one for all tests
     return next(numbers).to_bytes(32, "big")
 
 
-def shown(token):
+def with_token(token):
     return TokenCredential(nonce, token)
 
 
-def node_shown(secret):
+def with_secret(secret):
     return NodeCredential(nonce, lambda: [key_of(secret)], lambda: False)
 
 
@@ -65,7 +70,7 @@ def node_shown(secret):
 async def test_a_client_may_do_what_its_scopes_say():
     async with (
         front_door(known()) as world,
-        world.dial("client", client_hello(7), shown("reader")) as caller,
+        world.dial("client", client_hello(7), with_token("reader")) as caller,
     ):
         await caller.send(write(1))
         [refused] = await caller.receive()
@@ -78,11 +83,14 @@ async def test_a_client_may_do_what_its_scopes_say():
 
 @virtual()
 async def test_only_a_client_that_may_read_all_keys_can_follow_changes():
+    """`Follow` has a bitmap of partitions. For other clients the replicator gets an empty one."""
     async with front_door(known()) as world:
         for number, (who, hears) in enumerate(
             {"reader": True, "writer": False, "some": False}.items()
         ):
-            async with world.dial(f"client-{number}", client_hello(number), shown(who)) as caller:
+            async with world.dial(
+                f"client-{number}", client_hello(number), with_token(who)
+            ) as caller:
                 await caller.send(Follow(b"\x01"))
                 await trio.sleep(0.1)
             [followed] = world.told(world.replicator, Followed)
@@ -93,18 +101,20 @@ async def test_only_a_client_that_may_read_all_keys_can_follow_changes():
 @virtual()
 async def test_an_unknown_client_or_peer_is_refused_as_unauthorized():
     async with front_door(known()) as world:
-        for number, credential in enumerate((None, shown(None), shown("wrong"), shown(""))):
+        for number, credential in enumerate(
+            (None, with_token(None), with_token("wrong"), with_token(""))
+        ):
             with pytest.raises(Unauthorized) as caught:
                 async with world.dial(f"client-{number}", client_hello(7), credential):
                     pass
             assert "n1" not in str(caught.value).replace("n1:7946", "")
-        for number, credential in enumerate((None, node_shown("x" * 32))):
+        for number, credential in enumerate((None, with_secret("x" * 32))):
             with pytest.raises(Unauthorized, match="secret"):
                 async with world.dial(
                     f"peer-{number}", local("peer:1", "n2", 5).hello(), credential
                 ):
                     pass
-        async with world.dial("peer", local("peer:1", "n2", 5).hello(), node_shown(SECRET)) as n2:
+        async with world.dial("peer", local("peer:1", "n2", 5).hello(), with_secret(SECRET)) as n2:
             assert n2.welcome.node_id == "n1"
 
 
@@ -112,7 +122,7 @@ async def test_an_unknown_client_or_peer_is_refused_as_unauthorized():
 async def test_a_node_with_a_secret_takes_no_node_without():
     async with front_door() as world:
         with pytest.raises(HandshakeRefused, match="did not ask for the secret"):
-            async with world.dial("peer", local("peer:1", "n2", 5).hello(), node_shown(SECRET)):
+            async with world.dial("peer", local("peer:1", "n2", 5).hello(), with_secret(SECRET)):
                 pass
 
 
@@ -129,12 +139,12 @@ async def test_a_session_cannot_be_resumed_by_another_identity():
 
         async def comes_in(host, session, who):
             try:
-                async with world.dial(host, client_hello(session), shown(who)):
+                async with world.dial(host, client_hello(session), with_token(who)):
                     return True
             except HandshakeRefused as refusal:
                 return SESSION_TAKEN not in str(refusal)
 
-        async with world.dial("a", client_hello(7), shown("reader")):
+        async with world.dial("a", client_hello(7), with_token("reader")):
             assert not await comes_in("b", 7, "writer")
             assert await comes_in("c", 7, "reader")
         assert not await comes_in("d", 7, "writer")
@@ -155,7 +165,7 @@ async def test_a_client_whose_token_was_replaced_goes_on_with_its_session():
 
         async def comes_in(host, who):
             try:
-                async with world.dial(host, client_hello(7), shown(who)):
+                async with world.dial(host, client_hello(7), with_token(who)):
                     return True
             except HandshakeRefused as refusal:
                 return SESSION_TAKEN not in str(refusal)
@@ -163,7 +173,7 @@ async def test_a_client_whose_token_was_replaced_goes_on_with_its_session():
         assert await comes_in("a", "writer")
         assert not await comes_in("b", "some"), "it may write some keys only"
         identities.authority.put_in_force(rules("reader", "some", "all"))
-        assert await comes_in("c", "some"), "the former one is nobody any more"
+        assert await comes_in("c", "some"), "the former identity was removed"
         assert await comes_in("d", "all"), "it may do more"
         assert not await comes_in("e", "reader")
         await trio.sleep(REMEMBERED_S)
@@ -173,7 +183,7 @@ async def test_a_client_whose_token_was_replaced_goes_on_with_its_session():
 @virtual()
 async def test_a_client_goes_on_with_a_token_that_may_do_less_and_nobody_else_does():
     tokens = ["all"]
-    itself = shown(lambda: tokens[-1])
+    itself = with_token(lambda: tokens[-1])
     async with front_door(known()) as world:
         async with world.dial("a", client_hello(7), itself):
             pass
@@ -185,13 +195,13 @@ async def test_a_client_goes_on_with_a_token_that_may_do_less_and_nobody_else_do
                 assert refused.code is FailureCode.FORBIDDEN, "it may do what the new one may"
             for who in ("reader", "writer"):  # who has heard the number of the session
                 with pytest.raises(HandshakeRefused, match="session belongs to another identity"):
-                    async with world.dial(f"{who}-{number}", client_hello(7), shown(who)):
+                    async with world.dial(f"{who}-{number}", client_hello(7), with_token(who)):
                         pass
 
 
 @virtual()
 async def test_an_identity_cannot_resume_a_session_that_another_has_taken_over():
-    stranger, itself = shown("reader"), shown("all")
+    stranger, itself = with_token("reader"), with_token("all")
     async with front_door(known()) as world:
         for host, who in (("a", stranger), ("b", itself)):
             async with world.dial(host, client_hello(7), who):
@@ -204,7 +214,7 @@ async def test_an_identity_cannot_resume_a_session_that_another_has_taken_over()
 @virtual()
 async def test_a_session_stays_its_clients_when_the_token_that_it_began_with_is_taken_out():
     tokens = ["all"]
-    itself = shown(lambda: tokens[-1])
+    itself = with_token(lambda: tokens[-1])
     identities = known()
     async with front_door(identities) as world:
         async with world.dial("a", client_hello(7), itself):
@@ -213,7 +223,7 @@ async def test_a_session_stays_its_clients_when_the_token_that_it_began_with_is_
         async with world.dial("b", client_hello(7), itself):
             identities.authority.put_in_force(rules("reader", "writer"))
             with pytest.raises(HandshakeRefused, match="session belongs to another identity"):
-                async with world.dial("c", client_hello(7), shown("writer")):
+                async with world.dial("c", client_hello(7), with_token("writer")):
                     pass
         async with world.dial("d", client_hello(7), itself):
             pass
@@ -255,7 +265,7 @@ async def test_a_client_gets_no_more_invalidations_once_its_read_access_shrinks(
     identities = known("reader")
     async with (
         front_door(identities) as world,
-        world.dial("a", client_hello(1), shown("reader")) as caller,
+        world.dial("a", client_hello(1), with_token("reader")) as caller,
     ):
         await caller.send(Follow(b"\x01"))
         await trio.sleep(0.1)
@@ -269,7 +279,7 @@ async def test_a_client_gets_no_more_invalidations_once_its_read_access_shrinks(
         }
         identities.authority.put_in_force(attrs.evolve(rules("reader"), tokens=fewer))
         followed.session.tell(SendInvalidations(Changed(2, b"12345678")))
-        assert await caller.receive() == [Changed(0, b"")]
+        assert await caller.receive() == [Changed(0, b"")], "number 0 ends the invalidations"
 
 
 @virtual()
@@ -280,9 +290,9 @@ async def test_rules_that_change_while_some_are_ended_hold_for_all():
     identities = known("reader", "writer")
     async with (
         front_door(identities) as world,
-        world.dial("peer", local("peer:1", "n2", 5).hello(), node_shown(SECRET)) as node,
-        world.dial("a", client_hello(1), shown("reader")) as first,
-        world.dial("b", client_hello(2), shown("writer")) as second,
+        world.dial("peer", local("peer:1", "n2", 5).hello(), with_secret(SECRET)) as node,
+        world.dial("a", client_hello(1), with_token("reader")) as first,
+        world.dial("b", client_hello(2), with_token("writer")) as second,
     ):
         other = "f" * 32
         identities.authority.put_in_force(rules("reader", "writer", secrets=other))
@@ -291,7 +301,7 @@ async def test_rules_that_change_while_some_are_ended_hold_for_all():
             await node.receive()
         identities.authority.put_in_force(rules("admin", secrets=other))
         for gone in (first, second):
-            await is_parted_from(gone)
+            await assert_revoked(gone)
 
 
 @virtual()
@@ -299,17 +309,17 @@ async def test_rules_that_change_end_connections_and_no_others():
     identities = known("reader", "writer")
     async with (
         front_door(identities) as world,
-        world.dial("a", client_hello(1), shown("reader")) as gone,
-        world.dial("b", client_hello(2), shown("writer")) as stays,
+        world.dial("a", client_hello(1), with_token("reader")) as gone,
+        world.dial("b", client_hello(2), with_token("writer")) as stays,
     ):
         identities.authority.put_in_force(rules("writer"))
-        await is_parted_from(gone)
+        await assert_revoked(gone)
         await stays.send(write(1))
         await trio.sleep(0.1)
         assert len(world.told(world.replicator, ClientBatch)) == 1
 
 
-async def is_parted_from(caller, *answers):
+async def assert_revoked(caller, *answers):
     """Check that a client gets these answers, then the reason why its connection ends."""
     messages, ending = await rest_of(caller)
     assert tuple(messages[:-1]) == answers
@@ -324,7 +334,7 @@ async def test_a_revoked_client_gets_pending_replies_but_no_new_request_is_read(
     identities = known("writer")
     async with (
         front_door(identities) as world,
-        world.dial("a", client_hello(1), shown("writer")) as caller,
+        world.dial("a", client_hello(1), with_token("writer")) as caller,
     ):
         await caller.send(write(1))
         batch = await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
@@ -334,7 +344,7 @@ async def test_a_revoked_client_gets_pending_replies_but_no_new_request_is_read(
         await trio.sleep(ANSWERED_MAX_S / 2)
         answer = Refused(1, FailureCode.TIMEOUT, "late")
         batch.reply_to.tell(Replies(NOBODY, [answer]))
-        await is_parted_from(caller, answer)
+        await assert_revoked(caller, answer)
         assert len(world.told(world.replicator, ClientBatch)) == 1
 
 
@@ -343,7 +353,7 @@ async def test_nothing_is_said_of_what_has_no_answer_soon_after_somebody_was_tak
     identities = known("writer")
     async with (
         front_door(identities) as world,
-        world.dial("a", client_hello(1), shown("writer")) as caller,
+        world.dial("a", client_hello(1), with_token("writer")) as caller,
     ):
         await caller.send(write(1))
         await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
@@ -358,7 +368,7 @@ async def test_nothing_is_said_of_what_has_no_answer_soon_after_somebody_was_tak
 @virtual()
 async def test_answers_to_an_earlier_connection_stand_for_none_of_this_one():
     """Otherwise a write under way would be reported as unread, and executed twice."""
-    identities, itself = known("writer"), shown("writer")
+    identities, itself = known("writer"), with_token("writer")
     async with front_door(identities) as world:
         async with world.dial("a", client_hello(1), itself) as caller:
             await caller.send(write(1))
@@ -615,6 +625,10 @@ async def test_a_verifier_that_hangs_does_not_hold_all_places(monkeypatch):
 
 
 def test_others_have_room_beside_one_place():
+    """A place is the address of clients.
+
+    Questions to a verifier are limited by place and in all.
+    """
     refused = Counter()
     questions = Questions(refused)
     with ExitStack() as stack:

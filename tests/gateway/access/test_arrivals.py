@@ -22,6 +22,8 @@ AT_ONCE = CYCLE_WORK // OPENING_WORK
 
 
 class Stream:
+    """A connection on which these pieces have arrived; an empty piece is its end."""
+
     remote = "web:1"
 
     def __init__(self, *pieces):
@@ -38,7 +40,11 @@ class Stream:
 
 
 def port_of(free_places=1000):
-    """A port of a node whose cycles begin when the test says so."""
+    """Return a port of a node whose cycles begin when the test says so.
+
+    It takes first bytes with one `SET` for a command, with two for a pipeline, and with none for a
+    greeting. It refuses with `no`.
+    """
     may_go_on = trio.lowlevel.ParkingLot()
 
     async def wait_until_idle():
@@ -83,6 +89,10 @@ async def test_a_burst_is_opened_in_order_and_at_once_while_the_cycle_has_room()
 
 @virtual()
 async def test_after_a_long_wait_the_newest_go_first_and_those_that_have_left_are_dropped():
+    """Every fourth is the oldest.
+
+    Once the old ones are gone, the order is that of arrival again.
+    """
     port, patient = port_of(), Stream(b"SELECT", b" 1")
     async with trio.open_nursery() as nursery:
         nursery.start_soon(port.arrivals.run)

@@ -85,6 +85,7 @@ async def test_subscriptions_count_until_their_client_leaves():
 
 @virtual()
 async def test_the_budget_is_what_the_records_leave():
+    """Of 296 MiB that are planned, the node needs 144. A record takes 1.375 times its size."""
     async with redis_cluster(1, memory_max_bytes=64 << 20) as cluster:
         assert metric(cluster, "limit_bytes") == 152 << 20
         await (await talker(cluster))("SET key", bytes(800_000))
@@ -161,6 +162,10 @@ LOSSES = {
 @pytest.mark.parametrize("lose", LOSSES)
 @virtual()
 async def test_writes_that_have_begun_are_finished_when_others_need_their_room(lose, monkeypatch):
+    """A slow link draws out the writes.
+
+    Once the first are stored, their client loses its memory.
+    """
     monkeypatch.setattr("cluster.redis.port.actor.OVERRUN_S", 0.01)
     options = {"client_memory_max_bytes": 2_000_000, "value_max_bytes": 100_000}
     async with ports(2, **options) as (cluster, connect):

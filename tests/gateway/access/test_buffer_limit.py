@@ -1,5 +1,6 @@
-"""The memory that a node keeps for clients has a limit; slow clients and large tenants make
-room.
+"""The memory that a node keeps for clients has a limit; slow clients and large tenants make room.
+
+`KeptBytes` takes the size of the largest value, and a function that returns the budget.
 """
 
 import random
@@ -77,6 +78,7 @@ async def test_a_waiting_task_continues_as_soon_as_there_is_room():
 
 
 def reservation_of(kept, kind, tenant, ended):
+    """Return an empty reservation that adds its tenant and kind to `ended` when it is ended."""
     return kept.reservation(kind, lambda: tenant, lambda: ended.append((tenant, kind)))
 
 
@@ -124,7 +126,7 @@ async def test_what_can_wait_takes_half_of_the_budget_at_most_and_reservations_m
     assert (kept.has_room("web", 30), kept.has_room("web", 31)) == (True, False)
     first = kept.enter("web", 40, list)
     assert (ended, kept.size) == ([("web", Held.MESSAGES)], 40)
-    assert kept.enter("web", 11, list) is None
+    assert kept.enter("web", 11, list) is None, "no room: 51 is more than half"
     kept.leave(first)
     assert kept.size == 0
 
@@ -132,6 +134,7 @@ async def test_what_can_wait_takes_half_of_the_budget_at_most_and_reservations_m
 @pytest.mark.parametrize("seed", range(5))
 @virtual()
 async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):
+    """Random changes are compared with a model of each reservation's own and shared bytes."""
     rng, kept = random.Random(seed), KeptBytes(MB, lambda: 1000)
     own, shares = {}, {}
 

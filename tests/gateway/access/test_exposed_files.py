@@ -17,6 +17,7 @@ from cluster.gateway.access.exposed_files import exposure
     ],
 )
 def test_a_file_that_others_can_use_is_named_with_what_mends_it(mode, is_secret, part, tmp_path):
+    """`part` is in the warning; empty: there is none. After the advised `chmod` it is gone."""
     path = tmp_path / "n1.key"
     path.touch()
     path.chmod(mode)

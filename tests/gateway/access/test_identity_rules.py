@@ -105,12 +105,13 @@ def test_a_rule_that_could_leave_access_open_is_refused(text, said):
 def test_a_token_that_expired_when_time_began_is_not_one_that_stays():
     rules = parse(PEER + TOKEN + 'scopes = ["read"]\nexpires = 1970-01-01\n')
     [rule] = rules.tokens.values()
-    assert rule.expires_ms > 0
+    assert rule.expires_ms > 0, "0 would mean never"
 
 
 @pytest.mark.parametrize("expires", [float("inf"), float("nan"), -1, True, "soon"])
 def test_a_verifier_that_names_no_time_is_not_believed(expires):
-    assert parse_verified({"id": "a", "scopes": ["read"], "expires": 1.5})[1] == 1500
+    _, expires_ms = parse_verified({"id": "a", "scopes": ["read"], "expires": 1.5})
+    assert expires_ms == 1500
     with pytest.raises(RulesError, match=r"^expires: .* seconds since 1970"):
         parse_verified({"id": "a", "scopes": ["read"], "expires": expires})
 
@@ -165,7 +166,8 @@ def test_any_verifier_result_is_an_identity_or_a_one_line_refusal(said):
 def test_a_verifier_that_says_none_of_a_limit_does_not_lift_it(limit):
     with pytest.raises(RulesError, match=f"{limit} is None; leave it out"):
         parse_verified({"id": "a", "scopes": ["read"], limit: None})
-    assert parse_verified({"id": "a", "scopes": ["read"], "expires": None})[1] == 0
+    _, expires_ms = parse_verified({"id": "a", "scopes": ["read"], "expires": None})
+    assert expires_ms == 0, "only the expiry may be None, which means never"
 
 
 def test_texts_of_a_verifier_may_be_of_classes_of_their_own():

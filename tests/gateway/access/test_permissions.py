@@ -1,4 +1,8 @@
-"""The table of permissions: docs, code and nodes agree, for every operation."""
+"""The table of permissions: docs, code and nodes agree, for every operation.
+
+`KINDS` has the scopes of each identity, whose name is also its token. "some" may use only keys that
+begin with `own:`, so it is refused the topics that tell of all keys.
+"""
 
 import re
 from pathlib import Path
@@ -183,6 +187,7 @@ def test_a_node_knows_its_own_page(scheme, host, others, is_own):
 
 
 async def test_the_console_may_send_its_own_requests_and_no_others():
+    """Its own requests get as far as the check of the body, which is invalid here: 400."""
     async with served() as (_, get):
         own = "Host: 127.0.0.1:1\r\nOrigin: http://127.0.0.1:1\r\n"
         for each in ENDPOINTS:

@@ -41,6 +41,7 @@ async def browse(node, who, **arguments):
 )
 @virtual()
 async def test_keys_of_others_are_in_no_page_and_no_cursor(prefixes, prefix, seen):
+    """`prefixes` limit the identity, `prefix` the search; found keys begin as in `seen`."""
     async with fake_node() as node:
         for key in KEYS:
             put(node, key.encode())

@@ -14,7 +14,7 @@ from cluster.core.identity.fair_line import (
     FairAccount,
     LinePlace,
 )
-from cluster.core.telemetry.busiest_clients import BusiestClients
+from cluster.core.telemetry.busiest_clients import PERIOD_S, BusiestClients
 from cluster.core.telemetry.metrics import Registry
 from cluster.environment import RealEnvironment
 from cluster.gateway.access import turns as module
@@ -25,6 +25,7 @@ CLIENT = SimpleNamespace(shown_as="billing")
 
 
 def turns_of(wait_until_idle=trio.lowlevel.checkpoint):
+    """Return the turns of a node, the series of its metrics by name, and its busiest clients."""
     environment = SimpleNamespace(now=trio.current_time, wait_until_idle=wait_until_idle)
     registry, busiest = Registry(), BusiestClients()
     turns = ClientTurns("n1", environment, registry, busiest)
@@ -32,6 +33,7 @@ def turns_of(wait_until_idle=trio.lowlevel.checkpoint):
 
 
 async def flood(turns, done, name, account=None, times=30, work=TURN_WORK):
+    """Take `times` turns as one connection, and append `name` to `done` after each."""
     account, place = account or FairAccount(), LinePlace(work)
     for _ in range(times):
         await turns.wait(account, place)
@@ -46,7 +48,7 @@ async def test_many_connections_of_one_account_get_no_more_than_one_of_another()
         for _ in range(9):
             nursery.start_soon(flood, turns, done, "crowd", crowd)
         nursery.start_soon(flood, turns, done, "single")
-    assert 13 <= done[20:50].count("single") <= 17
+    assert 13 <= done[20:50].count("single") <= 17, "about half of 30 turns, once all wait"
 
 
 @pytest.mark.parametrize(("clients", "health_flags"), [(2, 0), (30, BUSY)])
@@ -121,4 +123,7 @@ async def test_waits_clients_and_refusals_are_counted():
     assert series[module.WAIT_SECONDS]["redis",].sum == 2 * 0.25
     assert series[module.WAIT_SECONDS]["websocket",].sum == 1.5
     [found] = busiest.top(1.5, 5)
-    assert (found.client, round(found.requests_per_s * 11.5)) == ("billing", 2 * SAMPLED_EVERY + 6)
+    assert (found.client, round(found.requests_per_s * (PERIOD_S + 1.5))) == (
+        "billing",
+        2 * SAMPLED_EVERY + 6,
+    )

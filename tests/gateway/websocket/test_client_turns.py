@@ -13,6 +13,7 @@ from cluster.core.messages.operations import FailureCode, Read, Refused, Settled
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
 from cluster.gateway.access import turns
+from cluster.gateway.websocket.client_writer import NO_REQUEST
 from cluster.gateway.websocket.connected_principals import ConnectedPrincipals
 from cluster.gateway.websocket.graceful_close import GracefulClose
 from cluster.services.messages.front_door import Replies
@@ -29,11 +30,13 @@ def read(request_id, timeout_s=2.0):
 
 
 def ids_by_batch(world):
+    """Return the request ids of each batch for the replicator; 0 for a message without one."""
     batches = world.told(world.replicator, ClientBatch)
     return [[getattr(each, "request_id", 0) for each in batch.requests] for batch in batches]
 
 
 def take_waiting(world):
+    """Report each batch as taken by the replicator, once."""
     for batch in world.told(world.replicator, ClientBatch):
         on_taken, batch.on_taken = batch.on_taken, lambda: None
         on_taken()
@@ -57,6 +60,10 @@ def slow_cycles(monkeypatch):
 
 @virtual()
 async def test_frames_that_have_arrived_are_one_batch_for_each_ring():
+    """A header is a clock, an epoch and the ring's digest.
+
+    A batch has its frames' highest clock.
+    """
     async with front_door() as world, client(world) as caller:
         for number, (clock, digest) in enumerate(((5, 7), (9, 7), (3, 8)), 1):
             caller.arrive(write(number), header=FrameHeader(clock, 1, digest))
@@ -160,7 +167,9 @@ async def test_a_client_whose_token_ends_learns_that_its_waiting_requests_were_n
         answers = [Refused(each.request_id, FailureCode.TIMEOUT, "") for each in batch.requests]
         batch.reply_to.tell(Replies(NOBODY, answers))
         assert await caller.receive() == answers
-        goodbye = Refused(0, FailureCode.DRAINING, "the token has expired", message_count=ANY)
+        goodbye = Refused(
+            NO_REQUEST, FailureCode.DRAINING, "the token has expired", message_count=ANY
+        )
         assert await caller.receive() == [goodbye]
 
 

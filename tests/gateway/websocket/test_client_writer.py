@@ -30,7 +30,7 @@ from cluster.errors import (
     Unavailable,
 )
 from cluster.gateway.access.buffer_limit import LEAST_S, KeptBytes
-from cluster.gateway.websocket import client_writer as session_module
+from cluster.gateway.websocket import client_writer as writer_module
 from cluster.gateway.websocket.client_writer import (
     CONTROL_MAX,
     REPLIES_BYTES,
@@ -52,7 +52,10 @@ HEADER = FrameHeader(7, 1, 2)
 
 
 class FakeConnection:
-    """A connection that keeps all sent frames."""
+    """A connection that keeps all sent frames.
+
+    While `taken` is not set, its client reads nothing.
+    """
 
     remote = "client:1"
     has_unsent = False
@@ -88,6 +91,8 @@ class FakeConnection:
 
 
 class World:
+    """A writer with its connection. Control requests are answered only while `gate` is set."""
+
     def __init__(self):
         self.connection = FakeConnection()
         self.traffic = Traffic(Registry(), "client")
@@ -329,8 +334,8 @@ def value(request_id):
 
 @virtual()
 async def test_large_replies_are_encoded_when_the_client_has_taken_those_before(monkeypatch):
-    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
-    monkeypatch.setattr(session_module, "SLICE_BYTES", LARGE)
+    monkeypatch.setattr(writer_module, "LARGE_BYTES", LARGE - 1)
+    monkeypatch.setattr(writer_module, "SLICE_BYTES", LARGE)
     async with client_writer() as world:
         world.connection.taken = trio.Event()
         world.client_writer.tell(Replies(HEADER, [value(number) for number in range(3)]))
@@ -346,7 +351,7 @@ async def test_large_replies_are_encoded_when_the_client_has_taken_those_before(
 
 @virtual()
 async def test_a_large_reply_leaves_at_once_and_counts_only_while_it_is_not_taken(monkeypatch):
-    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
+    monkeypatch.setattr(writer_module, "LARGE_BYTES", LARGE - 1)
     async with client_writer() as world:
         await trio.sleep(0.1)
         world.client_writer.hand_over(Replies(HEADER, [value(0)]))
@@ -365,7 +370,7 @@ async def test_a_large_reply_leaves_at_once_and_counts_only_while_it_is_not_take
 
 @virtual()
 async def test_a_client_is_read_again_if_its_large_reply_leaves_at_the_second_attempt(monkeypatch):
-    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
+    monkeypatch.setattr(writer_module, "LARGE_BYTES", LARGE - 1)
     async with client_writer() as world:
         await trio.sleep(0.1)
         world.connection.taken = trio.Event()
@@ -377,7 +382,7 @@ async def test_a_client_is_read_again_if_its_large_reply_leaves_at_the_second_at
 
 @virtual()
 async def test_a_large_reply_asks_for_room_when_others_hold_much(monkeypatch):
-    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
+    monkeypatch.setattr(writer_module, "LARGE_BYTES", LARGE - 1)
     async with client_writer() as world:
         UnreadReplies(world.budget, "other").reservation.add(400_000)
         await trio.sleep(0.1)
@@ -389,8 +394,8 @@ async def test_a_large_reply_asks_for_room_when_others_hold_much(monkeypatch):
 
 @virtual()
 async def test_queued_replies_are_dropped_when_the_connection_is_lost(monkeypatch):
-    monkeypatch.setattr(session_module, "LARGE_BYTES", LARGE - 1)
-    monkeypatch.setattr(session_module, "SLICE_BYTES", LARGE)
+    monkeypatch.setattr(writer_module, "LARGE_BYTES", LARGE - 1)
+    monkeypatch.setattr(writer_module, "SLICE_BYTES", LARGE)
     async with client_writer() as world:
         world.connection.taken = trio.Event()
         world.client_writer.tell(Replies(HEADER, [value(number) for number in range(3)]))
@@ -402,6 +407,7 @@ async def test_queued_replies_are_dropped_when_the_connection_is_lost(monkeypatc
 
 
 def test_the_weight_of_replies_is_what_they_hold():
+    """Records count with their length, a stamp with 16 bytes, and a failure with 200."""
     failure = Failure(0, FailureCode.TIMEOUT, "late")
     assert weigh(Replies(HEADER, [ReadReply(1, [bytes(500), None, bytes(20)], [], 3, 2)])) == 520
     assert weigh(Replies(HEADER, [reply(1), Refused(2, FailureCode.TIMEOUT, "late")])) == 0
@@ -413,6 +419,11 @@ def test_the_weight_of_replies_is_what_they_hold():
 
 @virtual()
 async def test_values_that_can_be_read_again_are_refused_when_clients_have_no_room():
+    """`weigh` charges replies to the budget, and returns what is left to count in the mailbox.
+
+    Two large values fit, and the third becomes a refusal. Small ones are kept beyond the budget.
+    Later another tenant takes the room.
+    """
     kept, size_bytes = KeptBytes(0, lambda: 250_000), 100_000
     unread = UnreadReplies(kept, "web")
     reads = [Replies(HEADER, [ReadReply(1, [bytes(size_bytes)], [], 3, 2)]) for _ in range(4)]
@@ -449,4 +460,4 @@ async def test_replies_count_until_they_are_written_and_their_loss_cuts_the_clie
         assert UnreadReplies(world.budget, "other").reservation.grow(300_000)
         world.connection.taken.set()
         await trio.sleep(0.1)
-        assert [reason for _, reason in world.cut_off] == [session_module.CUT_OFF]
+        assert [reason for _, reason in world.cut_off] == [writer_module.CUT_OFF]

@@ -1,4 +1,8 @@
-"""The front door: incoming messages, their receivers, and refusals."""
+"""The front door: incoming messages, their receivers, and refusals.
+
+The door is that of n1. By default `client` has the session 70, and `peer` is n2 in boot 5. The
+mailbox of the replicator holds two items.
+"""
 
 from contextlib import AsyncExitStack
 
@@ -192,7 +196,7 @@ async def test_the_end_of_a_client_is_told_and_its_session_ends():
             assert world.gauge("client") == 1
             session = world.system.ref("front_door/session-1")
         [_, gone] = await world.replicator.wait_count(2)
-        assert gone == ClientGone(70, (1 << CONNECTION_BITS) + 1)
+        assert gone == ClientGone(70, (1 << CONNECTION_BITS) + 1), "incarnation 1, connection 1"
         await trio.sleep(0.1)
         assert world.gauge("client") == 0
         assert not session.tell(Replies(NOBODY, []))
@@ -504,4 +508,6 @@ async def test_connections_that_show_no_identity_make_room_for_others(monkeypatc
         async with client(world) as caller, peer(world):
             assert caller.welcome.node_id == "n1"
         assert trio.current_time() - began < 0.1
-        assert world.counter("connections_failed", "silent") == 17, "one has made room"
+        assert world.counter("connections_failed", "silent") == 17, (
+            "16 beyond the limit, and one more"
+        )

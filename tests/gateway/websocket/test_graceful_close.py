@@ -29,7 +29,7 @@ async def rest_of(caller):
         return messages, str(lost)
 
 
-async def part(world, *, idle=True):
+async def disconnect_clients(world, *, idle=True):
     await world.door.ask(DisconnectClients(idle=idle), timeout_s=60)
 
 
@@ -41,7 +41,7 @@ async def test_answers_leave_first_then_a_refusal_of_all_that_was_not_read():
         await world.door.ask(Drain(), timeout_s=1)
         answer = Refused(1, FailureCode.TIMEOUT, "done")
         batch.reply_to.tell(Replies(NOBODY, [answer]))
-        await part(world)
+        await disconnect_clients(world)
         messages, ending = await rest_of(caller)
         assert messages[0] == answer
         [last] = messages[1:]
@@ -60,7 +60,7 @@ async def test_a_request_that_arrives_after_the_disconnect_is_not_read_or_answer
         [refused] = await caller.receive()
         assert refused.request_id == 1
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(part, world)
+            nursery.start_soon(disconnect_clients, world)
             await trio.sleep(REFUSAL_READ_S - 0.0015)
             await caller.send(write(5))  # arrives when nothing is read any more
         messages, _ = await rest_of(caller)
@@ -70,13 +70,14 @@ async def test_a_request_that_arrives_after_the_disconnect_is_not_read_or_answer
 
 @virtual()
 async def test_it_waits_for_clients_that_have_not_heard_yet_but_not_for_ever():
+    """Each refusal prolongs the wait: three after 0.9 periods each, and then a whole period."""
     async with front_door() as world, client(world) as caller:
         await caller.send(write(10))
         await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
         await world.door.ask(Drain(), timeout_s=1)
         began = trio.current_time()
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(part, world)
+            nursery.start_soon(disconnect_clients, world)
             for number in range(1, 4):
                 await trio.sleep(0.9 * REFUSAL_READ_S)
                 await caller.send(write(number))
@@ -90,7 +91,7 @@ async def test_it_waits_for_clients_that_have_not_heard_yet_but_not_for_ever():
             nursery.start_soon(send_for_ever, caller)
             await caller.receive()
             began = trio.current_time()
-            await part(world)
+            await disconnect_clients(world)
             assert ACTIVE_WAIT_MAX_S <= trio.current_time() - began < ACTIVE_WAIT_MAX_S + 0.1
             nursery.cancel_scope.cancel()
 
@@ -102,7 +103,7 @@ async def test_a_stopping_node_does_not_wait_for_an_idle_client():
         await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
         await world.door.ask(Drain(), timeout_s=1)
         began = trio.current_time()
-        await part(world)
+        await disconnect_clients(world)
         assert trio.current_time() - began == pytest.approx(ACTIVE_S, abs=0.01)
         messages, _ = await rest_of(caller)
         assert [each.request_id for each in messages] == [NO_REQUEST]
@@ -123,7 +124,7 @@ async def test_if_something_is_still_pending_nothing_is_said_about_it():
         await caller.send(write(1))
         await world.replicator.wait_for(lambda m: isinstance(m, ClientBatch))
         await world.door.ask(Drain(), timeout_s=1)
-        await part(world, idle=False)
+        await disconnect_clients(world, idle=False)
         messages, ending = await rest_of(caller)
         assert messages == []
         assert "1001" in ending
@@ -136,7 +137,7 @@ async def test_a_client_that_takes_nothing_is_cut_off_and_peers_stay():
         world.system.suspend("front_door/session-1")
         await world.door.ask(Drain(), timeout_s=1)
         began = trio.current_time()
-        await part(world)
+        await disconnect_clients(world)
         assert trio.current_time() - began <= REFUSAL_READ_S + CLOSE_MAX_S + 0.1
         assert (world.gauge("client"), world.gauge("peer")) == (0, 1)
 
@@ -149,7 +150,7 @@ async def test_a_stopping_node_fails_open_control_requests_and_refuses_late_clie
             world.stuck = trio.Event()
             await caller.send(ControlRequest(7, trio.current_time() + 60, "status", {}))
             await trio.sleep(0.01)
-            await part(world)
+            await disconnect_clients(world)
             messages, _ = await rest_of(caller)
             assert [(each.request_id, each.code) for each in messages] == [
                 (7, FailureCode.INTERNAL),
@@ -170,5 +171,5 @@ async def test_a_node_without_clients_does_not_wait(clients):
         await trio.sleep(0.1)
         await world.door.ask(Drain(), timeout_s=1)
         began = trio.current_time()
-        await part(world)
+        await disconnect_clients(world)
         assert trio.current_time() == began

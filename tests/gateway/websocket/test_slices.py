@@ -9,6 +9,7 @@ def read(keys):
 
 
 def test_runs_end_at_so_many_keys_and_lose_nothing():
+    """A run ends with the message that reaches `SLICE_KEYS`: here with every third read."""
     messages = [read(200) for _ in range(9)] + [Settled(5)]
     runs = slices(messages)
     assert [len(run) for run in runs] == [3, 3, 3, 1]

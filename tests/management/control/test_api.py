@@ -1,4 +1,8 @@
-"""Every control topic, and every refusal, with real actors that give plain answers."""
+"""Every control topic, and every refusal, with real actors that give plain answers.
+
+The node is n1 of three. It cannot reach n3, and keeps hints for n2 and n3. `answer` takes a topic,
+its arguments, and a timeout in seconds.
+"""
 
 import attrs
 import pytest
@@ -9,6 +13,7 @@ from actors.testing import virtual
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import InternalError, InvalidKey, InvalidValue, Timeout, Unavailable
 from cluster.management.control import record_topics
 from cluster.parsing.option_table import release
@@ -17,7 +22,7 @@ from cluster.services.messages.replicator import RecoveryStatus
 from cluster.services.messages.ring_keeper import RingStatus
 from tests.gateway.kit.fake_node import WALL_MS, fake_node, member, ring_view
 
-STAMP = stamp(WALL_MS << 16, 9)
+STAMP = stamp(WALL_MS << COUNTER_BITS, 9)
 
 
 def put(node, key, value=b"v", flags=records.BYTES, expiry_ms=0):
@@ -84,7 +89,7 @@ async def test_status_counts_the_keys_that_readers_see():
         put(node, b"there")
         put(node, b"lasting", expiry_ms=WALL_MS + 1)
         put(node, b"deleted", b"", records.TOMBSTONE, WALL_MS)
-        put(node, b"expired", b"", 0, WALL_MS - 1)
+        put(node, b"expired", b"", records.GONE, WALL_MS - 1)
         body = await node.control.answer("status", {}, 1)
         assert (body["keys"], body["records"]) == (2, 4)
 
@@ -149,7 +154,7 @@ async def test_no_ring():
         node.world.silent = (UnreachableAddress("typo.example:7946", "no such host", is_seed=True),)
         reason = await node.control.readiness(1)
         assert reason.endswith("; no connection to typo.example:7946: no such host"), (
-            "which may have one"
+            "that seed may have a ring"
         )
         [silent] = (await node.control.answer("status", {}, 1))["silent"]
         assert silent == {
@@ -213,7 +218,7 @@ async def test_record():
         assert await node.control.answer("record", {"key": "k"}, 1) == {
             "value": {"b64": "/w=="},
             "encoding": "bytes",
-            "stamp": f"{WALL_MS << 16:016x}-{9:016x}",
+            "stamp": f"{WALL_MS << COUNTER_BITS:016x}-{9:016x}",
             "expires_at_ms": WALL_MS + 1,
         }
         node.world.wall_ms = WALL_MS + 2
@@ -401,7 +406,7 @@ async def test_a_topic_that_fails_is_answered_and_logged_once():
     handler = logger.add(lines.append, format="{level} {message}")
     try:
         async with fake_node() as node:
-            node.world.members = None
+            node.world.members = None  # the topic raises a TypeError
             principal = await node.control.access_control.principal_of("", (), "10.0.0.9:1")
             for _ in range(5):
                 with pytest.raises(InternalError, match="the log of the node says why"):

@@ -44,7 +44,7 @@ class Broken:
 
         return (ChildSpec(LAG_INJECTOR, lambda: LagInjector(learn)),)
 
-    def take(self, node):
+    def attach_to(self, node):
         self.node, self.system = node, node.system
         self.control = ControlApi(
             node.context,
@@ -70,7 +70,7 @@ def broken(test):
     async def run():
         world = Broken()
         async with fake_node(world.children) as node:
-            world.take(node)
+            world.attach_to(node)
             await test(world)
 
     run.__name__ = test.__name__
@@ -180,6 +180,8 @@ async def test_a_node_without_a_ring_cannot_tell_who_is_a_member(world):
     ],
 )
 def test_bad_faults_are_refused_and_change_nothing(changes, reason):
+    """`changes` are made to a valid order; None leaves an argument out."""
+
     @broken
     async def check(world):
         given = {name: value for name, value in (CUT | changes).items() if value is not None}

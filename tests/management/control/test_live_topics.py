@@ -9,6 +9,7 @@ from cluster.core.messages.operations import FailureDetail
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
 from cluster.core.telemetry.busiest_clients import PERIOD_S
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import InvalidValue, Timeout
 from cluster.gateway.access.permissions import permission_of_topic
 from cluster.management.control.forwarding import ROWS, permitted
@@ -19,7 +20,9 @@ OWN = Identity("web", frozenset((Scope.READ,)), (b"own:",))
 
 
 def put(node, key, size):
-    record = records.make(stamp(WALL_MS << 16, 9), bytes([records.BYTES]) + bytes(size), 0)
+    record = records.make(
+        stamp(WALL_MS << COUNTER_BITS, 9), bytes([records.BYTES]) + bytes(size), 0
+    )
     node.world.table.apply(key, record)
 
 
@@ -61,7 +64,7 @@ async def test_large_keys_are_found_in_all_partitions():
             put(node, b"k%d" % size, size)
         body = await node.control.answer("large_keys", {"limit": 3}, 1)
         assert [each["key"] for each in body["keys"]] == ["k199", "k198", "k197"]
-        assert body["keys"][0]["bytes"] == len(b"k199") + 17 + 199
+        assert body["keys"][0]["bytes"] == len(b"k199") + records.HEADER_BYTES + 199
         put(node, b"later", 5000)
         again = await node.control.answer("large_keys", {"limit": 3}, 1)
         assert again == body, "an answer is used for a minute"
@@ -69,6 +72,7 @@ async def test_large_keys_are_found_in_all_partitions():
 
 @virtual()
 async def test_a_search_for_large_keys_goes_on_in_the_next_request():
+    """Neither request has time for all slices. A size is key, value and a header of 17 bytes."""
     async with fake_node() as node:
         for size in range(10_000):
             put(node, b"k%d" % size, size % 1000)
@@ -91,11 +95,11 @@ async def test_a_search_for_large_keys_begins_again_if_the_last_request_was_long
         with pytest.raises(Timeout, match="ask again") as caught:
             await node.control.answer("large_keys", {}, 1.7)
         assert caught.value.detail == FailureDetail.UNFINISHED
-        deleted = records.tombstone(stamp((WALL_MS + 1) << 16, 9))
+        deleted = records.tombstone(stamp((WALL_MS + 1) << COUNTER_BITS, 9))
         node.world.table.apply(b"largest", deleted)
         await trio.sleep(SEARCH_AGE_S)
         body = await node.control.answer("large_keys", {"limit": 1}, 10)
-        assert body["keys"][0]["bytes"] == 1021
+        assert body["keys"][0]["bytes"] == 1021, "a value of 999 bytes, and not the deleted one"
 
 
 @virtual()

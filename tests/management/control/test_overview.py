@@ -102,7 +102,7 @@ async def test_the_doctor_and_top_read_the_load_from_the_samples_of_nodes():
         findings = json.loads((await shell.run("doctor", "--json")).out)["findings"]
         overview = json.loads((await shell.run("top", "--json")).out)["overview"]
         assert [row["busy"] for row in overview["nodes"]] == [0.8] * 3
-        assert [row["shed_per_s"] for row in overview["nodes"]] == [0, 2, 0]
+        assert [row["shed_per_s"] for row in overview["nodes"]] == [0, 2, 0], "120 in a minute"
         assert 0.7 < overview["nodes"][1]["wait_p99_s"] <= 1.0
         for found in (findings, overview["findings"]):
             assert "n2 refused 120 in the last minute" in [each["seen"] for each in found]
@@ -291,6 +291,7 @@ def test_a_node_of_the_first_release_has_a_row_and_findings():
 
 
 def test_a_sample_in_figures_for_people():
+    """In 5 s there were 50 requests, and a third of 30 direct writes to three owners."""
     found = shown(sample(3, requests=50, direct_writes=30, hits=9, misses=1, evicted=10), 3)
     assert found["at_ms"] == 3 * STEP_S * 1000
     assert (found["requests_per_s"], found["hit_ratio"], found["evicted_per_s"]) == (12, 0.9, 2)

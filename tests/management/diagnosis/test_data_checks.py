@@ -1,4 +1,7 @@
-"""The doctor's findings about the data: unreachable, lost, evicted, or at risk."""
+"""The doctor's findings about the data: unreachable, lost, evicted, or at risk.
+
+The surveyed nodes have 512 partitions, so 171 are 33 %. Their clocks show 1000 s since 1970.
+"""
 
 import attrs
 import pytest
@@ -16,7 +19,11 @@ DISK = {"bytes": 1, "behind_s": 0.4, "failure": ""}
 
 
 def seen_by(node, states="alive alive alive", metrics=(), **fields):
-    """Return a survey in which one node reports other states or metrics than the healthy rest."""
+    """Return a survey in which one node reports other things than the healthy rest.
+
+    `states` are those of n1, n2 and n3. `metrics` are pairs of a name and a value or a whole
+    series. `fields` go into the node's status.
+    """
     at = int(node[1]) - 1
     rows = [
         {"id": each.id, "state": state, "role": "owner"}

@@ -16,6 +16,7 @@ CONTAINERS = "nodes fit into their containers"
 
 
 def minutes(count, **fields):
+    """Return the samples of this many minutes, 5 s each."""
     return [sample(number, **fields) for number in range(round(12 * count))]
 
 
@@ -27,6 +28,7 @@ def with_samples(*samples):
 
 
 def loaded(*busy):
+    """Return a survey of nodes that were busy for these parts of the last minute."""
     return with_samples(*(minutes(1, busy=each) for each in busy))
 
 
@@ -85,12 +87,12 @@ def test_neither_a_past_load_nor_the_start_of_a_node_is_a_reason_to_look():
 def test_refusals_are_wrong_for_a_minute_and_then_worth_a_look():
     calm = minutes(1, shed=0)
     burst = minutes(0.5, shed=500)
-    old = minutes(1)
-    now = finding(with_samples(calm, [*calm, *burst], old), REFUSALS)
+    of_earlier_release = minutes(1)
+    now = finding(with_samples(calm, [*calm, *burst], of_earlier_release), REFUSALS)
     assert (now.word, now.seen) == ("WRONG", "n2 refused 3,000 in the last minute")
-    later = finding(with_samples(calm, [*burst, *calm], old), REFUSALS)
+    later = finding(with_samples(calm, [*burst, *calm], of_earlier_release), REFUSALS)
     assert (later.word, later.seen) == ("LOOK", "n2 refused 3,000 in the last ten minutes")
-    assert finding(with_samples(calm, calm, old), REFUSALS).word == "ok"
+    assert finding(with_samples(calm, calm, of_earlier_release), REFUSALS).word == "ok"
 
 
 def led_by(leader, asked):
@@ -122,6 +124,7 @@ def in_container(resident_mib, **fields):
 
 
 def test_a_process_near_the_limit_of_its_container():
+    """Of 500 MiB, 410 are worth a look; without `--memory-max` 360 already are."""
     assert finding(in_container(390), CONTAINERS).word == "ok"
     assert finding(in_container(340, memory_max=0), CONTAINERS).word == "ok"
     assert finding(in_container(360, memory_max=0), CONTAINERS).word == "LOOK"

@@ -12,6 +12,7 @@ from tests.management.diagnosis.test_data_checks import MIB, with_fields
 from tests.management.diagnosis.test_outage_checks import outage, troubles
 
 LOSSY_N3 = {("n1", "n3"): 28, ("n2", "n3"): 25, ("n3", "n1"): 30, ("n3", "n2"): 27}
+"""The number of late probes, by observer and probed member."""
 
 
 def with_gauge(asked, name, values):

@@ -60,7 +60,7 @@ async def play(seed, faults):
 @pytest.mark.parametrize("night", range(3))
 def test_obeying_makes_the_cluster_well(any_seed, night):
     seed = 3 * any_seed + night
-    assert run_virtual(play, seed, random_faults, seed=seed) == ([], [])
+    assert run_virtual(play, seed, random_faults, seed=seed) == ([], []), "mistakes, lost keys"
 
 
 async def a_cut_and_a_crash(night):
@@ -120,6 +120,7 @@ def starting_before_mending(patch):
 
 
 def giving_up_without_export(patch):
+    """Keep only the third step of the advice, which stops the nodes of the second cluster."""
     whole = advice.for_strays
     patch.setattr(advice, "for_strays", lambda it: whole(it).split("; ")[2])
 
@@ -134,7 +135,7 @@ NIGHTS = {
 
 @pytest.mark.parametrize("faults", [*NIGHTS, a_wrong_option, a_first_node_without_its_disk])
 def test_the_last_replicas_are_kept(faults, any_seed):
-    assert run_virtual(play, any_seed, faults, seed=any_seed) == ([], [])
+    assert run_virtual(play, any_seed, faults, seed=any_seed) == ([], []), "mistakes, lost keys"
 
 
 @pytest.mark.parametrize("faults", NIGHTS)

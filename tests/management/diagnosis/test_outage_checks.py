@@ -26,7 +26,10 @@ RECOVERING = {"ready": False, "reason": "recovering", "warming": 512}
 def outage(size=3, replicas=3, *, down=(), silent=(), hidden=(), cuts=()):
     """Return the survey of a cluster with these faults; a cut is a pair of ids.
 
-    Its nodes report failed dials by texts alone, as those of release 0.5.0 do.
+    A node that is `down` refuses connections, a `silent` one answers no dial, and a `hidden` one is
+    reached by the nodes but not by the survey.
+
+    The nodes report failed dials by texts alone, as those of release 0.5.0 do.
     """
     members = [SurveyedMember(f"n{at}", f"n{at}:1") for at in range(1, size + 1)]
     shares = [{"id": x.id, "copies": 60 * replicas, "primaries": 60} for x in members]
@@ -359,6 +362,7 @@ def test_random_outages_are_told_apart(seed):
 
 @pytest.mark.parametrize("kept", list(itertools.product((0, 1, 2), repeat=2)))
 def test_nodes_may_fall_silent_between_two_questions(kept):
+    """`kept` is how many nodes still answer about the members, and how many about the ring."""
     asked = outage(down=["n3"])
     asked = attrs.evolve(asked, members=asked.members[: kept[0]], rings=asked.rings[: kept[1]])
     assert [each.headline for each in troubles(asked)] == ["Node n3 is down"]

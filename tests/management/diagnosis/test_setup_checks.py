@@ -20,6 +20,9 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.management.diagnosis.test_data_checks import DAY_S, DISK, seen_by
 from tests.management.diagnosis.test_load_checks import finding
 
+NOW_S = 1000
+"""The wall clock of the surveyed nodes."""
+
 
 @pytest.mark.parametrize(
     ("hosts", "owners", "seen"),
@@ -40,6 +43,10 @@ from tests.management.diagnosis.test_load_checks import finding
     ],
 )
 def test_owners_share_a_host_although_there_is_another(hosts, owners, seen):
+    """`hosts` has the host of each node, `owners` the nodes of each partition by their index.
+
+    `seen` is the expected warning; empty for none.
+    """
     members = [SurveyedMember(f"n{at}", f"{host}:1{at}") for at, host in enumerate(hosts.split())]
     statuses = [Answer(each, status(each.id)) for each in members]
     partitions = {"members": [{"id": each.id} for each in members], "owners": owners}
@@ -94,7 +101,7 @@ def test_a_refusal_is_reported_for_a_day(age_s, is_told):
     labels = {"command": "set", "reason": "too_large"}
     metrics = [
         ("resp_refused_total", {"labels": labels, "value": 4}),
-        ("resp_refused_timestamp_seconds", {"labels": labels, "value": 1000 - age_s}),
+        ("resp_refused_timestamp_seconds", {"labels": labels, "value": NOW_S - age_s}),
     ]
     findings = diagnose(seen_by("n2", metrics=metrics))
     assert [each.seen[:35] for each in findings if each.is_warning] == is_told * [
@@ -103,10 +110,11 @@ def test_a_refusal_is_reported_for_a_day(age_s, is_told):
 
 
 def dropped_before(age_s):
+    """Return a survey in which n2 has dropped a write this long ago, since its client had left."""
     labels = {"command": "set", "reason": "client_left"}
     metrics = [
         ("resp_refused_total", {"labels": labels, "value": 1}),
-        ("resp_refused_timestamp_seconds", {"labels": labels, "value": 1000 - age_s}),
+        ("resp_refused_timestamp_seconds", {"labels": labels, "value": NOW_S - age_s}),
     ]
     return seen_by("n2", metrics=metrics)
 
@@ -121,6 +129,7 @@ def test_dropped_writes_deserve_a_look_for_an_hour_and_blame_no_program_in_an_ou
 
 @pytest.mark.parametrize(("slow_steps", "is_named"), [(1, False), (6, True)])
 def test_a_disk_that_has_become_slow_is_named(slow_steps, is_named):
+    """There are 50 samples with fast syncs, then the slow ones, and then 20 without a sync."""
     registry = Registry()
     syncs = registry.histogram("hypercache_dist_journal_sync_seconds", "Syncs.").labels()
     history = SampleHistory(registry, 0.0)

@@ -13,6 +13,7 @@ import trio
 from actors import ChildSpec
 from cluster.core.storage import record as records
 from cluster.core.storage.clock import stamp
+from cluster.core.values import COUNTER_BITS
 from cluster.gateway.own_client import HttpDataClient
 from cluster.management.http import app, event_stream
 from cluster.management.http.actor import HttpActor, open_http
@@ -28,7 +29,7 @@ from cluster.services.messages.ring_keeper import RingStatus
 from tests.gateway.kit.fake_node import WALL_MS, fake_node, member
 from tests.gateway.kit.identities import known
 
-STAMP = stamp(WALL_MS << 16, 9)
+STAMP = stamp(WALL_MS << COUNTER_BITS, 9)
 VALUE_MAX = 1000
 NO_CLUSTER_S = 0.02
 """The timeout of data requests where no cluster can answer them: each waits it out."""
@@ -157,6 +158,7 @@ async def test_every_endpoint_answers_and_is_described():
 
 
 async def test_the_description_names_the_arguments_that_each_endpoint_takes():
+    """Each endpoint gets an unknown argument; its refusal lists the known ones."""
     async with served() as (_, get):
         for endpoint in ENDPOINTS:
             described = openapi()["paths"][endpoint.path][endpoint.method.lower()]
@@ -232,7 +234,7 @@ async def test_internal_get(flags, value, content_type):
         reply = await get("/internal/get?key=a/%ff")
         assert (reply.status, reply.body) == (200, value)
         assert reply.headers["content-type"] == content_type
-        assert reply.headers["x-hypercache-stamp"] == f"{WALL_MS << 16:016x}-{9:016x}"
+        assert reply.headers["x-hypercache-stamp"] == f"{WALL_MS << COUNTER_BITS:016x}-{9:016x}"
         assert reply.headers["x-hypercache-expires"] == "1700000001.500"
         opened = await get("/internal/get?key=a/%ff", headers="Upgrade-Insecure-Requests: 1\r\n")
         assert opened.headers["content-type"] == "text/plain; charset=utf-8", "never a download"
@@ -395,7 +397,7 @@ async def test_a_body_that_never_comes_is_a_504_and_keeps_nobody_out(monkeypatch
 
 async def test_a_page_that_fails_costs_one_response():
     async with served() as (node, get):
-        node.world.members = None
+        node.world.members = None  # the page raises a TypeError
         reply = await get("/cluster/members")
         assert (reply.status, reply.json["error"]) == (500, "InternalError")
         assert (await get("/healthz")).status == 200
@@ -563,6 +565,7 @@ async def test_a_stream_of_an_earlier_life_of_the_node_begins_anew():
 
 
 async def test_streams_are_bounded_and_given_back(monkeypatch):
+    """The loop ends once the server has noticed the closed stream, and accepts another."""
     monkeypatch.setattr(event_stream, "STREAMS_MAX", 1)
     async with served() as (node, get):
         async with reading(get.address) as until:
@@ -595,7 +598,7 @@ async def test_streams_end_when_the_node_stops():
     async with served() as (node, get), reading(get.address) as until:
         await until(b": events")
         node.control.events.end()
-        await until(b"\r\n0\r\n\r\n")
+        await until(b"\r\n0\r\n\r\n")  # the last chunk of a response
 
 
 async def test_a_quiet_stream_is_kept_alive(monkeypatch):

@@ -39,6 +39,7 @@ async def asked(nodes=3, identities=None, **options):
         app = make_app(control, DataEndpoints(client, 1 << 20))
 
         async def ask(path, body=None, token="", method="", headers=()):
+            """Return the status and the body of the answer: parsed if it is JSON, None if empty."""
             sent = []
             data = body or b"" if isinstance(body, bytes | None) else json.dumps(body).encode()
 
@@ -62,7 +63,7 @@ async def asked(nodes=3, identities=None, **options):
 
 
 async def listed(ask, query="", **options):
-    """Return all keys of a listing, and the nodes that did not answer."""
+    """Return all keys of a listing, the nodes that did not answer, and the number of pages."""
     keys, silent, cursor, pages = [], set(), "", 0
     while cursor is not None:
         status, page = await ask(f"/v1/cache?cursor={cursor}&{query}", **options)
@@ -186,6 +187,7 @@ async def test_rows_from_get_many_can_be_stored_with_set_many():
 
 @virtual()
 async def test_an_answer_has_room_for_so_many_bytes_of_values(monkeypatch):
+    """Eleven values of 90 bytes fit into 1000."""
     monkeypatch.setattr(batch_endpoints, "ANSWER_BYTES_MAX", 1000)
     async with asked(1) as (_, cache, ask):
         keys = [f"k{number}" for number in range(20)]
@@ -198,6 +200,7 @@ async def test_an_answer_has_room_for_so_many_bytes_of_values(monkeypatch):
 
 @virtual()
 async def test_few_values_are_read_together_until_they_prove_small(monkeypatch):
+    """A read has 8 keys at first. After small values that doubles, up to 32."""
     counts, read = [], Cache.get_many
 
     async def get_many(cache, keys, **options):

@@ -1,5 +1,7 @@
 """The console in a real Chromium, in front of real nodes.
 
+`in_browser` runs the checks of a function, and returns the faults that the browser has reported.
+
 It runs by a command of its own, since it needs a browser:
 
     pytest -m browser tests/management/http
@@ -100,7 +102,7 @@ def look_at_the_load(browser):
     page.route("**/dist/busiest_clients*", lambda route: route.fulfill(json=clients))
     page.get_by_role("link", name="Requests").click()
     busiest = page.get_by_role("table", name="Busiest clients")
-    busiest.get_by_role("row", name=f"{EVIL} 21 n1").wait_for()
+    busiest.get_by_role("row", name=f"{EVIL} 21 n1").wait_for()  # 7 at each of three nodes
 
 
 def unfold_the_events(browser):

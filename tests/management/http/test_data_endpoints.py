@@ -20,7 +20,10 @@ from tests.management.http.test_actor import VALUE_MAX, served
 
 @asynccontextmanager
 async def pages(*levels):
-    """Yield the town, a client of it, and a function that requests a path."""
+    """Yield a fake cluster (the town), a client of it, and a function that requests a path.
+
+    `levels` are the node's default levels for reads and for writes.
+    """
     async with (
         town_of("websocket", 1) as town,
         town.connect() as cache,
@@ -195,6 +198,7 @@ CONDITIONS = [
     ("DELETE", "If-None-Match: *", True, 412),
     ("DELETE", 'If-None-Match: "x"', False, 204),
 ]
+"""A method, its headers, whether the key exists, and the expected status."""
 
 
 async def test_a_body_gives_its_request_the_time_that_it_takes():
@@ -207,7 +211,7 @@ async def test_a_body_gives_its_request_the_time_that_it_takes():
     request = Request({"type": "http", "headers": [], "state": {}}, receive)
     request.state.limit = trio.CancelScope(deadline=1_000)
     assert len(await body_of(request, 150_000)) == 150_000
-    assert request.state.limit.deadline == 1_003
+    assert request.state.limit.deadline == 1_003, "a second for every 50,000 bytes"
 
 
 @pytest.mark.slow
@@ -302,23 +306,23 @@ async def test_each_format_has_a_tag_of_its_own():
             await get("/v1/cache/k", headers=f"Accept: application/{kind}\r\n")
             for kind in ("msgpack", "json")
         ]
-        tags = [each.headers["etag"] for each in (packed, as_json)]
-        assert tags == [f'"{stamp}"', f'"{stamp}-json"']
+        packed_tag, json_tag = packed.headers["etag"], as_json.headers["etag"]
+        assert [packed_tag, json_tag] == [f'"{stamp}"', f'"{stamp}-json"']
         for known, kind, status in (
-            (tags[0], "msgpack", 304),
-            (tags[0], "json", 200),
-            (tags[1], "json", 304),
-            (tags[1], "msgpack", 200),
-            (f"W/{tags[1]}", "json", 304),
+            (packed_tag, "msgpack", 304),
+            (packed_tag, "json", 200),
+            (json_tag, "json", 304),
+            (json_tag, "msgpack", 200),
+            (f"W/{json_tag}", "json", 304),
         ):
             headers = f"Accept: application/{kind}\r\nIf-None-Match: {known}\r\n"
             reply = await get("/v1/cache/k", headers=headers)
             assert reply.status == status, headers
             assert reply.headers["vary"].startswith("accept, ")
         # A write is about the version, whatever it was shown as.
-        for tag, method in ((tags[1], "PUT"), (tags[0], "GET"), (tags[1], "DELETE")):
+        for tag, method in ((json_tag, "PUT"), (packed_tag, "GET"), (json_tag, "DELETE")):
             stamp = await cache.set("k", {"visits": 8})
-            headers = f"If-Match: {tag.replace(tags[0][1:-1], str(stamp))}\r\n"
+            headers = f"If-Match: {tag.replace(packed_tag[1:-1], str(stamp))}\r\n"
             assert (await get("/v1/cache/k", method, headers)).status in (200, 204), headers
 
 
@@ -380,7 +384,11 @@ async def test_expire_sets_and_removes_the_end_of_a_key():
         body = b'{"ttl": null, "consistency": "ALL"}'
         assert (await get("/v1/expire/k", "POST", body=body)).status == 204
         assert (await cache.get_entry("k")).expires_at is None
-        assert [request.level for request in town.requests(Expire)] == [2, 2, 3]
+        assert [request.level for request in town.requests(Expire)] == [
+            Consistency.QUORUM,
+            Consistency.QUORUM,
+            Consistency.ALL,
+        ]
 
 
 @pytest.mark.parametrize(

@@ -94,9 +94,9 @@ def taken(body):
 @pytest.mark.slow
 @given(values)
 def test_a_valid_msgpack_body_is_accepted_and_returned_unchanged(value):
-    zoned = msgpack.packb(value, datetime=False, default=lambda _: msgpack.Timestamp(5, 7))
-    assert taken(zoned) == zoned
-    assert body_of_value(Packed(zoned), "") == (zoned, "application/msgpack")
+    body = msgpack.packb(value, datetime=False, default=lambda _: msgpack.Timestamp(5, 7))
+    assert taken(body) == body
+    assert body_of_value(Packed(body), "") == (body, "application/msgpack")
 
 
 @given(
@@ -108,6 +108,7 @@ def test_a_msgpack_body_is_accepted_exactly_if_it_can_be_decoded(body):
 
 @pytest.mark.parametrize("item", [b"\x01", b"\x81\x01\x01"])
 async def test_others_have_their_turn_while_a_large_value_is_looked_at(item):
+    """The body is a msgpack list of integers, or of maps with one entry."""
     count = 20 * ITEMS_AT_ONCE
     turns = 0
 

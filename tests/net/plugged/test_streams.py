@@ -35,6 +35,7 @@ def log():
 
 
 def broken(method, how):
+    """Return a world in whose transport this method fails; `how` is a key of `SAID`."""
     world = RelayedWorld()
     (world.folder / method).write_text(how)
     return world

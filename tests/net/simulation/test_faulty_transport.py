@@ -62,7 +62,7 @@ async def test_frames_are_lost_in_either_direction():
             await connection.send(b"answered")
             assert await connection.receive() == b"answered"
     assert world.faults.counters["lost"] == 2
-    assert world.network.frames_carried == 6
+    assert world.network.frames_carried == 6, "three round trips; one echo is dropped on arrival"
 
 
 @virtual()
@@ -213,11 +213,11 @@ async def test_a_host_that_ends_behind_a_cut_is_noticed_by_the_next_frame_after_
 async def test_the_end_comes_after_the_frames_before_it():
     world = FaultyWorld()
 
-    async def transcript(connection):
+    async def send_two_and_close(connection):
         await connection.send(b"one")
         await connection.send(b"two")
 
-    async with serving_as_n1(world, transcript) as address:
+    async with serving_as_n1(world, send_two_and_close) as address:
         world.faults.delay("n1", "c1", 1, 1)
         async with world.client.dial(address, timeout_s=5) as connection:
             assert await connection.receive() == b"one"

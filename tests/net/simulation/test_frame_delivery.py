@@ -36,6 +36,7 @@ class FaultyNet:
 
 
 async def numbered(connection, count=100):
+    """Send frames of one byte each: 0, 1, 2 and so on."""
     for number in range(count):
         await connection.send(bytes([number]))
 
@@ -94,7 +95,7 @@ async def test_a_clog_holds_frames_openings_and_ends_and_lets_them_go_in_order()
     assert frames(sink) == [b"on its way", *[bytes([n]) for n in range(10)], b"after"]
     assert sink.frames[-2][0] <= freed_at + SLACK_S
     assert "done" in sink.reasons[0]
-    assert net.faults.counters["held"] == 11
+    assert net.faults.counters["held"] == 11, "the first frame, and the ten numbered ones"
     assert net.network.frames_lost == 0
 
 

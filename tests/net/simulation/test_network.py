@@ -35,6 +35,7 @@ class Sink:
 
 
 async def run_lossy(seed, lines):
+    """Send 200 frames, and note deliveries in `lines`. Returns how many were carried and lost."""
     network = MemoryNetwork(
         clock(), random.Random(seed), on_frame=lambda *delivery: lines.append(delivery)
     )
@@ -60,10 +61,10 @@ def test_equal_seeds_give_equal_runs():
         runs.append((counts, lines))
     assert runs[0] == runs[1]
     assert runs[0] != runs[2]
-    carried, lost = runs[0][0]
+    (carried, lost), deliveries = runs[0]
     assert carried + lost == 200
     assert 20 < lost < 60
-    assert len(runs[0][1]) == carried
+    assert len(deliveries) == carried
 
 
 @virtual()

@@ -10,7 +10,7 @@ from cluster.core.replicator.paxos.locks import noted
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.memory.limit import make_table
-from cluster.core.storage.table import RecordTable
+from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 from cluster.core.values import COUNTER_BITS
 
 LIMIT = 100_000
@@ -20,7 +20,7 @@ DAY_S = 86_400
 
 
 def store(table, name, count, ttl_s, body=TOKEN, *, at_ms=NOW_MS):
-    """Store values as `add` does, and return their keys."""
+    """Store values as `add` does. Returns their keys: `name` with a number for its `%d`."""
     added = rec.make(ballot(at_ms << COUNTER_BITS, 1), body, at_ms + ttl_s * 1000)
     lock = rec.rewritten_as(noted(added, is_lock=True), rec.stamp_of(added))
     keys = [name % number for number in range(count)]
@@ -29,6 +29,7 @@ def store(table, name, count, ttl_s, body=TOKEN, *, at_ms=NOW_MS):
 
 
 def pages_in(table, count=3):
+    """Store ordinary values, which are no locks, and return their keys."""
     keys = [b"page %d" % number for number in range(count)]
     table.apply_many(keys, [rec.make(stamp(1 << COUNTER_BITS, 1), b"\x01page")] * count)
     return set(keys)
@@ -41,6 +42,7 @@ def sampler(table, under_way=()):
 
 
 def drawn(table):
+    """Return the keys that eviction may choose from."""
     return sampler(table).some(range(table.partitions), 10_000).keys()
 
 
@@ -112,7 +114,8 @@ def test_many_small_kinds_have_no_more_than_the_share_together(table):
     pages_in(table)
     locks = set().union(*(store(table, b"%d %%d" % at, 10, 1 << at) for at in range(20)))
     spared = locks - drawn(table)
-    assert LIMIT // 20 < sum(128 + len(key + table.get(key)) for key in spared) <= LIMIT // 10
+    spared_bytes = sum(RECORD_OVERHEAD_BYTES + len(key + table.get(key)) for key in spared)
+    assert LIMIT // 20 < spared_bytes <= LIMIT // 10
 
 
 def test_leases_are_never_drawn_and_take_nothing_of_the_share(table):
@@ -129,6 +132,7 @@ def test_locks_are_spared_also_if_nothing_else_can_go(table):
 
 
 def test_locks_count_no_more_however_they_end(table):
+    """Of five kinds, one expires, one is replaced and removed, one is deleted, two are dropped."""
     loaded = RecordTable(table.partitions)
     for ttl_s in (1, 10, 100, 1_000, 10_000):
         store(loaded, b"%d %%d" % ttl_s, 20, ttl_s)

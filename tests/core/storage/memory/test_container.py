@@ -27,6 +27,7 @@ class Process:
         return Spare("the container's limit", SIZE, SIZE - self.resident, RESERVE)
 
     def apply(self, key, make):
+        """Write the record that `make` gives for a stamp. Returns the growth; None if refused."""
         self.clock += 1
         record = make(stamp(self.clock, 1))
         if not self.limit.has_room_for([key], [record], Origin.CLIENT):
@@ -40,15 +41,15 @@ class Process:
         written = 0
         while True:
             self.limit.follow(self.spare())
-            for count in range(self.rng.randrange(1, 100)):
+            for writes_since_measurement in range(self.rng.randrange(1, 100)):
                 key, body = b"%d" % self.clock, b"\x01" + bytes(self.rng.randrange(2000, 4000))
                 grown = self.apply(key, lambda at, body=body: rec.make(at, body))
-                if grown is None and not count:
+                if grown is None and not writes_since_measurement:
                     return written
                 if grown is not None:
                     reused = min(self.gaps, grown) if fit else 0
                     self.gaps -= reused
-                    self.resident += (grown - reused) * 5 // 4
+                    self.resident += (grown - reused) * 5 // 4  # a quarter more than records count
                     self.keys.append(key)
                     written += grown
                 assert self.resident < SIZE

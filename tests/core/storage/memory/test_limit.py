@@ -1,3 +1,5 @@
+"""The memory limit of a node: which writes have room, by their origin and their growth."""
+
 import random
 
 import pytest
@@ -13,7 +15,7 @@ from cluster.core.storage.table import RECORD_OVERHEAD_BYTES, RecordTable
 
 KEYS = [b"key %d" % number for number in range(12)]
 LIMIT = 10_000
-OTHERS = (Origin.HINT, Origin.REPAIR, Origin.TRANSFER)
+BACKGROUND_ORIGINS = (Origin.HINT, Origin.REPAIR, Origin.TRANSFER)
 
 
 def record(hlc, size=100, expiry_ms=0):
@@ -39,7 +41,9 @@ def test_a_full_node_without_eviction_refuses_only_client_writes():
     _, memory_limit = full(LIMIT)
     assert not memory_limit.has_room_for([b"new"], [record(1)], Origin.CLIENT)
     assert memory_limit.refusals.value == 1
-    assert all(memory_limit.has_room_for([b"new"], [record(1)], origin) for origin in OTHERS)
+    assert all(
+        memory_limit.has_room_for([b"new"], [record(1)], origin) for origin in BACKGROUND_ORIGINS
+    )
 
 
 def test_an_evicting_node_accepts_client_writes_at_its_memory_limit():
@@ -48,11 +52,12 @@ def test_an_evicting_node_accepts_client_writes_at_its_memory_limit():
 
 
 def test_each_write_of_a_client_is_judged_beside_those_that_have_begun():
+    """`admit` returns the positions of the writes that may begin."""
     table, memory_limit = full(LIMIT - 2000)
     names = [b"large", b"0", b"small", b"other"]
     records = [record(2, size) for size in (1200, 100, 50, 1200)]
     assert memory_limit.admit([b"first"], records[:1]) == range(1)
-    assert memory_limit.admit(names, records) == [1, 2]
+    assert memory_limit.admit(names, records) == [1, 2], "no second large value has room"
     assert memory_limit.refusals.value == 1
     memory_limit.begun = 0
     assert memory_limit.admit(names[:3], records[:3]) == range(3)
@@ -78,6 +83,7 @@ def test_a_write_that_needs_no_more_memory_is_always_accepted(held):
         "another value of that length"
     )
     assert memory_limit.has_room_for([b"0"], [table.get(b"0")], Origin.CLIENT), "a repeat"
+    # The new key needs more than the other one frees, so this fits only below the hard limit.
     assert memory_limit.has_room_for([b"0", b"x"], [record(9, 0), record(9, 0)], Origin.REPAIR) is (
         held == LIMIT
     )

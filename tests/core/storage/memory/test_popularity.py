@@ -1,3 +1,5 @@
+"""The estimate of how often each key is used, by which eviction chooses its victims."""
+
 import random
 
 import pytest
@@ -23,6 +25,7 @@ class Ageless(Popularity):
 
 
 def used(popularity, key, times):
+    """Use a key so that it is counted this many times; one in `SAMPLED` uses counts."""
     for _ in range(times * SAMPLED):
         popularity.note((key,))
     popularity.count_noted()
@@ -49,6 +52,7 @@ def test_the_popularity_of_an_unused_key_decays():
 
 @pytest.mark.parametrize(("keys", "left"), [(100, 10), (1 << 13, 40), (1 << 20, 40)])
 def test_counts_age_by_the_number_of_keys_that_fit(keys, left):
+    """The uses of another key halve a count of 40 twice in a small cache, and not in large ones."""
     popularity = Popularity(1 << 14)
     used(popularity, KEYS[0], 40)
     popularity.age_for(keys)
@@ -64,7 +68,7 @@ def test_popularity_learned_from_another_node_only_raises_local_counts():
     popularity.learn(map(hash_of, KEYS), bytes(map(source.of, KEYS)))
     assert popularity.of(KEYS[0]) >= 5, "it has counted that itself"
     assert all(popularity.of(key) >= source.of(key) for key in KEYS)
-    popularity.learn(map(hash_of, KEYS), b"")
+    popularity.learn(map(hash_of, KEYS), b"")  # missing counts raise no error
 
 
 def test_counts_end_at_a_bound():
@@ -110,6 +114,7 @@ def test_a_counted_table_is_a_table_that_notes_what_is_used():
 
 @pytest.mark.swarm
 def test_the_figures_for_which_it_was_chosen_hold():
+    """Eviction by frequency hits more than LRU in scans and loops, and about as much under Zipf."""
     rng = random.Random(7)
     count = 60_000
     for trace, better in ((list(scan(rng, count)), 1.02), (list(loop(rng, count)), 2.0)):
@@ -122,7 +127,7 @@ def test_the_figures_for_which_it_was_chosen_hold():
 
 def test_a_key_is_reported_whenever_its_count_doubles():
     popularity, reported = Popularity(1 << 16), []
-    for _ in range(3 * 100):
+    for _ in range(SAMPLED * 100):
         popularity.note([b"read"])
         reported += popularity.take_risen(10).items()
     assert reported == [(hash_of(b"read"), count) for count in (2, 4, 8, 16, 32, 64)]

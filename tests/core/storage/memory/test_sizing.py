@@ -14,6 +14,7 @@ LIMITS = [16 * MIB, 64 * MIB, 1024 * MIB, 65536 * MIB]
 
 
 def test_the_highest_limit_for_a_container_follows_the_rule():
+    """The planned memory is one and a half times the limit, and 200 MiB."""
     assert sizing.planned_bytes(64 * MIB) == 296 * MIB
     assert [sizing.memory_max_within(mib * MIB) // MIB for mib in (100, 296, 1800)] == [0, 64, 1066]
 
@@ -29,6 +30,7 @@ def test_records_hints_and_clients_fit_the_planned_memory(limit):
 
 @pytest.mark.parametrize("limit", LIMITS[1:])
 def test_large_values_fit_beside_the_blocks_of_small_ones_that_are_gone(limit):
+    """Small records have left their blocks resident. Large values come until the node is full."""
     planned, records = sizing.planned_bytes(limit), limit // 450
     blocks = 70 * MIB + limit * 11 // 10
     assert sizing.wasted_bytes(limit, blocks, records) == 0
@@ -37,7 +39,8 @@ def test_large_values_fit_beside_the_blocks_of_small_ones_that_are_gone(limit):
         large += limit // 1000
     assert large >= limit // 3
     assert blocks + large <= planned
-    assert sizing.wasted_bytes(limit, 2 * planned, 100) == 51_200, "few records leave few gaps"
+    # A record leaves a gap of 512 bytes at most.
+    assert sizing.wasted_bytes(limit, 2 * planned, 100) == 100 * 512, "few records leave few gaps"
 
 
 def test_waste_counts_for_writes_of_clients_and_not_for_repairs():

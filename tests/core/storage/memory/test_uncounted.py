@@ -26,12 +26,12 @@ def table_of(uncounted_bytes_max):
 def counted_anew(table):
     """Return the bytes of values and of markers, and the number of deleted registers."""
     held = [(key, record) for key in KEYS if (record := table.get(key))]
-    sizes = {True: 0, False: table.retired_registers.bytes}
+    bytes_by_has_value = {True: 0, False: table.retired_registers.bytes}
     for key, record in held:
         has_value = bool(rec.flags_of(record) & rec.ENCODING_MASK)
-        sizes[has_value] += RECORD_OVERHEAD_BYTES + len(key) + len(record)
+        bytes_by_has_value[has_value] += RECORD_OVERHEAD_BYTES + len(key) + len(record)
     deleted = sum(is_ballot(record) and rec.is_tombstone(record) for _, record in held)
-    return sizes[True], sizes[False], deleted
+    return bytes_by_has_value[True], bytes_by_has_value[False], deleted
 
 
 @pytest.mark.parametrize("uncounted_bytes_max", [0, 2_000, 1 << 20])
@@ -61,7 +61,10 @@ def test_a_table_keeps_its_own_setting_when_it_takes_over_a_journal():
     loaded.apply(b"key", rec.tombstone(stamp(1, 1)))
     table = table_of(1_000)
     table.take_over(loaded)
-    assert (table.marker_bytes, table.held_bytes) == (RECORD_OVERHEAD_BYTES + 3 + 17, 0)
+    assert (table.marker_bytes, table.held_bytes) == (
+        RECORD_OVERHEAD_BYTES + len(b"key") + rec.HEADER_BYTES,
+        0,
+    )
 
 
 def test_a_value_over_an_uncounted_tombstone_needs_room_for_the_whole_record():

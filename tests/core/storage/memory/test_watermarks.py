@@ -7,7 +7,7 @@ from hypothesis import strategies as st
 from cluster.core.messages.operations import Origin, ReplicaRead, ReplicaReadReply, ReplicaWrite
 from cluster.core.replicator.replication.quorum import ReadRound
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.clock import STAMP_BYTES, ballot, stamp
 from cluster.core.storage.memory.evicting_table import EvictingTable
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.storage.memory.watermarks import (
@@ -19,6 +19,7 @@ from cluster.core.storage.memory.watermarks import (
     highest_of,
     is_watermark,
 )
+from cluster.core.values import COUNTER_BITS
 from tests.core.replicator.eviction.test_evictor import LIMIT, limited, make_room
 from tests.core.replicator.replication.coordination import Cluster
 
@@ -30,7 +31,7 @@ def record(hlc, value=b"v", expiry_ms=0):
     return rec.make(stamp(hlc, 1), b"\x01" + value, expiry_ms)
 
 
-def ended(hlc):
+def marker(hlc):
     return rec.expiry_marker(record(hlc, expiry_ms=5))
 
 
@@ -49,7 +50,7 @@ def table_of_many_slots(each=SLOTS_MAX):
     return EvictingTable(Popularity(1 << 10), 4, slots=each)
 
 
-readings = st.integers(1 << 16, 1 << 40)
+readings = st.integers(1 << COUNTER_BITS, 1 << 40)
 
 
 @pytest.mark.slow
@@ -57,13 +58,13 @@ readings = st.integers(1 << 16, 1 << 40)
 def test_a_watermark_is_above_whatever_was_let_go_of_in_its_slot(some, bits):
     marks = Watermarks(4, 1 << bits)
     for key, hlc in some:
-        marks.raise_for(key, ended(hlc))
+        marks.raise_for(key, marker(hlc))
     for key, hlc in some:
         over = marks.marker_for(key)
         assert rec.check(over, 0) == over
         assert rec.merge(record(hlc), over) == over
         assert is_watermark(over)
-        assert over[:16] <= marks.highest
+        assert over[:STAMP_BYTES] <= marks.highest
         assert not is_watermark(record(hlc))
 
 
@@ -83,8 +84,9 @@ def test_a_table_takes_what_it_would_had_it_kept_everything(some):
     """With a slot for each key, only evicted values are lost."""
     kept, table = table_of_many_slots(), table_of_many_slots()
     for key, at, what in some:
-        written = record(at << 16) if what == "set" else ended(at << 16)
-        assert (kept.apply(key, written) is None) or table.apply(key, written) is not None
+        written = record(at << COUNTER_BITS) if what == "set" else marker(at << COUNTER_BITS)
+        if kept.apply(key, written) is not None:
+            assert table.apply(key, written) is not None, "a record that loses there loses here"
         table.apply(key, written)
         held = table.get(key)
         if held is not None and held[rec.FLAGS_AT] == rec.EXPIRES:
@@ -131,13 +133,13 @@ def test_a_pull_from_two_evicting_owners_shows_the_same_keys_as_without_eviction
     for owner, key, at, what in some:
         held = owners[owner].get(key)
         if what != "forget":
-            written = record(at << 16) if what == "set" else ended(at << 16)
+            written = record(at << COUNTER_BITS) if what == "set" else marker(at << COUNTER_BITS)
             kept[owner].apply(key, written)
             owners[owner].apply(key, written)
         elif held is not None and held[rec.FLAGS_AT] == rec.EXPIRES:
             forget(owners[owner], key)
     table = table_of_many_slots()
-    table.watermarks.lacking = 0b1111
+    table.watermarks.lacking = 0b1111  # a bit for each of its four partitions
     for owner in order:
         pull(table, owners[owner])
     for key in KEYS[:6]:
@@ -150,13 +152,13 @@ def test_a_pull_from_two_evicting_owners_shows_the_same_keys_as_without_eviction
 
 def test_an_eviction_before_a_pull_does_not_hide_the_pulled_records():
     table, source = table_of_one_slot(), table_of_one_slot()
-    table.watermarks.lacking = 1
-    source.apply(b"popular", record(2 << 16))
-    table.apply(b"new", ended(9 << 16))
+    table.watermarks.lacking = 1  # the bit of its only partition
+    source.apply(b"popular", record(2 << COUNTER_BITS))
+    table.apply(b"new", marker(9 << COUNTER_BITS))
     forget(table, b"new")
-    assert table.watermarks.of_partition(0) == b"", "nor to others"
+    assert table.watermarks.of_partition(0) == b"", "it offers no watermark while it lacks records"
     pull(table, source)
-    assert table.get(b"popular") == record(2 << 16)
+    assert table.get(b"popular") == record(2 << COUNTER_BITS)
 
 
 @pytest.mark.parametrize(
@@ -170,20 +172,20 @@ def test_watermarks_that_make_no_sense_are_refused(readings):
 
 def test_in_a_batch_only_what_is_older_has_lost():
     table = table_of_one_slot()
-    table.apply(b"held", record(1 << 16))
-    table.apply(b"old", ended(5 << 16))
+    table.apply(b"held", record(1 << COUNTER_BITS))
+    table.apply(b"old", marker(5 << COUNTER_BITS))
     forget(table, b"old")
     keys = [b"held", b"old", b"new", b"lock"]
     records = [
-        record(2 << 16),
-        record(4 << 16),
-        record(6 << 16),
-        rec.make(ballot(1 << 16, 1), b"\x01v"),
+        record(2 << COUNTER_BITS),
+        record(4 << COUNTER_BITS),
+        record(6 << COUNTER_BITS),
+        rec.make(ballot(1 << COUNTER_BITS, 1), b"\x01v"),
     ]
     ((at, higher),) = table.apply_many(keys, records)
     assert (at, is_watermark(higher)) == (1, True)
     assert [table.get(key) for key in keys] == [records[0], None, records[2], records[3]]
-    assert table.apply(b"old", table.watermarks.marker_for(b"old")) is None, "it says the same"
+    assert table.apply(b"old", table.watermarks.marker_for(b"old")) is None, "that is accepted"
 
 
 def test_the_log_knows_the_last_evictions_by_number():
@@ -215,8 +217,8 @@ def evicted_but_for(cluster, missing):
         table = cluster.nodes[name].table
         held = table.get(b"k")
         assert rec.value_of(held) == b"new"
-        above = (int.from_bytes(held[:16], "big") + 1).to_bytes(16, "big")
-        table.apply(b"k", above + rec.expiry_marker(record(1, expiry_ms=5))[16:])
+        above = (int.from_bytes(held[:STAMP_BYTES], "big") + 1).to_bytes(STAMP_BYTES, "big")
+        table.apply(b"k", above + rec.expiry_marker(record(1, expiry_ms=5))[STAMP_BYTES:])
         forget(table, b"k")
     cluster.run(5)
     cluster.cut = set()
@@ -262,12 +264,12 @@ def test_a_new_write_goes_above_a_watermark():
     cluster = Cluster(3)
     limited(cluster, LIMIT)
     for node in cluster.nodes.values():
-        later = (cluster.wall_ms(node) + 100) << 16
-        node.table.apply(b"k", ended(later))
+        later = (cluster.wall_ms(node) + 100) << COUNTER_BITS
+        node.table.apply(b"k", marker(later))
         forget(node.table, b"k")
     request = cluster.write("n1", {b"k": b"new"})
     cluster.run(1)
-    assert not hasattr(cluster.reply(request), "code")
+    assert not hasattr(cluster.reply(request), "code"), "only a refusal has a code"
     assert {rec.value_of(held) for held in cluster.held(b"k").values()} == {b"new"}
 
 
@@ -289,9 +291,9 @@ def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(
     limited(cluster, LIMIT)
     coordinator = cluster.nodes["n1"].coordinator
     coordinator.time.wall_ms = NOW_MS
-    coordinator.replicas.table.apply(b"k", ended(9 << 16))
+    coordinator.replicas.table.apply(b"k", marker(9 << COUNTER_BITS))
     forget(coordinator.replicas.table, b"k")
-    held = {"n2": ended(3 << 16), "n3": record(5 << 16)}
+    held = {"n2": marker(3 << COUNTER_BITS), "n3": record(5 << COUNTER_BITS)}
     round_ = ReadRound(
         1,
         ("n1", "n2", "n3"),
@@ -310,7 +312,7 @@ def test_an_old_marker_at_one_owner_does_not_revive_an_evicted_value_at_another(
 def test_a_record_that_loses_to_the_watermark_of_another_node_queues_no_empty_marker():
     """Such a marker crashed a node in seed 1800328 of the swarm with `only_ordered`."""
     other, table, key = table_of_one_slot(), table_of_one_slot(), KEYS[0]
-    other.apply(key, ended(9))
+    other.apply(key, marker(9))
     forget(other, key)
     table.apply(key, other.watermarks.marker_for(key))
     for each, queued in ((table, []), (other, [(table.get(key), True)])):

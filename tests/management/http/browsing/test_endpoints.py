@@ -1,4 +1,7 @@
-"""The requests of the console's page of keys, over a simulated cluster."""
+"""The requests of the console's page of keys, over a simulated cluster.
+
+`ask` returns the status and the body of an answer.
+"""
 
 import pytest
 import trio
@@ -75,7 +78,7 @@ async def test_keys_are_described_until_their_values_are_too_many_bytes():
         large = [f"large{number}" for number in range(10)]
         for key in large:
             await cache.set(key, bytes(200_000))
-        assert len((await ask(DESCRIBE, {"keys": large}))[1]["results"]) == 8
+        assert len((await ask(DESCRIBE, {"keys": large}))[1]["results"]) == 8, "of 10"
 
 
 @pytest.mark.slow
@@ -168,6 +171,7 @@ async def test_bad_requests_change_nothing():
 
 @virtual()
 async def test_an_identity_sees_and_changes_only_its_own_keys():
+    """The token "some" may use only keys that begin with `own:`."""
     async with asked(1, identities=known()) as (cluster, cache, ask):
         await call(cluster, ["set", "own:a", "v"])
         await cache.set_many(dict.fromkeys(["own:a", "other", "redis-db1:own:a"], "v"))

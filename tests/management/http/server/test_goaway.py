@@ -17,6 +17,7 @@ def goaway(error_code=0, debug=b"", stream_id=0):
 
 
 def passed(data, cut):
+    """Filter data in two pieces. Returns what h2 gets, and whether the client is closing."""
     reader = GoawayFilter()
     return reader.passed(data[:cut]) + reader.passed(data[cut:]), reader.is_closing
 

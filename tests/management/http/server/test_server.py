@@ -47,8 +47,10 @@ PATIENCE_S = 30
 
 
 class Pages:
-    """An application: `/upload` takes a body up to a limit, `/refuse` reads none, `/value` is
-    large.
+    """An application with four pages.
+
+    `/upload` takes a body up to a limit, `/value` is large, and `/wait` answers once `go_on` is
+    set. `/refuse` reads no body and answers 400, so that status shows that a request was served.
     """
 
     def __init__(self):
@@ -94,6 +96,7 @@ class Served:
         self.server = running
 
     def ended(self, outcome):
+        """Return how many connections have ended with this outcome."""
         family = self.registry.snapshot()[server.CONNECTIONS_TOTAL]
         found = [each["value"] for each in family["series"] if outcome in each["labels"].values()]
         return sum(found)
@@ -468,7 +471,7 @@ async def test_a_client_that_always_asks_more_is_told_to_begin_nothing_more(monk
         heard += await hear_all(client.stream)
         frames = list(frames_in(heard))
         goodbyes = [each.last_stream_id for each in frames if isinstance(each, GoAwayFrame)]
-        assert goodbyes == [2**31 - 1, last]
+        assert goodbyes == [2**31 - 1, last], "the last call names the highest possible stream"
         assert sum("END_STREAM" in each.flags for each in frames) == 2
 
 
@@ -533,8 +536,9 @@ class PingsOnly:
 
     async def receive_some(self, _):
         assert self.sent_bytes < 2 * http2.AHEAD_BYTES_MAX
-        self.sent_bytes += 17_000
-        return b"\0\0\x08\x06\0\0\0\0\0--------" * 1_000
+        ping_frames = b"\0\0\x08\x06\0\0\0\0\0--------" * 1_000
+        self.sent_bytes += len(ping_frames)
+        return ping_frames
 
     async def send_all(self, _):
         await trio.sleep_forever()
@@ -639,7 +643,7 @@ async def test_half_requests_cannot_take_more_than_there_is(monkeypatch):
         for _ in range(20):
             stream = await stack.enter_async_context(await dial(served))
             await stream.send_all(b"GET / HT")
-            assert len(served.server._connections) <= 5
+            assert len(served.server._connections) <= 5, "two are served, and three refused"
         assert (await say(served, request("/refuse", "GET", CLOSE))).startswith(b"HTTP/1.1 400")
 
 
@@ -668,16 +672,16 @@ async def test_a_client_that_takes_back_every_request_is_dismissed():
 
 
 async def test_others_have_their_turn_between_the_requests_of_one_connection():
-    turns, other = [], []
+    ticks_at_request, ticks = [], []
 
     async def app(scope, receive, send):
-        turns.append(len(other))
+        ticks_at_request.append(len(ticks))
         await Response("done")(scope, receive, send)
 
     async def tick():
         while True:
             await trio.lowlevel.checkpoint()
-            other.append(None)
+            ticks.append(None)
 
     client = h2.connection.H2Connection()
     client.initiate_connection()
@@ -686,10 +690,10 @@ async def test_others_have_their_turn_between_the_requests_of_one_connection():
         nursery.start_soon(tick)
         async with await dial(served) as stream:
             await stream.send_all(client.data_to_send())
-            await served.wait_for(lambda: len(turns) == 100)
+            await served.wait_for(lambda: len(ticks_at_request) == 100)
         nursery.cancel_scope.cancel()
     # trio shuffles its tasks: the other may be first in one pass, and last in the next.
-    assert max(map(turns.count, turns)) <= 2 * goaway.FRAMES_AT_ONCE
+    assert max(map(ticks_at_request.count, ticks_at_request)) <= 2 * goaway.FRAMES_AT_ONCE
 
 
 async def test_a_head_of_countless_fields_by_http_2_ends_the_connection():
@@ -880,21 +884,21 @@ async def test_uploads_that_wait_for_their_turn_do_not_stall_the_others_of_their
     page = http_app._answered(gate.guard(Pages().upload), PATIENCE_S, None)
     app = Starlette(routes=[Route("/upload", page, methods=["PUT"])])
     async with serving(app) as served, h2_client(served.address) as client:
-        left = {await client.begin("PUT", "/upload", last=False): 40_000 for _ in range(80)}
-        numbers = [*left]
-        while left:  # a frame of each in turn, as clients send them
-            for number in [*left]:
+        unsent_bytes = {await client.begin("PUT", "/upload", last=False): 40_000 for _ in range(80)}
+        numbers = [*unsent_bytes]
+        while unsent_bytes:  # a frame of each in turn, as clients send them
+            for number in [*unsent_bytes]:
                 while number not in client.over and not (
                     room := client.h2.local_flow_control_window(number)
                 ):
                     await client.hear()
                 if number in client.over:
-                    del left[number]
+                    del unsent_bytes[number]
                     continue
-                size = min(room, left[number], 16_384)
-                left[number] -= size
-                client.h2.send_data(number, bytes(size), end_stream=not left[number])
+                size = min(room, unsent_bytes[number], 16_384)
+                unsent_bytes[number] -= size
+                client.h2.send_data(number, bytes(size), end_stream=not unsent_bytes[number])
                 await client.flush()
-                if not left[number]:
-                    del left[number]
+                if not unsent_bytes[number]:
+                    del unsent_bytes[number]
         assert [(await client.answer(number))[0] for number in numbers] == [200] * 80
