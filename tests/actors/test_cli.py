@@ -1,4 +1,9 @@
-"""`python -m actors`: its output and exit codes."""
+"""`python -m actors`: its output and exit codes.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`.
+"""
 
 import json
 import os
@@ -74,7 +79,7 @@ def test_filters(capsys, files, options, count):
 
 def test_a_chain_is_found_in_every_form_that_is_shown(capsys, tmp_path):
     trace, chain = TraceLog("n1", prefix=1, clock=lambda: 0.0), 0x4DAC3450_0000004F
-    short = 0x10  # which is also how 16 is written
+    short = 0x10  # found as hexadecimal 10 and as decimal 16
     for at, each in enumerate((chain, short)):
         add(trace, float(at), "note", "/n1/a", each, chain=each)
     write_ring(trace, tmp_path / "f")
@@ -147,7 +152,7 @@ def test_a_circle_of_causes_is_shown_and_ends(capsys, tmp_path):
     add(trace, 0.0, "send", "/n1/a", 2, cause=1)
     write_ring(trace, tmp_path / "f")
     status, lines, _ = run(capsys, tmp_path / "f", "--tree", "--chain", "abc")
-    assert (status, len(lines)) == (0, 3)
+    assert (status, len(lines)) == (0, 3), "a heading, and each message once"
 
 
 def test_json_is_one_object_a_line_with_hexadecimal_ids(capsys, files):
@@ -164,7 +169,7 @@ def test_a_bad_file_is_named_and_the_rest_is_shown(capsys, files, tmp_path):
     (tmp_path / "text").write_text("no trace")
     status, lines, error = run(capsys, cut, tmp_path / "text", tmp_path / "missing", files[1])
     assert status == 2
-    assert len(lines) == 7
+    assert len(lines) == 7, "all eight records but the one that was cut"
     assert "cut.trace: cut off in the middle of the record" in error
     assert "text: not a trace file" in error
     assert "missing: No such file" in error
@@ -221,7 +226,7 @@ def test_ctrl_c_ends_it_without_a_traceback(capsys, files, monkeypatch):
         raise KeyboardInterrupt
 
     monkeypatch.setattr("actors._views.stats.sum_up", interrupt)
-    assert run(capsys, *files, "--stats") == (130, [], "")
+    assert run(capsys, *files, "--stats") == (130, [], "")  # 128 + SIGINT
 
 
 @pytest.mark.slow
@@ -240,7 +245,7 @@ def test_a_reader_that_leaves_early_is_no_error(tmp_path):
     process.stdout.close()
     assert process.stderr.read() == b""
     process.stderr.close()
-    assert process.wait() == 141
+    assert process.wait() == 141  # 128 + SIGPIPE
 
 
 @pytest.mark.parametrize(

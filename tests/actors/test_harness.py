@@ -1,5 +1,8 @@
 # ruff: noqa: ARG005  # signatures of callbacks
-"""The harness runs a behaviour without trio."""
+"""The harness runs a behaviour without trio.
+
+An actor made by `child` calls each callable message with its behaviour and its context.
+"""
 
 import pytest
 import trio
@@ -10,14 +13,20 @@ from tests.actors.kit.small_actors import Get
 
 
 class Everything(Behaviour):
-    """Uses its context in many ways; a message that is a function gets the context."""
+    """Answers a `Get`, calls a function with the context, and forwards other messages to `peer`.
+
+    It keeps the reply slot of `Get(0)` instead of answering.
+    """
 
     async def started(self, ctx):
         ctx.set_timer("tick", 2, "tick")
 
     def receive(self, ctx, message):
         if isinstance(message, Get):
-            ctx.reply(message.number) if message.number else ctx.take_reply()
+            if message.number:
+                ctx.reply(message.number)
+            else:
+                ctx.take_reply()
         elif callable(message):
             return message(ctx)
         else:
@@ -39,9 +48,10 @@ def harness():
 
 
 def test_the_harness_records_sent_messages():
+    """Accepted tells, hand-overs and control messages are recorded, and so are notes."""
     h = harness()
     h.deliver("hello", chain=4)
-    assert h.take_told() == [Told("/test/peer", "hello", 4)]
+    assert h.take_told() == [Told("/test/peer", "hello", chain=4)]
     assert h.told == []
     h.deliver(lambda ctx: ctx.lookup("peer").hand_over("here") and None)
     assert h.take_told() == [Told("/test/peer", "here")]
@@ -49,7 +59,7 @@ def test_the_harness_records_sent_messages():
     h.deliver("refused")
     assert h.told == []
     h.stop()
-    assert h.told == [Told("/test/peer", "bye", 0, control=True)]
+    assert h.told == [Told("/test/peer", "bye", chain=0, control=True)]
     h.settle()
     assert h.world.notes[0]["bytes"] == 3
     noted = [(note["message_id"], note["cause"], note["chain"]) for note in h.world.notes[1:3]]

@@ -1,4 +1,8 @@
-"""The tree, its text, dead letters, and which actor waits for which."""
+"""The tree, its text, dead letters, and which actor waits for which.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`.
+"""
 
 import trio
 
@@ -56,20 +60,20 @@ async def test_times_and_crashes_are_summed_over_incarnations():
 @virtual()
 async def test_dead_letters_are_counted_and_told_at_a_limited_rate():
     s = system(child("a"))
-    every, some = [], []
-    end = s.dead_letters.subscribe(every.append)
-    s.dead_letters.subscribe(some.append, per_second=1)
+    unlimited, limited = [], []
+    unsubscribe = s.dead_letters.subscribe(unlimited.append)
+    s.dead_letters.subscribe(limited.append, per_second=1)
     async with running(s):
         ref = s.ref("a")
     for n in range(5):
         ref.tell(n)
     await trio.sleep(1)
     ref.tell("later")
-    assert [letter.message for letter in every] == [0, 1, 2, 3, 4, "later"]
-    assert [(letter.message, letter.skipped) for letter in some] == [(0, 0), ("later", 4)]
-    end()
+    assert [letter.message for letter in unlimited] == [0, 1, 2, 3, 4, "later"]
+    assert [(letter.message, letter.skipped) for letter in limited] == [(0, 0), ("later", 4)]
+    unsubscribe()
     ref.tell("unheard")
-    assert len(every) == 6
+    assert len(unlimited) == 6
     assert {reason.value: n for reason, n in s.dead_letters.counts.items()} == {"ended": 7}
 
 

@@ -1,4 +1,8 @@
-"""The ring of trace records, and writing and reading trace files."""
+"""The ring of trace records, and writing and reading trace files.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`.
+"""
 
 import bz2
 import contextlib
@@ -39,6 +43,7 @@ def log(capacity=100, prefix=0):
 
 
 def record(trace, kind="note", actor="/n1/a", chain=0, type_name="T"):
+    """Return the next record of a trace as a tuple, in the order of `FIELDS`."""
     return (
         trace.next_seq(), trace.clock(), kind, actor, 1, trace.new_id(), 0, chain, type_name, 0,
         0.0, 0.0, "", 0,
@@ -73,6 +78,7 @@ def test_a_full_ring_holds_nothing_that_the_garbage_collector_has_to_visit():
 
 
 def test_ids_of_several_logs_never_meet():
+    """An id has the log's prefix in its upper 24 bits, and a counter in its lower 40."""
     one, two = log(prefix=1), log(prefix=2)
     assert [one.new_id(), one.new_id(), two.new_id()] == [
         (1 << 40) + 1,
@@ -185,7 +191,7 @@ async def test_a_real_file_is_written_in_a_thread(tmp_path):
         await nursery.start(TraceWriter(tmp_path / "f", trace).run)
         trace.append(record(trace))
         with trio.fail_after(60):
-            while (tmp_path / "f").stat().st_size < 150:
+            while (tmp_path / "f").stat().st_size < 150:  # until more than the header is there
                 await trio.lowlevel.checkpoint()
         nursery.cancel_scope.cancel()
     with TraceReader(tmp_path / "f") as reader:
@@ -195,17 +201,20 @@ async def test_a_real_file_is_written_in_a_thread(tmp_path):
 @virtual()
 async def test_a_full_buffer_and_a_full_file_drop_and_count(tmp_path, caplog):
     trace = log()
-    small = TraceWriter(tmp_path / "a", trace, buffer_max=10, threads=False)
-    short = TraceWriter(tmp_path / "b", trace, file_bytes_max=100, threads=False)
-    for writer in (small, short):
+    small_buffer = TraceWriter(tmp_path / "a", trace, buffer_max=10, threads=False)
+    small_file = TraceWriter(tmp_path / "b", trace, file_bytes_max=100, threads=False)
+    for writer in (small_buffer, small_file):
         async with trio.open_nursery() as nursery:
             await nursery.start(writer.run)
             for _ in range(15):
                 trace.append(record(trace))
             await trio.sleep(1)
             nursery.cancel_scope.cancel()
-    assert (small.written, small.dropped) == (10 + 1, 5)  # with the note about the dropped ones
-    assert (short.written, short.dropped) == (0, 15)
+    assert (small_buffer.written, small_buffer.dropped) == (
+        10 + 1,
+        5,
+    )  # with the note about the dropped ones
+    assert (small_file.written, small_file.dropped) == (0, 15)
     assert caplog.text.count(f"{tmp_path / 'b'} is at its limit") == 1
     with TraceReader(tmp_path / "a") as reader:
         last = list(reader)[-1]
@@ -297,6 +306,7 @@ async def test_a_disk_that_runs_full_keeps_what_it_has_taken(tmp_path, monkeypat
 
 
 async def test_a_pipe_that_nobody_reads_holds_nobody_up(tmp_path, monkeypatch, caplog):
+    """A pipe without a reader is refused. If its reader takes nothing, the writer gives up."""
     path = tmp_path / "pipe"
     os.mkfifo(path)
     trace = log()
@@ -317,7 +327,7 @@ async def test_a_pipe_that_nobody_reads_holds_nobody_up(tmp_path, monkeypatch, c
         assert "nobody takes" in caplog.text
     finally:
         os.close(reader)
-    with writer._writing:  # the thread has found that out, and has closed its end
+    with writer._writing:  # wait until the writing thread has noticed the closed pipe
         pass
 
 
@@ -326,7 +336,7 @@ def test_a_sample_is_a_share_of_the_chains_and_the_same_everywhere():
     assert 0.23 < sum(sampled(chain, 0.25) for chain in chains) / 10_000 < 0.27
     assert all(sampled(chain, 1.0) for chain in chains)
     assert not any(sampled(chain, 0.0) for chain in chains)
-    assert sampled(0, 0.0)
+    assert sampled(0, 0.0), "0 stands for no chain, and passes any sample"
     with pytest.raises(ValueError, match="share"):
         TraceWriter("x", log(), sample=1.1)
 
@@ -345,7 +355,7 @@ async def test_the_writer_samples(tmp_path):
 
 
 def test_bad_files_are_named(tmp_path):
-    def bad(data, match):
+    def assert_refused(data, match):
         path = tmp_path / "bad"
         path.write_bytes(data)
         with pytest.raises(TraceFormatError, match=match), TraceReader(path) as reader:
@@ -355,26 +365,34 @@ def test_bad_files_are_named(tmp_path):
     trace.append(record(trace))
     write_ring(trace, tmp_path / "good")
     good = (tmp_path / "good").read_bytes()
-    bad(b"", "not a trace file")
-    bad(b"hello, world", "not a trace file")
-    bad(good[:20], "cut off in the middle of the record at byte 0")
-    bad(good[:-3], "cut off in the middle")
-    bad(good + b"\xc1", "bad data at byte")
+    assert_refused(b"", "not a trace file")
+    assert_refused(b"hello, world", "not a trace file")
+    assert_refused(good[:20], "cut off in the middle of the record at byte 0")
+    assert_refused(good[:-3], "cut off in the middle")
+    assert_refused(good + b"\xc1", "bad data at byte")  # msgpack never uses this byte
     for wrong in ([1, 2], list(range(14)), "x", None, {"a": 1}):
-        bad(good + msgpack.packb(wrong), f"no trace record at byte {len(good)}")
-    for place, value in ((0, True), (1, math.inf), (1, math.nan), (10, 1e300), (11, "1"), (3, b"")):
+        assert_refused(good + msgpack.packb(wrong), f"no trace record at byte {len(good)}")
+    for name, value in (
+        ("seq", True),
+        ("at", math.inf),
+        ("at", math.nan),
+        ("waited", 1e300),
+        ("took", "1"),
+        ("actor", b""),
+    ):
         fields = list(record(trace))
-        fields[place] = value
-        bad(good + msgpack.packb(fields), f"no trace record at byte {len(good)}")
-    bad(good + msgpack.packb([[[0] * 60] * 60] * 60), "too long|no trace record")
-    bad(good + b"\xd9\x02\xff\xff", "bad data at byte")
-    bad(good + msgpack.packb("x" * 70_000), "bad data at byte|cut off")
+        fields[FIELDS.index(name)] = value
+        assert_refused(good + msgpack.packb(fields), f"no trace record at byte {len(good)}")
+    assert_refused(good + msgpack.packb([[[0] * 60] * 60] * 60), "too long|no trace record")
+    assert_refused(good + b"\xd9\x02\xff\xff", "bad data at byte")  # a string that is no UTF-8
+    assert_refused(good + msgpack.packb("x" * 70_000), "bad data at byte|cut off")
     header = {"format": "actors-trace", "version": 2}
-    bad(msgpack.packb(header), "version 2 of the format")
+    assert_refused(msgpack.packb(header), "version 2 of the format")
     header |= {"version": 1, "node": "n1", "boot_id": 1, "anchor_s": 1e300}
-    bad(msgpack.packb(header), "the anchor 1e\\+300 is no time")
-    bad(msgpack.packb(header | {"node": 3}), "lacks node")
-    bad(b"\xdf\x00\x10\x00\x00" + b"\x01" * 200_000, "not a trace file")
+    assert_refused(msgpack.packb(header), "the anchor 1e\\+300 is no time")
+    assert_refused(msgpack.packb(header | {"node": 3}), "lacks node")
+    start_of_huge_map = b"\xdf\x00\x10\x00\x00"
+    assert_refused(start_of_huge_map + b"\x01" * 200_000, "not a trace file")
 
 
 def written(path, count):
@@ -431,16 +449,15 @@ def test_a_cut_anywhere_gives_the_records_before_it(tmp_path):
     with TraceReader(tmp_path / "good") as reader:
         whole = list(reader)
         assert list(reader) == []
-    header_bytes = good.index(b"bytes") + len(b"bytes")
+    header_bytes = good.index(b"bytes") + len(b"bytes")  # it ends with the last field name
+    record_ends = [header_bytes + (len(good) - header_bytes) * n // 3 for n in (1, 2, 3)]
     for length in range(header_bytes, len(good)):
         (tmp_path / "cut").write_bytes(good[:length])
         found = []
         with TraceReader(tmp_path / "cut") as reader, contextlib.suppress(TraceFormatError):
             found.extend(reader)
         assert found == whole[: len(found)]
-        assert len(found) == sum(
-            length >= header_bytes + (len(good) - header_bytes) * (n + 1) // 3 for n in range(3)
-        )
+        assert len(found) == sum(end <= length for end in record_ends)
 
 
 def test_records_across_chunks_come_out_whole(tmp_path):

@@ -33,7 +33,7 @@ from tests.actors.kit.world import trace_of
 ROOT = Path(__file__).resolve().parents[2]
 
 
-def in_process(seed, hash_seed):
+def trace_in_new_process(seed, hash_seed):
     done = subprocess.run(
         [sys.executable, "-m", "tests.actors.kit.world", str(seed)],
         cwd=ROOT, env={**os.environ, "PYTHONHASHSEED": hash_seed},
@@ -46,8 +46,8 @@ def in_process(seed, hash_seed):
 def test_the_same_seed_gives_the_same_trace_bytes_in_any_process():
     here = trace_of(1)
     assert trace_of(1) == here
-    assert in_process(1, "1") == here
-    assert in_process(1, "4242") == here
+    assert trace_in_new_process(1, "1") == here
+    assert trace_in_new_process(1, "4242") == here
     assert trace_of(2) != here
     _, records, crashes = here.split()
     assert int(records) > 1000
@@ -85,7 +85,7 @@ def test_time_jumps_and_timers_fire_in_order():
         clock.call_later(1.0, lambda: seen.append(("one", trio.current_time())))
         clock.call_at(2.0, lambda: seen.append(("two, later", trio.current_time())))
         clock.call_at(1.5, lambda: seen.append("never")).cancel()
-        await trio.sleep(10_000 - 8000)
+        await trio.sleep(2000)
         assert trio.current_time() == 2000
         return seen
 

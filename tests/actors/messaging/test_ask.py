@@ -1,5 +1,10 @@
 # signatures of behaviours and callbacks
-"""Tell, ask and offer: an ask ends in exactly one of five ways."""
+"""Tell, ask and offer: an ask ends in exactly one of five ways.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`. The log of actor `a` begins with `a started 1`, where 1 is the
+incarnation. A plain message `x` adds `a x`.
+"""
 
 import pytest
 import trio
@@ -30,6 +35,7 @@ class Script(Request[object]):
 
 
 def answer(value):
+    """Return a request that its receiver answers with this value."""
     return Script(lambda _, ctx: ctx.reply(value))
 
 
@@ -60,12 +66,14 @@ async def test_fail_and_a_crash_fail_the_ask_with_the_cause():
 @virtual()
 async def test_an_ask_without_answer_ends_at_its_deadline_and_the_late_reply_is_counted():
     async with running(system(child("a"))) as s:
-        kept = []
+        reply_slots = []
         with pytest.raises(AskTimeout, match=r"no answer from /n1/a within 2\.000 s"):
-            await s.ref("a").ask(Script(lambda _, ctx: kept.append(ctx.take_reply())), timeout_s=2)
+            await s.ref("a").ask(
+                Script(lambda _, ctx: reply_slots.append(ctx.take_reply())), timeout_s=2
+            )
         assert trio.current_time() == 2
-        assert not kept[0].send(1)
-        assert not kept[0].send(2)
+        assert not reply_slots[0].send(1)
+        assert not reply_slots[0].send(2)
         assert len(s.trace.where(kind="late")) == 2
         (tree,) = s.introspect().children
         assert tree.late_replies == 2
@@ -74,6 +82,7 @@ async def test_an_ask_without_answer_ends_at_its_deadline_and_the_late_reply_is_
 
 @virtual()
 async def test_a_second_answer_is_late_and_a_slot_kept_twice_is_a_mistake():
+    """`NotAnAsk` is raised for a second reply, and for taking the reply slot of a tell."""
     async with running(system(child("a"))) as s:
 
         def twice(_, ctx):
@@ -219,6 +228,7 @@ async def test_a_cycle_fails_at_once():
 
 @virtual()
 async def test_two_crossed_asks_fail_at_once():
+    """Each actor asks the other. Only the ask that closes the cycle is refused."""
     async with running(system(child("a"), child("b"))) as s:
         refused = []
 

@@ -51,4 +51,5 @@ async def test_the_cause_is_the_message_that_the_sender_has_got(send):
     got = system.trace.where(kind="send", actor="/n1/sender")
     assert [each.cause_id for each in got] == [0, 0], "they come from outside"
     first, second = (each.message_id for each in got)
+    # Handler and batch of the first message, the same of the second, and then their two tasks.
     assert [each.cause_id for each in sent] == [first, first, second, second, first, second]

@@ -12,6 +12,8 @@ from actors.testing import running, virtual
 
 
 class Quick(Behaviour[object]):
+    """Logs `(message, name of the running task)` for each message, and "settled" for each batch."""
+
     never_waits = True
 
     def __init__(self, log):
@@ -39,7 +41,7 @@ class Slow(Behaviour[object]):
         self.log.append(message)
 
 
-def made(log, behaviour=Quick, capacity=4):
+def system_of_one(log, behaviour=Quick, capacity=4):
     spec = ChildSpec("a", lambda: behaviour(log), mailbox=MailboxSpec(capacity=capacity))
     return ActorSystem("n1", SupervisorSpec("", (spec,)), rng=random.Random(0))
 
@@ -47,7 +49,7 @@ def made(log, behaviour=Quick, capacity=4):
 @virtual()
 async def test_an_idle_actor_has_handled_it_when_the_call_returns():
     log = []
-    async with running(made(log)) as s:
+    async with running(system_of_one(log)) as s:
         await trio.sleep(1)
         assert s.ref("a").hand_over("x", chain=7)
         assert [entry if isinstance(entry, str) else entry[0] for entry in log] == ["x", "settled"]
@@ -58,7 +60,7 @@ async def test_an_idle_actor_has_handled_it_when_the_call_returns():
 @virtual()
 async def test_order_holds_when_mail_waits_already():
     log = []
-    async with running(made(log)) as s:
+    async with running(system_of_one(log)) as s:
         await trio.sleep(1)
         s.ref("a").tell("first")
         s.ref("a").hand_over("second")
@@ -70,7 +72,7 @@ async def test_order_holds_when_mail_waits_already():
 @virtual()
 async def test_an_actor_whose_handlers_wait_gets_it_by_its_mailbox():
     log = []
-    async with running(made(log, Slow)) as s:
+    async with running(system_of_one(log, Slow)) as s:
         await trio.sleep(1)
         assert s.ref("a").hand_over("x")
         assert log == []
@@ -81,7 +83,7 @@ async def test_an_actor_whose_handlers_wait_gets_it_by_its_mailbox():
 @virtual()
 async def test_a_suspended_actor_handles_nothing():
     log = []
-    async with running(made(log)) as s:
+    async with running(system_of_one(log)) as s:
         await trio.sleep(1)
         s.suspend("a")
         assert s.ref("a").hand_over("x")
@@ -94,7 +96,7 @@ async def test_a_suspended_actor_handles_nothing():
 @virtual()
 async def test_a_full_mailbox_refuses():
     log = []
-    async with running(made(log, Slow, capacity=1)) as s:
+    async with running(system_of_one(log, Slow, capacity=1)) as s:
         await trio.sleep(0.1)
         ref = s.ref("a")
         ref.tell("in hand")
@@ -106,7 +108,7 @@ async def test_a_full_mailbox_refuses():
 @virtual()
 async def test_a_crash_is_the_actors_and_not_the_callers():
     log = []
-    async with running(made(log)) as s:
+    async with running(system_of_one(log)) as s:
         await trio.sleep(1)
         assert s.ref("a").hand_over("boom")
         await trio.sleep(5)
@@ -119,7 +121,7 @@ async def test_a_crash_is_the_actors_and_not_the_callers():
 @virtual()
 async def test_a_handed_over_message_is_the_cause_of_its_sends_and_nested_ones_wait():
     log = []
-    async with running(made(log)) as s:
+    async with running(system_of_one(log)) as s:
         await trio.sleep(1)
         ref = s.ref("a")
         ref.hand_over(lambda ctx: ctx.ref.hand_over("nested"))
@@ -134,7 +136,7 @@ async def test_a_handed_over_message_is_the_cause_of_its_sends_and_nested_ones_w
 @virtual()
 async def test_an_ended_actor_gets_a_dead_letter():
     log = []
-    system = made(log)
+    system = system_of_one(log)
     async with running(system) as s:
         ref = s.ref("a")
     assert not ref.hand_over("late")
@@ -210,6 +212,7 @@ class Source(Behaviour[object]):
 
 
 def chained(log, *, waits=False, in_handler=False):
+    """Return a system in which the actor `source` hands each message over to the actor `edge`."""
     children = (
         ChildSpec("edge", lambda: Edge(log, waits)),
         ChildSpec("source", lambda: Source(lambda: system.ref("edge"), in_handler)),
@@ -229,6 +232,7 @@ async def test_a_message_sent_while_an_actor_settles_is_handled_at_once():
 
 @virtual()
 async def test_with_a_message_in_hand_it_is_a_tell():
+    """A hand-over from within a handler goes through the mailbox, and so is handled later."""
     log = []
     async with running(chained(log, in_handler=True)) as s:
         await trio.sleep(1)
@@ -255,6 +259,7 @@ async def test_settling_that_waits_runs_in_the_actors_own_task_and_keeps_the_ord
 
 @virtual()
 async def test_a_timer_of_an_actor_that_ended_a_moment_ago_is_void():
+    """Both actors have 20 ticks due at one instant, but b's first timer stops b just before."""
     log = []
     children = [
         ChildSpec(name, lambda: Quick(log), restart=Restart.TEMPORARY) for name in ("a", "b")
@@ -271,5 +276,5 @@ async def test_a_timer_of_an_actor_that_ended_a_moment_ago_is_void():
         s.ref("a").hand_over(set_timers)
         s.ref("b").hand_over(set_timers)
         await trio.sleep(2)
-        assert [entry[0] for entry in log].count("tick") == 20, "those of the other one"
+        assert [entry[0] for entry in log].count("tick") == 20, "only the ticks of a"
         assert not any(actor.path.endswith("b") for actor in s.introspect().children)

@@ -11,6 +11,7 @@ from actors.testing import virtual
 
 
 def envelope(n, weight=0):
+    """Return (message, id, cause, chain, time sent, reply slot, weight); `n` is message and id."""
     return (n, n, 0, 0, 0.0, None, weight)
 
 
@@ -67,6 +68,7 @@ async def test_an_item_handed_over_in_the_instant_of_a_cancel_is_kept():
 
 @virtual()
 async def test_control_puts_one_wake_token_and_takes_no_place():
+    """Five control messages wake the waiter, and leave the only place free for message 9."""
     box = Mailbox(MailboxSpec(capacity=1))
     async with trio.open_nursery() as nursery:
         nursery.start_soon(box.wait)
@@ -86,7 +88,7 @@ async def test_weights_are_given_back():
     assert box.put(envelope(3, 3))
     box.take()
     assert box.weight == 3
-    assert box.put_newest(envelope(4, 100)) == [envelope(3, 3)]
+    assert box.put_newest(envelope(4, 100)) == [envelope(3, 3)]  # the dropped ones
     box.close()
     assert not box.put(envelope(5))
     with pytest.raises(trio.ClosedResourceError):

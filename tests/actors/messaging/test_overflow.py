@@ -1,6 +1,8 @@
 # ruff: noqa: ARG002  # signatures of behaviours and callbacks
-"""Full mailboxes: they refuse or drop messages, or let senders wait; control messages always
-fit.
+"""Full mailboxes: they refuse or drop messages, or let senders wait; control messages always fit.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The log of
+actor `a` begins with `a started 1`, where 1 is the incarnation. A plain message `x` adds `a x`.
 """
 
 import pytest
@@ -32,6 +34,7 @@ class Script(Request[object]):
 
 
 def answer(value):
+    """Return a request that its receiver answers with this value."""
     return Script(lambda _, ctx: ctx.reply(value))
 
 
@@ -129,6 +132,8 @@ async def test_control_overtakes_a_full_lane_and_takes_no_place():
 
 @virtual()
 async def test_offer_waits_for_room_and_not_in_handlers():
+    """An offer waits for room, is forbidden in a handler, and fails if the actor stops."""
+
     class Slow(Behaviour):
         async def receive(self, ctx, message):
             await trio.sleep(1)
@@ -140,7 +145,7 @@ async def test_offer_waits_for_room_and_not_in_handlers():
         for n in range(4):
             await s.ref("a").offer(n)
             times.append(trio.current_time())
-        assert times == [0, 0, 1, 2]
+        assert times == [0, 0, 1, 2], "one is handled, one is queued, the others wait their turn"
 
         async def handler(_, ctx):
             with pytest.raises(OfferInHandler):

@@ -51,7 +51,7 @@ async def test_a_sample_has_its_share_of_messages_and_all_that_is_rare(tmp_path)
             trace.add(kind, PATH, name, took=0.5)
     records = read(tmp_path / "n1")
     assert [(each.kind, each.type) for each in records if each.type != "Put"] == rare
-    assert len(records) == pytest.approx(300, rel=0.1)
+    assert len(records) == pytest.approx(300, rel=0.1), "a tenth of the messages, 3 records each"
 
 
 @virtual()
@@ -73,7 +73,7 @@ async def test_full_files_rotate_and_a_follower_misses_nothing(tmp_path):
     numbers = [each.seq for file in files for each in read(file)]
     assert numbers == list(range(300 - len(numbers), 300))
     assert len(numbers) > 50
-    assert [record[0] for *_, record in followed] == list(range(300))
+    assert [seq for _at, _node, (seq, *_) in followed] == list(range(300))
 
 
 @virtual()
@@ -88,6 +88,7 @@ async def test_a_sample_has_all_handlers_that_failed(tmp_path):
 @pytest.mark.parametrize("name", ["n1.older1.trace", "n1.older2.trace", "n1.trace"])
 @virtual()
 async def test_rotation_leaves_other_files_alone(tmp_path, name):
+    """A file of the user takes one of the names that the writer uses, and keeps its content."""
     trace = log()
     path = tmp_path / "n1.trace"
     other = tmp_path / name
@@ -102,7 +103,7 @@ async def test_rotation_leaves_other_files_alone(tmp_path, name):
         assert read(tmp_path / "saved")[0].seq == 0
     else:
         assert read(path)[-1].seq == 49
-        assert len(list(tmp_path.iterdir())) == 5
+        assert len(list(tmp_path.iterdir())) == 5, "three traces, the saved one, and the notes"
 
 
 def copy_and_truncate(path, saved):
@@ -157,6 +158,7 @@ async def test_an_emptied_file_gets_its_header_even_if_the_sample_takes_nothing(
 
 @virtual()
 async def test_failed_calls_are_listed_with_a_warning_about_dropped_records(tmp_path, capsys):
+    """Twice, 15 calls meet a buffer of 10 records: 20 are written, and 10 are dropped."""
     trace = log()
     async with writing(tmp_path / "n1", trace, buffer_max=10):
         for _ in range(2):

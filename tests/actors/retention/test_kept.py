@@ -1,4 +1,8 @@
-"""Slow and failed requests keep all their records, in bounded memory."""
+"""Slow and failed requests keep all their records, in bounded memory.
+
+`node.serve` records so many requests, of which the given shares are slow or fail. `node.records`
+has the chains of all requests, and `node.notable` those of the slow and failed ones.
+"""
 
 import pickle
 
@@ -21,8 +25,9 @@ def test_good_requests_displace_nothing_and_are_not_kept(seed):
 
 
 def test_a_pinned_request_outlasts_slower_ones():
+    """The request is pinned twice, and so stays until it is unpinned twice."""
     node = Coordinator()
-    list(node.request(0.001))
+    list(node.request(took_s=0.001))
     (chain,) = node.records
     node.trace.kept.pin(chain)
     node.trace.kept.pin(chain)
@@ -36,7 +41,7 @@ def test_a_pinned_request_outlasts_slower_ones():
 
 def test_a_bad_minute_does_not_displace_the_one_before():
     node = Coordinator()
-    list(node.request(0.01))
+    list(node.request(took_s=0.01))
     (chain,) = node.records
     node.now += 61
     node.serve(300, slow=1.0)
@@ -47,7 +52,7 @@ def test_a_bad_minute_does_not_displace_the_one_before():
 
 @pytest.mark.slow
 def test_memory_is_bounded_if_all_requests_are_slow_fail_or_never_end(monkeypatch):
-    monkeypatch.setattr(kept, "PERIODS", ((1.0, 3, 4_000),))
+    monkeypatch.setattr(kept, "PERIODS", ((1.0, 3, 4_000),))  # seconds, count, bytes
     monkeypatch.setattr(kept, "FAILED_BYTES", 4_000)
     monkeypatch.setattr(followed, "OPEN_MAX", 50)
     node = Coordinator()
@@ -61,6 +66,11 @@ def test_memory_is_bounded_if_all_requests_are_slow_fail_or_never_end(monkeypatc
 
 
 def test_the_longest_delays_are_told_once_and_calm_times_are_joined():
+    """Each note `Watched` names the longest delays, in milliseconds, since the one before.
+
+    A blocked call and the stall of a client do not count. The calm notes of seconds 2 and 3 adjoin,
+    and so become one.
+    """
     node = Coordinator()
     trace = node.trace
     trace.add("wait", PATH, "disk", cause=1, took=0.3)
@@ -69,7 +79,8 @@ def test_the_longest_delays_are_told_once_and_calm_times_are_joined():
     trace.add("note", "client-1", "Stall", chain=4, took=9.0)
     for node.now in (1.0, 2.0, 3.0, 9.0):
         trace.add("note", "/n1", "Watched", took=1.0, outcome=trace.kept.take_delays())
-    watched = [(it[1], *it[11:13]) for it in sorted(trace.kept.records_for([]))]
+    records = sorted(trace.kept.records_for([]))
+    watched = [(at, took, delays) for _seq, at, *_, took, delays, _bytes in records]
     assert watched == [(1.0, 1.0, "disk=300"), (3.0, 2.0, ""), (9.0, 1.0, "")]
 
 
@@ -88,6 +99,7 @@ def test_requests_that_never_ended_are_dropped_in_calm_times():
     [("stall=12", "the way between client-1 and n1"), ("disk=900", "its disk took up to 900 ms")],
 )
 def test_hours_of_small_delays_do_not_change_an_explanation(delays, cause):
+    """A call of one second has the same cause after one later note, and after 5,000 more."""
     node = Coordinator()
     trace = node.trace
     node.now = 1.5

@@ -69,4 +69,4 @@ def test_the_oldest_records_are_dropped_and_their_time_is_known():
         nodes.now += 10
         trace.add("decision", "/n1/hints", "keeps hints for", outcome="n3", bytes=2)
     assert len(kept_records(trace)) == RECORDS_MAX
-    assert trace.kept.story.dropped_until == 30
+    assert trace.kept.story.dropped_until == 30, "the time of the third record"

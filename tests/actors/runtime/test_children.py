@@ -1,5 +1,10 @@
 # ruff: noqa: ARG002  # signatures of behaviours and callbacks
-"""Children that an actor starts, names, and streams of randomness."""
+"""Children that an actor starts, names, and streams of randomness.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`. The log of actor `a` begins with `a started 1`, where 1 is the
+incarnation. A plain message `x` adds `a x`.
+"""
 
 import pytest
 import trio
@@ -11,7 +16,7 @@ from tests.actors.kit.small_actors import QUICK, boom, child, group, system
 
 
 class Parent(Behaviour):
-    """Starts a child for each message."""
+    """Starts a child on `("start", spec)`, stops the latest on "stop", and calls other messages."""
 
     child_limits = RestartLimits(intensity=1, backoff=QUICK)
 
@@ -62,14 +67,14 @@ async def test_a_stopped_child_frees_its_name_only_when_it_has_ended():
         async def stopping(self, ctx):
             await trio.sleep(1)
 
-    def second(_, ctx):
+    def start_namesake(_, ctx):
         with pytest.raises(NameTaken, match="/n1/p/x"):
             ctx.start_child(child("x", log))
 
     async with running(system(parent(log))) as s:
         p = s.ref("p")
         p.tell(("start", child("x", factory=Lingering)))
-        p.tell(second)
+        p.tell(start_namesake)
         await trio.sleep(1)
         p.tell("stop")
         await trio.sleep(0.5)
@@ -126,7 +131,7 @@ async def test_children_end_with_a_crash_of_their_parent_and_too_many_crashes_ar
             s.ref("/n1/p/x").tell(boom)
             await trio.sleep(1)
         (tree,) = s.introspect().children
-        assert tree.incarnation == 3
+        assert tree.incarnation == 3, "the parent crashed once itself, and once for its child"
         assert tree.last_error.startswith("RestartLimit")
 
 
@@ -174,6 +179,7 @@ async def test_names_are_looked_up_beside_and_from_the_root():
 
 
 def test_names_that_are_none():
+    """A name is refused if it is taken or empty, or has a forbidden character."""
     with pytest.raises(NameTaken):
         system(child("a"), child("a"))
     for name in ("", "a/b", "a b", "ä"):
@@ -183,6 +189,7 @@ def test_names_that_are_none():
 
 @virtual()
 async def test_every_actor_has_its_own_stream_of_randomness():
+    """Actor a draws the same number with and without an actor c, and another one than b."""
     draws = {}
 
     def draw(_, ctx):
@@ -228,7 +235,9 @@ async def test_a_system_runs_once():
 
 @virtual()
 async def test_children_that_end_together_cost_no_look_at_all_others(monkeypatch):
-    count, looked, on_exit = 200, [], RestartPolicy.on_exit
+    count = 200
+    looked = []  # how many children the policy is given at each exit
+    on_exit = RestartPolicy.on_exit
 
     def counting(self, index, children, **more):
         looked.append(len(children))

@@ -1,4 +1,8 @@
-"""Faults for tests and simulations: suspend all actors, squeeze a mailbox."""
+"""Faults for tests and simulations: suspend all actors, squeeze a mailbox.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The log of
+actor `a` begins with `a started 1`, where 1 is the incarnation. A plain message `x` adds `a x`.
+"""
 
 import pytest
 import trio
@@ -27,7 +31,7 @@ async def test_suspend_all_holds_everybody_and_whoever_is_made_meanwhile():
         for path in ("a", "b", "/n1/a/kid"):
             s.ref(path).tell(f"to {path}")
         made = s.make_cell(child("late", log), "/n1")
-        assert made.gate is not None
+        assert made.gate is not None, "the new actor is suspended, too"
         await trio.sleep(1)
         assert not [line for line in log if " to " in line]
         s.resume_all()
@@ -37,7 +41,7 @@ async def test_suspend_all_holds_everybody_and_whoever_is_made_meanwhile():
             "b to b",
             "kid to /n1/a/kid",
         ]
-        assert made.gate is None
+        assert made.gate is None, "the new actor is resumed, too"
 
 
 @virtual()
@@ -108,7 +112,7 @@ async def test_a_squeezed_mailbox_lets_nobody_take_over_and_keeps_what_waits():
         s.resume("a")
         await trio.sleep(1)
         assert log[1:] == ["a before"]
-        assert s.cell("a").free() is None
+        assert s.cell("a").free() is None, "no sender may handle a message in its own task"
 
 
 @pytest.mark.parametrize("overflow", [Overflow.DROP_NEW, Overflow.DROP_OLD])

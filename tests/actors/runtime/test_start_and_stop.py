@@ -1,5 +1,10 @@
 # ruff: noqa: ARG002  # signatures of behaviours and callbacks
-"""Start and stop in order, grace periods, suspended actors, and fairness."""
+"""Start and stop in order, grace periods, suspended actors, and fairness.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`. The log of actor `a` begins with `a started 1`, where 1 is the
+incarnation. A plain message `x` adds `a x`.
+"""
 
 import pytest
 import trio
@@ -229,7 +234,7 @@ async def test_a_bystander_gets_its_turns_during_a_flood():
                 await trio.lowlevel.checkpoint()
 
         await bystander()
-    assert len(turns) >= 10_000 / 64
+    assert len(turns) >= 10_000 / 64, "one turn after each batch of 64 messages"
 
 
 @virtual()
@@ -254,7 +259,7 @@ async def test_settled_runs_once_per_batch_and_may_wait():
         for n in range(100):
             s.ref("a").tell(n)
         await trio.sleep(5)
-        # The first was handed to the waiting task; it drains up to the budget with the others.
+        # The first was handed to the waiting task; it counts towards the limit of 64.
         assert batches == [64, 36]
 
 
@@ -264,6 +269,7 @@ async def test_settled_runs_once_per_batch_and_may_wait():
 )
 @virtual()
 async def test_a_batch_ends_when_it_has_taken_long(limit_s, wanted):
+    """Each message takes 1.5 ms: two exceed the default limit of 2 ms, and four exceed 5 ms."""
     batches = []
 
     class Slow(Behaviour):

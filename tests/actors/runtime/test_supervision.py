@@ -1,5 +1,10 @@
 # ruff: noqa: ARG002  # signatures of behaviours and callbacks
-"""Restarts, limits, backoff, ordered start and stop."""
+"""Restarts, limits, backoff, ordered start and stop.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`. The log of actor `a` begins with `a started 1`, where 1 is the
+incarnation. A plain message `x` adds `a x`.
+"""
 
 import pytest
 import trio
@@ -124,7 +129,7 @@ async def test_crashes_farther_apart_than_the_period_are_fine():
     async with running(s):
         for _ in range(5):
             s.ref("a").tell(boom)
-            await trio.sleep(31)
+            await trio.sleep(31)  # the period is 30 s
         assert incarnations(s) == {"a": 6}
 
 
@@ -156,7 +161,7 @@ async def test_backoff_doubles_and_starts_over_after_quiet():
         await trio.sleep(10)
         assert [r.waited for r in s.trace.where(kind="restart")] == [1, 2, 4, 4, 1]
         starts = [r.at for r in s.trace.where(kind="start")]
-        assert starts == [0, 1, 12, 24, 34, 241]
+        assert starts == [0, 1, 12, 24, 34, 241], "it crashed at 0, 10, 20, 30 and 240 s"
 
 
 @virtual()
@@ -171,11 +176,12 @@ async def test_during_the_backoff_the_mailbox_fills_and_a_stop_does_not_wait():
         assert s.introspect().children[0].state == "waiting"
         assert [ref.tell(n) for n in range(3)] == [True, True, False]
     assert trio.current_time() == 1
-    assert s.dead_letters.total == 3
+    assert s.dead_letters.total == 3, "the message that crashed, and the two queued ones"
 
 
 @virtual()
 async def test_transient_and_temporary_children():
+    """A permanent child always restarts, a transient one after a crash, a temporary one never."""
     log = []
 
     def end(_, ctx):
@@ -249,6 +255,7 @@ async def test_an_actor_never_cancels_its_siblings():
 
 @virtual()
 async def test_a_crash_report_and_a_hook_that_raises():
+    """A hook that has raised gets no further report, and the actor still restarts each time."""
     reports = []
 
     def bad_hook(report):

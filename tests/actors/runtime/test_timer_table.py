@@ -50,7 +50,7 @@ class TimerMachine(RuleBasedStateMachine):
     def pass_time(self, seconds):
         self.now += seconds
         due = self.table.pop_due(self.now)
-        expected = {n: p for n, (at, p) in self.pending.items() if at <= self.now}
+        expected = {timer: value for timer, (at, value) in self.pending.items() if at <= self.now}
         assert {(d.owner, d.key): d.payload for d in due} == expected
         for name, payload in expected.items():
             del self.pending[name]

@@ -1,5 +1,10 @@
 # ruff: noqa: ARG002, ARG005  # signatures of behaviours and callbacks
-"""Messages that an actor gets later: from timers, helpers, watches and children."""
+"""Messages that an actor gets later: from timers, helpers, watches and children.
+
+An actor made by `child` calls each callable message with its behaviour and its context. The message
+`boom` raises a `ValueError`. The log of actor `a` begins with `a started 1`, where 1 is the
+incarnation. A plain message `x` adds `a x`.
+"""
 
 import pytest
 import trio
@@ -59,7 +64,7 @@ async def test_a_tick_on_its_way_is_void_once_its_key_was_set_or_cancelled():
         s.ref("a").tell(busy)
         await trio.sleep(10)
         assert log[1:] == ["a new"]
-        assert len(s.trace.where(kind="timer")) == 3
+        assert len(s.trace.where(kind="timer")) == 3, "the two void ticks have fired, too"
 
 
 @virtual()
@@ -108,7 +113,7 @@ async def test_the_host_hears_how_late_timers_are_once_for_all_that_fire_togethe
     async with running(system(child("a", []), on_timers=late.append)) as s:
         s.ref("a").tell(arm)
         await trio.sleep(5)
-        assert late == [0.0, 0.0]
+        assert late == [0.0, 0.0], "one report at 1 s and one at 3 s, both on time"
 
 
 @virtual()
@@ -132,9 +137,9 @@ async def test_the_outcome_of_a_helper_comes_back():
         await trio.sleep(5)
         assert log[1:] == ["a 1 None True", "a None OSError('no route') False"]
         assert s.introspect().children[0].helpers == 0
-        script = s.trace.where(kind="send", type="function")[0].message_id
+        start_id = s.trace.where(kind="send", type="function")[0].message_id
         outcomes = s.trace.where(kind="send", type="str")
-        assert {(r.cause_id, r.chain_id) for r in outcomes} == {(script, 5)}
+        assert {(r.cause_id, r.chain_id) for r in outcomes} == {(start_id, 5)}
 
 
 @virtual()
@@ -273,7 +278,10 @@ async def test_a_watch_ends_with_the_incarnation_that_set_it():
 @pytest.mark.parametrize("where", ["helper", "handler"])
 @virtual()
 async def test_an_error_beside_a_cancellation_is_a_crash_and_the_system_stops(where):
-    """Such a group is no `Exception`. Swarm seed 1500077 with `+only_ordered` hung on one."""
+    """The group of an error and a cancellation is no `Exception`, but has to count as a crash.
+
+    Swarm seed 1500077 with `+only_ordered` hung on one.
+    """
 
     async def work(*_):
         async with trio.open_nursery() as nursery:

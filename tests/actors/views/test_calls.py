@@ -1,4 +1,11 @@
-"""Calls in made-up traces: the explanation names what the call waited for, and nothing else."""
+"""Calls in made-up traces: the explanation names what the call waited for, and nothing else.
+
+`story.end` ends the request, and returns the explanation of its time.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`.
+"""
 
 import json
 import os
@@ -27,6 +34,7 @@ class Story:
         )
 
     def trip(self, peer, sent, served=None, answered=None, round_id=ROUND):
+        """Add a write from n1 to a peer, by the times of its steps; None: no record of it."""
         self.add(sent, "n1", "note", "Write", message_id=round_id, cause=CHAIN, outcome=peer)
         if served is not None:
             self.add(served, peer, "note", "Write", cause=round_id, outcome="ok")
@@ -34,6 +42,10 @@ class Story:
             self.add(answered, "n1", "note", "Reply", chain=0, cause=round_id, outcome=peer)
 
     def fault(self, ms, where, outcome, took=0.0):
+        """Add a fault at a node, or on a link such as `n1>n2`.
+
+        `outcome` is its effect and its name, as in `dropped: one`. `took` is in seconds.
+        """
         cause = ROUND if ">" in where else 0
         self.add(
             ms, "net", "fault", "Write", where, chain=0, cause=cause, outcome=outcome, took=took
@@ -54,6 +66,7 @@ class Story:
         return lines
 
     def end(self, ms, outcome="ok"):
+        """End the request at this time, and return its explanation."""
         self.add(ms, "n1", "note", "set", cause=CHAIN, took=ms / 1000, outcome=outcome)
         return explain_calls(self.files(), [CHAIN])[CHAIN]
 
@@ -70,7 +83,8 @@ def test_drops_stand_where_they_struck(story):
     story.trip("n2", 400, 401, 402)
     story.end(402)
     *steps, why = story.show("--chain", "abc", "--tree")[1:]
-    assert [line[14:] for line in steps] == [
+    time_width = 14
+    assert [line[time_width:] for line in steps] == [
         "n1 gets ClientRequest",
         "n1 sends Write to n2",
         "  n1>n2 Write dropped (fault: one)",
@@ -156,6 +170,10 @@ def test_a_gap_in_a_trace_is_a_stall_only_if_a_timer_proves_it(story, name, why)
 
 
 def test_lists_have_a_call_as_its_caller_saw_it_and_not_its_requests(story):
+    """The request timed out at n1, but the client reports a success, and only that is listed.
+
+    The control character in the client's name is escaped.
+    """
     story.end(2, "timeout")
     assert story.show("--failed")[1].split()[2:6] == ["n1", "set", "timeout", "abc"]
     reported = {"actor": "c\x1b1", "chain": 7}
@@ -205,7 +223,8 @@ def test_files_of_release_0_2_0_are_explained(capsys):
     files = sorted(Path(__file__).with_name("traces-0.2.0").iterdir())
     status, (_, row), _ = run(capsys, *files, "--slow", "1")
     assert status == 0
-    _, tree, _ = run(capsys, *files, "--chain", row.split()[5], "--tree")
+    chain = row.split()[5]
+    _, tree, _ = run(capsys, *files, "--chain", chain, "--tree")
     assert {line.split()[2] for line in tree if " gets " in line} == {"n1", "n2", "n3"}
     assert tree[-1] == "waited 100 ms for n3: it stood still, or nothing reached it"
 
@@ -290,10 +309,12 @@ async def test_a_list_of_calls_says_if_they_are_sampled(sample, tmp_path, capsys
     async with trio.open_nursery() as nursery:
         await nursery.start(TraceWriter(tmp_path / "n1", log("n1"), sample=sample).run)
         nursery.cancel_scope.cancel()
-    assert ("--trace-sample" in run(capsys, tmp_path / "n1", "--failed")[2]) is (sample < 1)
+    _, _, warnings = run(capsys, tmp_path / "n1", "--failed")
+    assert ("--trace-sample" in warnings) is (sample < 1)
 
 
 def watched(delays=""):
+    """Return a note of a node's longest delays in one second, as (ms, name, took_s, outcome)."""
     return 900, "Watched", 1.0, delays
 
 
@@ -324,6 +345,7 @@ def test_an_owner_without_records_of_a_call_is_judged_by_its_own_notes(story, no
 
 
 def test_the_way_is_not_blamed_if_a_stall_may_have_gone_unseen(story):
+    """The `size` of a note `Watched` is the milliseconds of a stall that may have gone unseen."""
     story.trip("n3", 0, None, 600)
     story.add(900, "n3", "note", "Watched", chain=0, took=1.0, size=500)
     assert story.end(600) == "waited 600 ms for n3: the round trip from n1 (cause unknown)"

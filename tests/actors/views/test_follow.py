@@ -1,4 +1,9 @@
-"""`--follow`: files that grow, appear late, and are overwritten. Nothing here sleeps."""
+"""`--follow`: files that grow, appear late, and are overwritten. Nothing here sleeps.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`.
+"""
 
 import gzip
 import json
@@ -35,6 +40,7 @@ class Following:
         )
 
     def step(self):
+        """Return the node and the message id of each record that the next round shows."""
         return [(node, record[5]) for _, node, record in next(self._rounds)]
 
     def close(self):
@@ -54,12 +60,12 @@ def following():
         each.close()
 
 
-def bytes_of(trace, path):
+def write_and_read(trace, path):
     write_ring(trace, path)
     return path.read_bytes()
 
 
-def records(trace, ids, **more):
+def add_sends(trace, ids, **more):
     for id_ in ids:
         add(trace, float(id_), "send", "/x/a", id_, **more)
 
@@ -67,10 +73,10 @@ def records(trace, ids, **more):
 def test_records_are_shown_as_they_are_written_whole(tmp_path, following):
     path = tmp_path / "f"
     one = log()
-    records(one, [1])
-    first = bytes_of(one, path)
-    records(one, [2, 3])
-    both = bytes_of(one, tmp_path / "g")
+    add_sends(one, [1])
+    first = write_and_read(one, path)
+    add_sends(one, [2, 3])
+    both = write_and_read(one, tmp_path / "g")
     follower = following(path)
     assert follower.step() == [("n1", 1)]
     assert follower.step() == []
@@ -86,9 +92,9 @@ def test_records_are_shown_as_they_are_written_whole(tmp_path, following):
 
 def test_several_files_are_merged_and_filtered(tmp_path, following):
     one, two = log("n1"), log("n2", prefix=2)
-    records(one, [1, 4])
-    records(two, [2, 3])
-    records(two, [5], chain=7)
+    add_sends(one, [1, 4])
+    add_sends(two, [2, 3])
+    add_sends(two, [5], chain=7)
     write_ring(one, tmp_path / "1")
     write_ring(two, tmp_path / "2")
     assert following(tmp_path / "1", tmp_path / "2", chain=CHAIN).step() == [
@@ -101,7 +107,7 @@ def test_several_files_are_merged_and_filtered(tmp_path, following):
 
 def test_only_the_last_of_what_was_there_is_shown(tmp_path, following):
     trace = log()
-    records(trace, range(1, 51))
+    add_sends(trace, range(1, 51))
     write_ring(trace, tmp_path / "f")
     assert following(tmp_path / "f").step() == [("n1", id_) for id_ in range(51 - LAST, 51)]
 
@@ -114,7 +120,7 @@ def test_a_file_that_comes_late_is_shown_from_its_start(tmp_path, following):
     path.touch()
     assert follower.step() == []
     trace = log()
-    records(trace, range(1, 51))
+    add_sends(trace, range(1, 51))
     write_ring(trace, path)
     assert follower.step() == [("n1", id_) for id_ in range(1, 51)]
 
@@ -124,8 +130,8 @@ def test_a_file_that_comes_late_is_shown_from_its_start(tmp_path, following):
 def test_a_node_that_restarts_begins_its_file_anew(tmp_path, following, how, more):
     path = tmp_path / "f"
     old, new = log(boot_id=1), log(boot_id=2)
-    records(old, range(1, 11))
-    records(new, range(100, 110 + more))
+    add_sends(old, range(1, 11))
+    add_sends(new, range(100, 110 + more))
     write_ring(old, path)
     follower = following(path)
     assert len(follower.step()) == 10
@@ -142,10 +148,10 @@ def test_a_node_that_restarts_begins_its_file_anew(tmp_path, following, how, mor
 def test_records_written_to_a_removed_file_are_still_shown(tmp_path, following):
     path = tmp_path / "f"
     trace = log()
-    records(trace, [1])
-    first = bytes_of(trace, path)
-    records(trace, [2])
-    both = bytes_of(trace, tmp_path / "g")
+    add_sends(trace, [1])
+    first = write_and_read(trace, path)
+    add_sends(trace, [2])
+    both = write_and_read(trace, tmp_path / "g")
     follower = following(path)
     assert follower.step() == [("n1", 1)]
     with path.open("ab") as file:
@@ -158,9 +164,9 @@ def test_records_written_to_a_removed_file_are_still_shown(tmp_path, following):
 def test_a_damaged_file_is_told_of_once_and_followed_again_when_begun_anew(tmp_path, following):
     path = tmp_path / "f"
     old, new = log(boot_id=1), log(boot_id=2)
-    records(old, [1])
-    records(new, [2])
-    path.write_bytes(bytes_of(old, path) + b"\xc1")
+    add_sends(old, [1])
+    add_sends(new, [2])
+    path.write_bytes(write_and_read(old, path) + b"\xc1")  # msgpack never uses this byte
     follower = following(path, tmp_path)
     assert follower.step() == [("n1", 1)]
     assert [follower.step() for _ in range(2)] == [[], []]
@@ -172,7 +178,7 @@ def test_a_damaged_file_is_told_of_once_and_followed_again_when_begun_anew(tmp_p
     path.write_text("no trace")
     assert [follower.step() for _ in range(2)] == [[], []]
     assert follower.complaints[2:] == [f"{path}: not a trace file"]
-    path.write_bytes(gzip.compress(bytes_of(new, path)))
+    path.write_bytes(gzip.compress(write_and_read(new, path)))
     assert [follower.step() for _ in range(2)] == [[], []]
     assert follower.complaints[3:] == [f"{path}: compressed by gzip; unpack it first"]
 
@@ -183,8 +189,8 @@ def test_a_large_file_does_not_keep_the_others_waiting(tmp_path, following, monk
     path, other = tmp_path / "1", tmp_path / "2"
     follower = following(path, other)
     assert follower.step() == []
-    records(large, range(1, 2001))
-    records(small, [5])
+    add_sends(large, range(1, 2001))
+    add_sends(small, [5])
     write_ring(large, path)
     write_ring(small, other)
     first = follower.step()
@@ -200,7 +206,7 @@ def test_a_large_file_does_not_keep_the_others_waiting(tmp_path, following, monk
 
 def test_the_command_ends_with_ctrl_c(capsys, tmp_path, monkeypatch):
     trace = log()
-    records(trace, [1])
+    add_sends(trace, [1])
     write_ring(trace, tmp_path / "f")
 
     def interrupt(_):
@@ -224,7 +230,7 @@ def test_a_real_process_shows_new_records_at_once_and_ends_with_a_signal(tmp_pat
         assert process.stderr is not None
         assert "waiting for it" in process.stderr.readline()
         trace = log()
-        records(trace, [1])
+        add_sends(trace, [1])
         write_ring(trace, path)
         assert process.stdout.readline().endswith("id=1 chain=abc\n")
         process.send_signal(signal.SIGINT)

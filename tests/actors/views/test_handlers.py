@@ -1,4 +1,9 @@
-"""The view of handlers, on hand-made traces."""
+"""The view of handlers, on hand-made traces.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`. `handled` adds the three records of a message, which by default waits 1 ms and takes 2 ms.
+"""
 
 import pytest
 
@@ -9,10 +14,12 @@ FLAGS = ("--chain", f"{CHAIN:x}", "--handlers")
 
 
 def hop(trace, at, kind, subject, peer="", **more):
+    """Add a record of which work, the `subject`, a message carries to or from a peer."""
     add(trace, at, kind, "", cause=subject, chain=0, outcome=peer, **more)
 
 
 def words(lines):
+    """Return the lines below the heading, with single spaces."""
     return [" ".join(line.split()) for line in lines[1:]]
 
 

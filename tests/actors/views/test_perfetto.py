@@ -1,4 +1,12 @@
-"""`--perfetto`: a file in the Chrome trace event format that Perfetto opens without errors."""
+"""`--perfetto`: a file in the Chrome trace event format that Perfetto opens without errors.
+
+The phase `ph` of an event is X for a slice, i for an instant, C for a counter, M for the name of a
+process or thread, and s and f for the start and finish of a flow. Times are microseconds.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`. `handled` adds the three records of a message, which by default waits 1 ms and takes 2 ms.
+"""
 
 import itertools
 import json
@@ -16,6 +24,7 @@ from tests.actors.kit.world import live
 
 
 def convert(capsys, tmp_path, *args):
+    """Run `--perfetto`, assert that its file is valid, and return the events."""
     out = tmp_path / "out.json"
     status, lines, error = run(capsys, *args, "--perfetto", out)
     assert (status, error, len(lines)) == (0, "", 1)
@@ -25,30 +34,30 @@ def convert(capsys, tmp_path, *args):
 
 def check_events(events):
     """Check that Perfetto would drop or misplace no event, and return the events."""
-    named = {(e["pid"], e.get("tid")) for e in events if e["ph"] == "M"}
-    slices, ends = defaultdict(list), defaultdict(list)
+    declared = {(e["pid"], e.get("tid")) for e in events if e["ph"] == "M"}
+    slices, flow_ends = defaultdict(list), defaultdict(list)
     for event in events:
         if event["ph"] == "M":
             continue
         assert math.isfinite(event["ts"])
         assert event["ts"] >= 0
-        assert (event["pid"], None) in named
+        assert (event["pid"], None) in declared
         if event["ph"] == "C":
             assert all(isinstance(value, int) for value in event["args"].values())
             continue
         place = event["pid"], event["tid"]
-        assert place in named
+        assert place in declared
         if event["ph"] == "X":
             slices[place].append((event["ts"], event["ts"] + event["dur"]))
         elif event["ph"] in {"s", "f"}:
-            ends[event["id"]].append((event["ph"], place, event["ts"]))
+            flow_ends[event["id"]].append((event["ph"], place, event["ts"]))
         else:
             assert (event["ph"], event["s"]) == ("i", "t")
     for of_thread in slices.values():
         of_thread.sort()
         for (_, before), (after, _) in itertools.pairwise(of_thread):
             assert before <= after + 1e-6, "slices of a thread follow one another"
-    for flow in ends.values():
+    for flow in flow_ends.values():
         assert [phase for phase, _, _ in flow] == ["s", "f"]
         for _, place, ts in flow:
             assert any(begin < ts < end for begin, end in slices[place])
@@ -56,6 +65,7 @@ def check_events(events):
 
 
 def named(events, phase):
+    """Return name, time and duration of each event of one phase."""
     return [(e["name"], e.get("ts"), e.get("dur")) for e in events if e["ph"] == phase]
 
 
@@ -66,6 +76,7 @@ def test_handlings_are_slices_and_a_flow_leads_over_nodes(capsys, tmp_path):
     events = convert(capsys, tmp_path, save(one, tmp_path), save(two, tmp_path))
     assert named(events, "X") == [("Put", 1000.0, 2000.0), ("Effect", 5000.0, 2000.0)]
     [begin], [end] = ([e for e in events if e["ph"] == phase] for phase in "sf")
+    # A flow starts just before the end of its cause, and finishes just inside its effect.
     assert (begin["pid"], begin["ts"]) == (1, 2999.999)
     assert (end["pid"], end["ts"], end["bp"]) == (2, 5000.001, "e")
     assert [e["args"]["name"] for e in events if e["ph"] == "M"] == ["n1", "/n1/a", "n2", "/n2/b"]

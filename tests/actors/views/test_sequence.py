@@ -1,4 +1,9 @@
-"""`--sequence`: one request as a Mermaid diagram, valid whatever the names are."""
+"""`--sequence`: one request as a Mermaid diagram, valid whatever the names are.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`. `handled` adds the three records of a message, which by default waits 1 ms and takes 2 ms.
+"""
 
 import random
 import re
@@ -54,6 +59,7 @@ def check_mermaid(lines):
 
 
 def steps_of(capsys, *args):
+    """Return the steps and all lines of the diagram, after checking that it is valid."""
     status, lines, error = run(capsys, *args, "--sequence", "--chain", f"{CHAIN:x}")
     assert (status, error) == (0, "")
     return check_mermaid(lines), lines
@@ -143,6 +149,7 @@ def test_an_effect_stands_below_its_cause_even_with_a_clock_that_is_behind(capsy
 
 
 def test_a_diagram_is_bounded_and_says_what_it_lacks(capsys, tmp_path):
+    """First there are too many steps (two for each message), then too many long names of actors."""
     trace = log()
     for number in range(600):
         handled(trace, number, "/n1/a", number + 1)

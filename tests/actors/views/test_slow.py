@@ -1,4 +1,9 @@
-"""`--slow`: the longest waits, handlings and noted times."""
+"""`--slow`: the longest waits, handlings and noted times.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`. `handled` adds the three records of a message, which by default waits 1 ms and takes 2 ms.
+"""
 
 import json
 

@@ -1,4 +1,9 @@
-"""`--stats`: totals of the records of each actor."""
+"""`--stats`: totals of the records of each actor.
+
+`run` returns the exit status, the printed lines and the error output of the command. `add` takes a
+trace, and the second, kind, actor and message id of a record, which by default is a `Put` of chain
+`abc`. `handled` adds the three records of a message, which by default waits 1 ms and takes 2 ms.
+"""
 
 import json
 
@@ -29,12 +34,14 @@ def test_the_table(capsys, tmp_path):
         "actor", "handled", "wait", "ms", "p50", "p90", "p99", "max", "take", "ms", "p50", "p90",
         "p99", "max", "depth", "drops", "dead", "restarts", "other",
     ]  # fmt: skip
-    assert rows[0] == ["-", "0", *["-"] * 8, "0", "0", "0", "0", "note=1"]
-    assert rows[1][:2] == ["/n1/a", "100"]
-    assert [float(each) for each in rows[1][2:6]] == pytest.approx([50, 90, 99, 100], rel=0.01)
-    assert [float(each) for each in rows[1][6:10]] == pytest.approx([0.5] * 4, rel=0.01)
-    assert rows[1][10:] == ["9", "1", "1", "1", "note=1"]
-    assert rows[2][:2] == ["/n2/b", "1"]
+    no_actor, a, b = rows
+    waited_ms, took_ms, counts = a[2:6], a[6:10], a[10:]
+    assert no_actor == ["-", "0", *["-"] * 8, "0", "0", "0", "0", "note=1"]
+    assert a[:2] == ["/n1/a", "100"]
+    assert [float(each) for each in waited_ms] == pytest.approx([50, 90, 99, 100], rel=0.01)
+    assert [float(each) for each in took_ms] == pytest.approx([0.5] * 4, rel=0.01)
+    assert counts == ["9", "1", "1", "1", "note=1"]
+    assert b[:2] == ["/n2/b", "1"]
 
 
 def test_columns_are_aligned(capsys, tmp_path):
@@ -65,4 +72,4 @@ def test_actors_without_end_share_a_line(capsys, tmp_path, monkeypatch):
     assert [line.split("  ")[0] for line in lines] == [
         "actor", "(further actors)", "/n1/session-0", "/n1/session-1", "/n1/session-2",
     ]  # fmt: skip
-    assert lines[1].split()[2] == "7"
+    assert lines[1].split()[2] == "7", "the messages that the further actors have handled"

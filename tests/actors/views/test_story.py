@@ -1,4 +1,10 @@
-"""The story of made-up traces: which decisions share a line, and which are shown."""
+"""The story of made-up traces: which decisions share a line, and which are shown.
+
+A story begins with a heading and a date. Each further line has the time, the duration in seconds if
+there is one, the nodes, the actor, and what happened.
+
+`run` returns the exit status, the printed lines and the error output of the command.
+"""
 
 import json
 import random
@@ -13,6 +19,7 @@ MIDNIGHT_S = 1_700_006_400.0  # 2023-11-15
 
 
 def record(at_s, node, what, peer="", amount=0, *, kind="decision", actor="", chain=0, took=0.0):
+    """Return the node and a raw trace record, by default of a decision of its hint queue."""
     path = actor or f"/{node}/hint_queue"
     return node, (0, at_s, kind, path, 0, 0, 0, chain, what, 0, 0.0, took, peer, amount)
 
