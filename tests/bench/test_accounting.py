@@ -1,3 +1,5 @@
+"""Reading the CPU time and the resident memory of processes."""
+
 import os
 import subprocess
 import sys
@@ -50,14 +52,14 @@ def test_another_process_is_seen():
         child.communicate(b"\n")
 
 
-def gone():
+def pid_of_ended_process():
     child = subprocess.Popen([sys.executable, "-I", "-c", ""])
     child.wait()
     return child.pid
 
 
 def test_a_process_that_is_gone_is_named():
-    pid = gone()
+    pid = pid_of_ended_process()
     with pytest.raises(AccountingError, match=str(pid)):
         cpu_seconds([pid])
     with pytest.raises(AccountingError, match=str(pid)):

@@ -1,3 +1,9 @@
+"""The bare stack, with which the benchmark compares the product.
+
+A message is a list that begins with its tag and its request id. A record is a stamp, one byte of
+flags, and the value.
+"""
+
 import json
 import sys
 
@@ -8,6 +14,12 @@ from cluster.bench.bare.link import BareOutbox, Tag, frame, pack
 from cluster.bench.bare.stack import BareNode
 from cluster.bench.main import main
 
+QUORUM = 2
+BUDGET_MS = 2000
+BYTES_FLAG = b"\x01"
+STAMP_BYTES = 16
+VALUE_OFFSET = STAMP_BYTES + len(BYTES_FLAG)
+
 
 def drain(outbox):
     """Return the messages of an outbox as the receiver would decode them."""
@@ -15,7 +27,7 @@ def drain(outbox):
     return msgpack.unpackb(frame(parts))[4] if parts else []
 
 
-class Trio:
+class ThreeNodes:
     """Three connected nodes; frames move when `settle` is called."""
 
     def __init__(self):
@@ -46,15 +58,16 @@ class Trio:
 
 def write(request_id, **items):
     keys = [key.encode() for key in items]
-    return [Tag.WRITE, request_id, 2, 2000, keys, [b"\x01" + value for value in items.values()], 0]
+    bodies = [BYTES_FLAG + value for value in items.values()]
+    return [Tag.WRITE, request_id, QUORUM, BUDGET_MS, keys, bodies, 0]
 
 
 def read(request_id, *keys):
-    return [Tag.READ, request_id, 2, 2000, [key.encode() for key in keys]]
+    return [Tag.READ, request_id, QUORUM, BUDGET_MS, [key.encode() for key in keys]]
 
 
 def values(reply):
-    return [record and record[17:] for record in reply[2]]
+    return [record and record[VALUE_OFFSET:] for record in reply[2]]
 
 
 def test_a_frame_is_the_array_that_the_product_sends():
@@ -68,16 +81,16 @@ def test_a_frame_is_the_array_that_the_product_sends():
 
 
 def test_a_write_is_on_all_nodes_and_answered_once():
-    three = Trio()
+    three = ThreeNodes()
     [reply] = three.ask(0, write(7, a=b"x"))
     assert reply[:2] == [Tag.WRITTEN, 7]
-    assert len(reply[2]) == 16
-    assert [node.table[b"a"][17:] for node in three.nodes] == [b"x"] * 3
+    assert len(reply[2]) == STAMP_BYTES
+    assert [node.table[b"a"][VALUE_OFFSET:] for node in three.nodes] == [b"x"] * 3
 
 
 @pytest.mark.parametrize("number", [0, 1, 2])
 def test_every_node_reads_what_was_written(number):
-    three = Trio()
+    three = ThreeNodes()
     three.ask(0, write(1, a=b"x", b=b"y"))
     [reply] = three.ask(number, read(2, "a", "none", "b"))
     assert reply[:2] == [Tag.VALUES, 2]
@@ -85,7 +98,7 @@ def test_every_node_reads_what_was_written(number):
 
 
 def test_requests_of_one_frame_share_a_round_and_keep_their_answers():
-    three = Trio()
+    three = ThreeNodes()
     replies = three.ask(1, write(1, a=b"1"), write(2, b=b"2"), write(3, c=b"3"))
     assert [reply[1] for reply in replies] == [1, 2, 3]
     replies = three.ask(2, read(4, "a", "b"), write(5, d=b"4"), read(6, "c"))
@@ -96,22 +109,25 @@ def test_requests_of_one_frame_share_a_round_and_keep_their_answers():
 
 
 def test_a_read_answers_the_newer_of_two_replicas():
-    three = Trio()
+    three = ThreeNodes()
     three.ask(0, write(1, a=b"old"))
     three.ask(0, write(2, a=b"new"))
     newer = three.nodes[1].table[b"a"]
-    three.nodes[0].table[b"a"] = bytes(8) + newer[8:17] + b"stale"
+    three.nodes[0].table[b"a"] = bytes(8) + newer[8:VALUE_OFFSET] + b"stale"  # its clock is 0
     for request_id in (3, 4):
         [reply] = three.ask(0, read(request_id, "a"))
         assert values(reply) == [b"new"]
 
 
 def test_equal_replicas_are_not_sent_again():
-    three = Trio()
+    three = ThreeNodes()
     three.ask(0, write(1, a=b"x"))
     record = three.nodes[0].table[b"a"]
-    answer = three.nodes[1]._answer([Tag.REPLICA_READ, 1, 2000, [b"a"], [record[:16]], [1]])
-    assert answer[3:] == [1, [], []]
+    answer = three.nodes[1]._answer(
+        [Tag.REPLICA_READ, 1, BUDGET_MS, [b"a"], [record[:STAMP_BYTES]], [1]]
+    )
+    _tag, _round, _boot, key_count, differing_indices, differing_records = answer
+    assert (key_count, differing_indices, differing_records) == (1, [], [])
 
 
 @pytest.mark.process

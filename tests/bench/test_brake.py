@@ -1,3 +1,5 @@
+"""The brake slows a node down by sleeping after the steps of its tasks."""
+
 import pytest
 
 from cluster.bench.nodes import brake
@@ -26,8 +28,9 @@ def test_steps_take_a_multiple_of_their_cpu_time_even_after_a_long_rest(monkeypa
     monkeypatch.setattr(brake, "time", clocks)
     instrument = brake.Brake(lambda: slowdown)
     clocks.sleep(900)
-    for _ in range(1_000):
+    began_s = clocks.now_s
+    for _ in range(1_000):  # one second of CPU time in all
         clocks.cpu_s += 0.001
         clocks.now_s += 0.001
         instrument.after_task_step(None)
-    assert clocks.now_s - 1_000 == pytest.approx(slowdown, abs=0.03)
+    assert clocks.now_s - began_s == pytest.approx(slowdown, abs=0.03)

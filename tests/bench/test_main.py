@@ -1,3 +1,9 @@
+"""The options of `hypercache bench`, and the plan that they make.
+
+A `Measurement` has the kind of access, the calls in flight, and the keys of a batch (0: single
+keys).
+"""
+
 import pytest
 
 from cluster.bench.load.workload import Access, Measurement
@@ -17,7 +23,8 @@ def test_everything_is_measured_by_default():
     assert default.product
     assert default.bare
     assert default.memory_records == 0
-    assert default.steps == 13 * 2 * 8 + 3
+    cells, sides, slices, other_steps = 13, 2, 8, 3
+    assert default.steps == cells * sides * slices + other_steps
 
 
 def test_the_plan_has_only_the_requested_measurements():

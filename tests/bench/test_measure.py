@@ -1,3 +1,5 @@
+"""Percentiles, and the figures of the slices of a measurement."""
+
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st

@@ -1,3 +1,5 @@
+"""The ratios of the product to the bare stack, their targets, and the report."""
+
 import io
 import json
 
@@ -10,13 +12,19 @@ from cluster.bench.nodes.statistics import Pauses, SentTraffic
 from cluster.bench.report import print_report
 from cluster.bench.results import CellResult, Memory, Results, targets
 
-SEQUENTIAL = Measurement(Access.SET, 1, 0)
-PARALLEL = Measurement(Access.SET, 32, 0)
-BATCH = Measurement(Access.SET, 1, 1_000)
+SEQUENTIAL = Measurement(Access.SET, in_flight=1, batch=0)
+PARALLEL = Measurement(Access.SET, in_flight=32, batch=0)
+BATCH = Measurement(Access.SET, in_flight=1, batch=1_000)
 
 
 def sample(operations=100, p50_us=1000, node_cpu_s=0.01):
-    return SliceCounts(operations, 1.0, 0.001, node_cpu_s, [p50_us] * 3)
+    return SliceCounts(
+        operations,
+        elapsed_s=1.0,
+        client_cpu_s=0.001,
+        node_cpu_s=node_cpu_s,
+        latencies_us=[p50_us] * 3,
+    )
 
 
 def results(*cells, **fields):
@@ -50,13 +58,22 @@ def test_there_is_no_ratio_to_what_was_not_measured():
     ],
 )
 def test_targets_of_ratios(cell, product, met):
+    """Each pair of cases lies at and just beyond the bounds, relative to the bare stack.
+
+    Sequential sets may have 1.5 times its median. Parallel ones need half its rate, with at most
+    twice its CPU time for each. Batches need 0.55 of its rate. Gets have no target.
+    """
     found = targets(results(CellResult(cell, [product], [sample()])))
     assert [target.met for target in found] == met
 
 
 def test_targets_without_a_yardstick():
+    """The bounds are 1% of idle CPU, 290 and 400 bytes for a record, and a pause of 5 ms."""
     memory = Memory(
-        records=10, loaded_bytes=290, overwritten_bytes=401, pauses=Pauses(0.1, 0.1, 0.006, 0.001)
+        records=10,
+        loaded_bytes=290,
+        overwritten_bytes=401,
+        pauses=Pauses(0.1, 0.1, step_cpu_s=0.006, collection_s=0.001),
     )
     found = targets(results(idle_share=0.009, memory=memory))
     assert [target.met for target in found] == [True, True, False, False]
@@ -66,7 +83,7 @@ def test_a_pause_that_nobody_measured_has_no_verdict():
     memory = Memory(
         records=10, loaded_bytes=1, overwritten_bytes=1, pauses=Pauses(0.1, 0.1, None, None)
     )
-    assert len(targets(results(memory=memory))) == 2
+    assert len(targets(results(memory=memory))) == 2, "only the two targets for bytes"
 
 
 def test_json_holds_everything_and_is_plain():

@@ -1,3 +1,9 @@
+"""Traffic and pauses, as read from the metrics of nodes.
+
+`NodeCounters` has frames, messages and bytes. `Pauses` has the seconds of the longest loop lag,
+step, step in CPU time, and garbage collection. None means unknown.
+"""
+
 import pytest
 
 from cluster.bench.nodes.statistics import NodeCounters, Pauses, counters_of, pauses_of
@@ -53,6 +59,7 @@ def test_without_frames_there_is_no_traffic_to_speak_of():
 
 
 def lag(counts, longest_s):
+    """Return the metrics of loop lag; `counts` are of lags up to 1, 5 and 50 ms, and above."""
     buckets = {"labels": {}, "bounds": [0.001, 0.005, 0.05], "counts": counts}
     return {
         "hypercache_dist_loop_lag_seconds": {"series": [buckets]},
@@ -82,5 +89,6 @@ def test_steps_are_read_from_the_metrics_of_a_node_that_watches_them():
 
 
 def test_the_longest_pause_is_the_longest_of_the_nodes_own():
+    """Loop lag and the wall time of a step do not count: they include the machine's load."""
     assert Pauses(0.5, 0.4, 0.001, 0.003).longest_s == 0.003
     assert Pauses(0.5, 0.4, None, None).longest_s is None

@@ -1,3 +1,5 @@
+"""The steady load keeps its rate, and notices failures and stale reads."""
+
 import pytest
 import trio
 
@@ -9,7 +11,7 @@ RATE = 100.0
 KEYS = 20
 
 
-class Fake:
+class FakeStore:
     """A store that answers after a while or never."""
 
     def __init__(self, took_s=0.01):
@@ -39,14 +41,14 @@ class Fake:
             raise self.failing
 
 
-def loaded(store, **options):
+def load_on(store, **options):
     return SteadyLoad(store, rate=RATE, keys=KEYS, **options)
 
 
 @virtual()
 async def test_half_of_the_operations_write_and_half_read_what_was_written():
-    store = Fake()
-    load = loaded(store)
+    store = FakeStore()
+    load = load_on(store)
     await load.fill()
     async with load.running():
         await trio.sleep(2.0)
@@ -58,8 +60,8 @@ async def test_half_of_the_operations_write_and_half_read_what_was_written():
 
 @virtual()
 async def test_a_store_that_stands_still_is_asked_no_less_often():
-    store = Fake(took_s=60.0)
-    load = loaded(store, timeout_s=3.0)
+    store = FakeStore(took_s=60.0)
+    load = load_on(store, timeout_s=3.0)
     begin_s = trio.current_time()
     async with load.running():
         await trio.sleep(1.0)
@@ -72,8 +74,8 @@ async def test_a_store_that_stands_still_is_asked_no_less_often():
 
 @virtual()
 async def test_a_failure_is_dated_by_its_begin():
-    store = Fake()
-    load = loaded(store)
+    store = FakeStore()
+    load = load_on(store)
     async with load.running():
         await trio.sleep(0.5)
         store.failing = Unavailable("too few")
@@ -89,8 +91,8 @@ async def test_a_failure_is_dated_by_its_begin():
 
 @virtual()
 async def test_a_store_that_forgets_what_it_acknowledged_is_found_out():
-    store = Fake()
-    load = loaded(store)
+    store = FakeStore()
+    load = load_on(store)
     await load.fill()
     store.forgets = True
     async with load.running():
@@ -104,8 +106,12 @@ async def test_a_store_that_forgets_what_it_acknowledged_is_found_out():
 
 @virtual()
 async def test_a_write_of_unknown_outcome_may_come_late():
-    store = Fake()
-    load = loaded(store)
+    """Reading a write that timed out is not stale, even after later ones were acknowledged.
+
+    A refused write does not count as unknown.
+    """
+    store = FakeStore()
+    load = load_on(store)
     await load.fill()
     store.failing = Timeout("nobody knows")
     async with load.running():
@@ -128,7 +134,7 @@ async def test_a_write_of_unknown_outcome_may_come_late():
 @virtual()
 async def test_too_many_that_wait_are_failures_and_are_not_begun(monkeypatch):
     monkeypatch.setattr("cluster.bench.load.steady.IN_FLIGHT_MAX", 10)
-    load = loaded(Fake(took_s=1.0))
+    load = load_on(FakeStore(took_s=1.0))
     async with load.running():
         await trio.sleep(0.5)
     assert len(failures(load.done)) > 30

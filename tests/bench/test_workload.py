@@ -1,3 +1,5 @@
+"""The data of the benchmark, and the calls that a measurement makes."""
+
 import pytest
 
 from cluster.bench.load.workload import Access, Data, Measurement, fill, measure
@@ -69,8 +71,11 @@ async def test_keys_are_filled_in_an_order_of_their_own_and_overwritten_in_anoth
 
 
 async def run(kind, in_flight=1, batch=0):
+    """Measure for no time: each worker calls once to warm up, and once to be measured."""
     store = DictStore()
-    sample = await measure(store, DATA, Measurement(kind, in_flight, batch), 0.0, 0.0, ())
+    sample = await measure(
+        store, DATA, Measurement(kind, in_flight, batch), warm_s=0.0, seconds=0.0, pids=()
+    )
     return store, sample
 
 
@@ -101,7 +106,9 @@ async def test_an_operation_of_a_batch_is_a_key():
 async def test_mixed_is_half_set_and_half_get(in_flight):
     store = DictStore()
     seconds = 0.02
-    await measure(store, DATA, Measurement(Access.MIXED, in_flight, 0), 0.0, seconds, ())
+    await measure(
+        store, DATA, Measurement(Access.MIXED, in_flight, 0), warm_s=0.0, seconds=seconds, pids=()
+    )
     sets = store.calls.count("set")
     assert abs(sets - len(store.calls) / 2) <= in_flight + 1
 
@@ -112,7 +119,9 @@ async def test_a_failed_operation_fails_the_measurement():
             raise OSError(f"no room for {len(value)} bytes at {key}")
 
     with pytest.raises(ExceptionGroup):
-        await measure(Failing(), DATA, Measurement(Access.SET, 2, 0), 0.0, 0.0, ())
+        await measure(
+            Failing(), DATA, Measurement(Access.SET, 2, 0), warm_s=0.0, seconds=0.0, pids=()
+        )
 
 
 def test_titles_name_what_is_done():

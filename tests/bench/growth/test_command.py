@@ -1,3 +1,5 @@
+"""The options of `hypercache bench --growth`."""
+
 import pytest
 
 from cluster.bench.growth.real import GrowthPlan

@@ -44,6 +44,7 @@ def test_a_ratio_is_left_out_unless_both_its_sizes_were_measured(sizes):
 
 
 def test_a_cluster_serves_as_many_keys_as_half_of_its_cores_pay_for():
+    """Microseconds of CPU for a key become thousands of keys a second, by the number of nodes."""
     assert served("set", {3: 10.0, 12: 20.0}).values == {3: 150.0, 12: 300.0}
 
 
@@ -74,11 +75,13 @@ def test_redis_cluster_is_drawn_where_it_was_measured():
     values = dict.fromkeys(SIZES, 1.0)
     names = ((CPU, LOADS[-1].in_redis_cluster), (IDLE, REDIS))
     svg = draw([*curves(), *(Curve(*each, values, is_relative=True) for each in names)])
-    assert [len(line) for line in lines_of(svg, REDIS)] == [3, 3, 2]
+    assert [len(line) for line in lines_of(svg, REDIS)] == [3, 3, 2], "points: load, idle, legend"
 
 
 def test_a_run_replaces_only_its_own_tables_in_a_page(tmp_path):
-    page, (first, last), other = tmp_path / "page.md", marks_of("Real"), marks_of("Other")
+    page = tmp_path / "page.md"
+    first, last = marks_of("Real")
+    other = marks_of("Other")
     rest = f"\nText\n{other[0]}\nkept\n{other[1]}\n"
     page.write_text(f"# Page\n{first}\nold\n{last}{rest}")
     setup = {"cpu_count": 2, "python": "3.11.7"}

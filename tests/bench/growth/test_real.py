@@ -1,3 +1,5 @@
+"""`--growth` on real nodes, and the Redis Cluster with which they are compared."""
+
 import shutil
 import sys
 

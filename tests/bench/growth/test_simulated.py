@@ -1,3 +1,5 @@
+"""`--growth simulated` counts frames and bytes for each size of a cluster."""
+
 import json
 
 import pytest
@@ -15,7 +17,7 @@ def test_frames_of_calls_are_counted_without_those_of_idle_nodes(tmp_path, capsy
     page.write_text("\n".join(marks_of(TITLE)))
     code = main(["--growth", "simulated", "--nodes", "3,5", "--json", "--page", str(page)])
     body = json.loads(capsys.readouterr().out)
-    assert code == any(each["met"] is False for each in body["figures"])
+    assert code == any(each["met"] is False for each in body["figures"])  # 1: a bound is missed
     curves = {(each["table"], each["name"]): each["values"] for each in body["curves"]}
     assert curves[FRAMES, "sequential set, direct"] == {"3": 3, "5": 3}
     assert curves[FRAMES, "sequential set, through a coordinator"] == {"3": 5, "5": 5}

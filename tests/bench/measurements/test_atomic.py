@@ -1,3 +1,5 @@
+"""`--atomic`: its options, and its figures on real nodes."""
+
 import pytest
 
 from cluster.bench.main import job_of, main, make_parser
@@ -22,6 +24,7 @@ def test_options_that_conflict_with_atomic_are_refused(arguments, part, capsys):
 
 
 def test_the_time_is_for_both_levels():
+    """`--seconds` counts for each of LINEARIZABLE and QUORUM, so the plan has twice as many."""
     options = make_parser().parse_args(["--atomic", "--seconds", "3"])
     assert job_of(options)[1] == AtomicPlan(seconds=6.0)
 

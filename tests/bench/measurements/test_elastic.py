@@ -18,7 +18,7 @@ from tests.process.kit.raw import UNHURRIED
 def test_a_plan_has_a_step_for_each_change():
     plan = job_of(make_parser().parse_args(["--elastic"]))[1]
     assert plan == ElasticPlan()
-    assert plan.steps == len(CHANGES) + len(EAGER_CHANGES) + 3
+    assert plan.steps == len(CHANGES) + len(EAGER_CHANGES) + 3  # the tables, and two fills
 
 
 @pytest.mark.parametrize("other", ["--target a:1", "--atomic", "--resilience", "--memory"])
@@ -37,7 +37,7 @@ def test_a_bound_may_be_the_least():
 
 
 def test_tables_are_made_in_steps():
-    whole, longest = measure_table(40, 512, 60.0)
+    whole, longest = measure_table(members=40, partitions=512, bound_ms=60.0)
     assert 0.0 < longest.value < whole.value
     assert (whole.bound, longest.unit) == (60.0, "ms")
 
@@ -60,5 +60,6 @@ async def test_a_ring_that_changes_on_real_nodes_loses_nothing(tmp_path, monkeyp
         for name in ("records lost", "deleted records that are back", "stale reads meanwhile"):
             assert by_name[f"{title}: {name}"].value == 0
         moved = by_name[f"{title}: records moved a second"]
-        assert moved.value > 0, "how fast says something on a quiet machine only"
+        assert moved.value > 0, "the rate itself is meaningful only on a quiet machine"
+        # Only the changes at full speed have a bound.
         assert (moved.bound is None) is (title in titles[: len(changes)])

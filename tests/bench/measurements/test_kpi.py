@@ -53,6 +53,8 @@ def test_a_missed_target_is_an_exit_code(value, code, monkeypatch, capsys):
 
 @pytest.mark.parametrize("cell", CELLS, ids=lambda cell: cell.title)
 def test_a_latency_is_judged_with_any_number_of_calls_in_flight(cell):
+    """A p95 of 1.9 times that of the other side meets the bound, and 3.1 times misses it."""
+
     def side(p95_ms):
         return SimpleNamespace(figures=lambda: SimpleNamespace(p95_ms=p95_ms, p50_ms=1.0))
 

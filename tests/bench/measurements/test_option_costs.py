@@ -1,3 +1,5 @@
+"""`--tls`, `--compression` and `--disk` compare clusters with and without that option."""
+
 import pytest
 
 from cluster.bench.main import job_of, main, make_parser
@@ -14,6 +16,7 @@ from tests.process.kit.raw import UNHURRIED
 
 
 def test_the_time_is_for_both_clusters():
+    """`--seconds` counts for each of the two clusters, so the plan has twice as many."""
     options = make_parser().parse_args(["--tls", "--seconds", "3", "--value-size", "9"])
     assert job_of(options) == (run_tls, TlsPlan(seconds=6.0, value_bytes=9))
 

@@ -1,3 +1,5 @@
+"""`--resilience`: its options, its report, and its figures on real nodes."""
+
 import io
 import json
 
@@ -109,6 +111,7 @@ async def figures_of_a_kill(log_dir, rate):
 
 
 SOON = ("a killed node is routed around after", "QUORUM failures with 1 of 3 down, from 1.5 s on")
+"""The figures that tell how soon the cluster does without a killed node."""
 
 
 @pytest.mark.nightly

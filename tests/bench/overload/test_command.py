@@ -1,3 +1,5 @@
+"""`--overload` and `--isolation`: their options, exit codes and loads."""
+
 import json
 
 import pytest
@@ -54,6 +56,7 @@ def test_tls_and_compression_are_settings():
 
 @pytest.mark.parametrize(("further", "code"), [([], 0), ([None], 4), ([None, 2.0], 1)])
 def test_a_figure_without_a_verdict_has_its_own_exit_code(values, further, code, capsys):
+    """The code is 4 if a figure has no value, but 1 as soon as another one misses its bound."""
     values += further
     assert main(["--overload", "locks", "slow", "--json"]) == code
     assert json.loads(capsys.readouterr().out)["figures"][0]["name"] == "locks: slow: p95"

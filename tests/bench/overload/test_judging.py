@@ -1,3 +1,5 @@
+"""The figures of `--overload`, from made-up calls. The names of the figures are left empty."""
+
 import pytest
 
 from cluster.bench.overload.judging import (
@@ -12,10 +14,11 @@ from cluster.bench.overload.judging import (
     wait_factor,
 )
 
-PERIOD = LoadPeriod(10.0, 20.0, 100.0)
+PERIOD = LoadPeriod(begin_s=10.0, end_s=20.0, rate=100.0)
 
 
 def calls(begin_s, end_s, *, rate=100, took_s=0.01, failure="", late_s=0.0):
+    """Return calls that are due evenly over a span, `rate` a second; by default they succeed."""
     times = (begin_s + (number + 0.5) / rate for number in range(round((end_s - begin_s) * rate)))
     return [TimedCall(at, at + late_s, at + took_s, failure) for at in times]
 
@@ -29,7 +32,7 @@ def test_goodput_counts_the_successes_that_end_in_the_second_half():
     made = calls(10, 15, took_s=0) + calls(15, 20, rate=30) + calls(15, 20, failure="Overloaded")
     made += calls(15, 20, took_s=5)
     figure = goodput("", made, PERIOD, capacity=50)
-    assert figure.value == pytest.approx(0.6)
+    assert figure.value == pytest.approx(0.6), "30 calls a second, of a capacity of 50"
     assert figure.met is False
     assert figure.note.endswith("1,150 calls succeeded (median 10 ms), 500 Overloaded")
 
@@ -37,7 +40,7 @@ def test_goodput_counts_the_successes_that_end_in_the_second_half():
 def test_failures_count_in_the_period_in_which_they_were_due():
     made = calls(0, 10, took_s=12, failure="Timeout") + calls(10, 19.7)
     figure = failed_share("", made + calls(19.7, 20, took_s=2, failure="Timeout"), PERIOD)
-    assert figure.value == pytest.approx(3)
+    assert figure.value == pytest.approx(3), "percent: the last 0.3 of 10 seconds"
     assert figure.met is False
 
 
@@ -63,6 +66,7 @@ def test_the_wait_factor_ignores_one_hiccup():
 
 
 def test_quick_refusals_do_not_improve_the_wait_factor():
+    """A refusal counts as the timeout of 2 s, which is 200 times the calm 10 ms."""
     refused = calls(0, 2, rate=20, took_s=0.001, failure="Overloaded")
     assert wait_factor("", calls(0, 1), calls(0, 2) + refused).value == pytest.approx(200)
 
