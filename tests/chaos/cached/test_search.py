@@ -1,4 +1,7 @@
-"""The swarm finds the planted bugs of cached functions."""
+"""The swarm finds the planted bugs of cached functions.
+
+`search_plans` plants a bug, and fails unless some plan violates the given property.
+"""
 
 import pytest
 

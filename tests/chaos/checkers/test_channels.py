@@ -1,4 +1,9 @@
-"""Good and bad histories of channels, and of WATCH."""
+"""Good and bad histories of channels, and of WATCH.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.add` records the action that it names first. `numbers` lists the
+operations that a violation blames, counted from 1.
+"""
 
 import attrs
 import pytest
@@ -39,6 +44,7 @@ LONG_S = 7 + CUT_OFF_S
     ],
 )
 def test_a_subscriber_gets_every_message_in_order_or_is_cut_off(heard, alive_s, wrong):
+    """`wrong` is the end of the expected violation's text; empty if there is none."""
     own = Subscription(client="c3", since_s=1, alive_s=alive_s)
     own.heard = [(7.0, text) for text in heard.split()]
     texts = [each.text.split(", ", 2)[2] for each in channels.check(PUBLISHED, [own])]
@@ -47,6 +53,7 @@ def test_a_subscriber_gets_every_message_in_order_or_is_cut_off(heard, alive_s, 
 
 @pytest.mark.parametrize(("watched_s", "blamed"), [(1.0, [[1, 3]]), (2.5, []), (0.0, [])])
 def test_watch_sees_a_value_that_came_and_went(watched_s, blamed):
+    """The add is blamed only if its WATCH came before the set; 0.0 stands for no WATCH."""
     make = Maker(level="LINEARIZABLE")
     make.set("c1", "a", (2, 3))
     make.delete("c1", (4, 5))

@@ -1,4 +1,8 @@
-"""The bounds of a count whose call lasts from second 5 to second 6."""
+"""The bounds of a count whose call lasts from second 5 to second 6.
+
+`WriteTimes` are the seconds at which a write was sent and acknowledged; a missing one means never.
+A `Doubt` is the span whose writes a power cut may have lost.
+"""
 
 import pytest
 
@@ -9,6 +13,8 @@ ADDED = WriteTimes(1, 2)
 
 
 def allowed(*writes, doubts=(), may_evict=False):
+    """Return the counts that pass for a set of one member, given its addition and its removal."""
+
     def holds(number):
         counted = CountedSet(
             "counted", [CountedMember("member", *writes)], [Count(number, "n1", 5, 6)]

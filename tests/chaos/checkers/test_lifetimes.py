@@ -1,4 +1,9 @@
-"""Times to live: when a value may have expired, and when it must have."""
+"""Times to live: when a value may have expired, and when it must have.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.touch` takes a time to live in place of the value, and by default
+finds the key. `make.add` records the action that it names first. The default level is QUORUM.
+"""
 
 import itertools
 import math
@@ -14,10 +19,10 @@ from chaos.history.operations import History
 from chaos.history.violation import NO_RESURRECTION, REGULAR_READS
 from tests.chaos.checkers.kit.histories import Maker, found_by, kinds
 
-ERROR_S = 1.0
+ERROR_S = 1.0  # how early or late a value may expire
 
 
-def absent_at(make, at, **how):
+def may_be_absent(make, at, **how):
     """Whether a read at this time may find nothing."""
     make.get("c9", None, at, **how)
     found = found_by(regularity, make.ordered(), ERROR_S)
@@ -26,7 +31,7 @@ def absent_at(make, at, **how):
     return not found
 
 
-def shown_at(make, value, at):
+def may_be_shown(make, value, at):
     """Whether a read at this time may return the value."""
     make.get("c9", value, at, "10")
     found = found_by(resurrection, make.ordered(), ERROR_S)
@@ -43,30 +48,30 @@ def make():
 
 
 def test_a_value_lives_as_long_as_it_was_told_give_or_take_the_clocks(make):
-    assert not absent_at(make, (8, 8.9))
-    assert absent_at(make, (8, 9))
-    assert shown_at(make, "v", (12, 13))
-    assert not shown_at(make, "v", (12.1, 13))
+    assert not may_be_absent(make, (8, 8.9))
+    assert may_be_absent(make, (8, 9))
+    assert may_be_shown(make, "v", (12, 13))
+    assert not may_be_shown(make, "v", (12.1, 13))
 
 
 def test_without_a_time_to_live_it_stays():
     make = Maker()
     make.set("c1", "v", (0, 1), "10")
-    assert not absent_at(make, (1e6, 1e6 + 1))
-    assert shown_at(make, "v", (1e6, 1e6 + 1))
+    assert not may_be_absent(make, (1e6, 1e6 + 1))
+    assert may_be_shown(make, "v", (1e6, 1e6 + 1))
 
 
 def test_a_touch_raises_the_end(make):
     make.touch("c2", 20, (2, 3))
-    assert not absent_at(make, (10, 20.9))
-    assert absent_at(make, (10, 21))
-    assert shown_at(make, "v", (24, 25))
-    assert not shown_at(make, "v", (24.1, 25))
+    assert not may_be_absent(make, (10, 20.9))
+    assert may_be_absent(make, (10, 21))
+    assert may_be_shown(make, "v", (24, 25))
+    assert not may_be_shown(make, "v", (24.1, 25))
 
 
 def test_a_touch_does_not_lower_the_end(make):
     make.touch("c2", 1, (2, 3))
-    assert not absent_at(make, (8, 8.9))
+    assert not may_be_absent(make, (8, 8.9))
 
 
 @pytest.mark.parametrize("outcome", ["ok", "unknown", "failed"])
@@ -74,77 +79,78 @@ def test_a_touch_gives_no_end_to_what_has_none(outcome):
     make = Maker()
     make.set("c1", "v", (0, 1), "10")
     make.touch("c2", 5, (2, 3), outcome=outcome)
-    assert not absent_at(make, (20, 21))
-    assert shown_at(make, "v", (20, 21))
+    assert not may_be_absent(make, (20, 21))
+    assert may_be_shown(make, "v", (20, 21))
 
 
 def test_an_unknown_touch_may_have_been_done_or_not(make):
     make.touch("c2", 20, (2, 3), outcome="unknown")
-    assert absent_at(make, (8, 9))
-    assert shown_at(make, "v", (1000, 1001))
+    assert may_be_absent(make, (8, 9))
+    assert may_be_shown(make, "v", (1000, 1001))
 
 
 def test_a_touch_that_failed_was_not_done(make):
     make.touch("c2", 20, (2, 3), outcome="failed")
-    assert not shown_at(make, "v", (12.1, 13))
+    assert not may_be_shown(make, "v", (12.1, 13))
 
 
 def test_a_touch_that_is_not_certain_to_have_met_the_value_promises_nothing(make):
     make.touch("c2", 20, (8, 8.5), found=None)  # its answer is unknown
-    assert absent_at(make, (10, 11))
+    assert may_be_absent(make, (10, 11))
     make.touch("c2", 20, (0.5, 2))  # may have come too early
-    assert absent_at(make, (10, 11))
+    assert may_be_absent(make, (10, 11))
     make.touch("c2", 20, (2, 3), level="ONE")  # its owner may have missed the set
-    assert absent_at(make, (10, 11))
+    assert may_be_absent(make, (10, 11))
 
 
 def test_a_touch_at_one_holds_for_who_meets_its_owner():
     make = Maker()
     make.set("c1", "v", (0, 1), "10", ttl_s=10, level="ALL")
     make.touch("c2", 20, (2, 3), level="ONE")
-    assert absent_at(make, (10, 11))
-    assert not absent_at(make, (10, 11), level="ALL")
+    assert may_be_absent(make, (10, 11))
+    assert not may_be_absent(make, (10, 11), level="ALL")
 
 
 def test_a_touch_may_miss_what_was_written_at_one():
     make = Maker()
     make.set("c1", "v", (0, 1), "10", ttl_s=10, level="ONE")
     make.touch("c2", 20, (2, 3))
-    assert absent_at(make, (10, 11), level="ALL")
-    assert not absent_at(make, (7, 8), level="ALL")
+    assert may_be_absent(make, (10, 11), level="ALL")
+    assert not may_be_absent(make, (7, 8), level="ALL")
 
 
 def test_a_touch_before_the_set_was_about_something_else(make):
     make.operations.clear()
     make.touch("c2", 100, (0, 1))
     make.set("c1", "v", (2, 3), "10", ttl_s=2)
-    assert not shown_at(make, "v", (7, 8))
+    assert not may_be_shown(make, "v", (7, 8))
 
 
 def test_an_unknown_set_may_begin_to_live_at_any_time():
     make = Maker()
     make.set("c1", "v", (0, 1), outcome="unknown", ttl_s=1)
-    assert shown_at(make, "v", (1000, 1001))
+    assert may_be_shown(make, "v", (1000, 1001))
 
 
 def test_a_value_that_was_not_set_yet_has_not_ended(make):
     make.operations.clear()
     make.set("c1", "v", (0, 1), "10")
     make.set("c2", "short", (6, 7), "20", ttl_s=0.3)
-    assert not absent_at(make, (4, 5))
-    assert not absent_at(make, (5, 6))
-    assert absent_at(make, (5, 6.1))
+    assert not may_be_absent(make, (4, 5))
+    assert not may_be_absent(make, (5, 6))
+    assert may_be_absent(make, (5, 6.1))
 
 
 @pytest.mark.parametrize("ttl_s", [0.3, 2])
 def test_a_short_life_is_no_excuse_before_the_set(make, ttl_s):
     write = make.set("c2", "short", (6, 7), "20", ttl_s=ttl_s)
     read = make.get("c3", None, (4, 5))
-    history = KeyHistory("k", make.ordered(), 7.0)
+    history = KeyHistory("k", make.ordered(), clock_error_s=7.0)
     assert not history.may_have_ended(write, read)
 
 
 def test_equal_clocks_leave_little_room():
+    """By default expiry may be off by 0.1 s, so this value ends between 0.4 and 0.61 s."""
     make = Maker()
     make.set("c1", "v", (0, 0.01), "10", ttl_s=0.5)
     make.get("c2", None, (0.2, 0.39))
@@ -163,21 +169,21 @@ def test_equal_clocks_leave_little_room():
 
 def test_a_touch_that_found_nothing_has_done_nothing(make):
     make.touch("c2", 20, (2, 3), found=False)
-    assert absent_at_ends(make, (8, 9))
-    assert not shown_at(make, "v", (12.1, 13))
+    assert is_miss_unblamed(make, (8, 9))
+    assert not may_be_shown(make, "v", (12.1, 13))
     make = Maker()
     make.set("c1", "v", (0, 1), "10")
     make.touch("c2", 5, (2, 3), found=False)
-    assert not absent_at_ends(make, (20, 21))
+    assert not is_miss_unblamed(make, (20, 21))
 
 
 def test_a_touch_that_found_the_value_late_has_raised_its_end(make):
     make.touch("c2", 20, (8.5, 9.5))
-    assert not absent_at(make, (12, 13))
-    assert absent_at(make, (12, 28))
+    assert not may_be_absent(make, (12, 13))
+    assert may_be_absent(make, (12, 28))
 
 
-def absent_at_ends(make, at):
+def is_miss_unblamed(make, at):
     """Whether a read may find the key absent at this time, whatever is wrong with earlier
     operations.
     """
@@ -247,10 +253,12 @@ def certain(write, touch, read):
 
 
 def end(write, touches, error_s):
+    """Return the earliest second at which the value expires if all these touches found it."""
     return max(one.invoke_s + one.ttl_s for one in (write, *touches)) - error_s
 
 
 def latest(write, make, read):
+    """Whether the value must have expired before the read began, whichever touches found it."""
     if write.ttl_s is None:
         return False
     touches = [one for one in possible(make) if one.invoke_s < read.complete_s]
@@ -263,26 +271,26 @@ def latest(write, make, read):
 
 def test_an_expire_shortens_and_removes_the_end(make):
     make.add("expire", "c2", (2, 3), ttl_s=2, found=True)
-    assert not absent_at(make, (2, 2.9))
-    assert absent_at(make, (3, 4))
-    assert shown_at(make, "v", (6, 7))
-    assert not shown_at(make, "v", (6.1, 7))
+    assert not may_be_absent(make, (2, 2.9))
+    assert may_be_absent(make, (3, 4))
+    assert may_be_shown(make, "v", (6, 7))
+    assert not may_be_shown(make, "v", (6.1, 7))
     make.add("expire", "c2", (4, 5), ttl_s=None, found=True)
-    assert not absent_at(make, (100, 101))
-    assert shown_at(make, "v", (100, 101))
+    assert not may_be_absent(make, (100, 101))
+    assert may_be_shown(make, "v", (100, 101))
 
 
 def test_an_expire_that_is_not_certain_to_have_met_the_value_may_have_done_so(make):
     make.add("expire", "c2", (2, 3), ttl_s=2, outcome="unknown")
-    assert absent_at(make, (3, 4))
-    assert shown_at(make, "v", (12, 13))
+    assert may_be_absent(make, (3, 4))
+    assert may_be_shown(make, "v", (12, 13))
     make.add("expire", "c3", (2, 4), ttl_s=30, found=True)  # in an unknown order
-    assert absent_at(make, (5, 6))
+    assert may_be_absent(make, (5, 6))
 
 
 def test_an_expire_that_found_nothing_has_done_nothing(make):
     make.add("expire", "c2", (2, 3), ttl_s=None, found=False)
-    assert not shown_at(make, "v", (12.1, 13))
+    assert not may_be_shown(make, "v", (12.1, 13))
 
 
 def test_a_value_may_be_read_under_the_version_that_an_expire_gave_it(make):
@@ -346,6 +354,7 @@ def ordered_pairs(chosen):
 
 
 def given(one):
+    """Return the earliest and the latest expiry that an operation may have set."""
     if one.ttl_s is None:
         return math.inf, math.inf
     return one.invoke_s + one.ttl_s - ERROR_S, one.effect_end_s + one.ttl_s + ERROR_S

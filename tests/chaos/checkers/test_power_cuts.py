@@ -1,4 +1,10 @@
-"""The checker excuses the loss of the last writes before a power cut, and nothing else."""
+"""The checker excuses the loss of the last writes before a power cut, and nothing else.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.incr` takes the client, the returned total (None: unknown outcome),
+and the seconds of call and answer. `make.add` records the action that it names first. The default
+level is QUORUM.
+"""
 
 import pytest
 
@@ -8,10 +14,10 @@ from chaos.history.operations import History
 from chaos.history.violation import FENCING
 from tests.chaos.checkers.kit.histories import Maker, kinds
 
-CUT = Doubt(9.0, 10.0)
+CUT = Doubt(9.0, 10.0)  # the span, in seconds, whose writes a power cut may have lost
 
 
-def judged(make, *doubts):
+def violated(make, *doubts):
     history = History()
     history._closed = {one.number: one for one in make.ordered()}
     return kinds(check_history(history, doubts=doubts))
@@ -31,15 +37,15 @@ def written():
 def test_a_key_may_go_back_to_each_state_of_the_span(value, stamp):
     make = written()
     make.get("c2", value, (20, 21), stamp)
-    assert judged(make, CUT) == []
-    assert bool(judged(make)) is (value != "last")
+    assert violated(make, CUT) == []
+    assert bool(violated(make)) is (value != "last")
 
 
 @pytest.mark.parametrize(("value", "stamp"), [("older", "10"), (None, "")])
 def test_a_write_from_before_the_span_stays(value, stamp):
     make = written()
     make.get("c2", value, (20, 21), stamp)
-    assert judged(make, CUT)
+    assert violated(make, CUT)
 
 
 @pytest.mark.parametrize(("client", "is_excused"), [("c2", True), ("c3", False)])
@@ -49,7 +55,7 @@ def test_only_a_session_that_may_have_seen_a_lost_write_gets_a_miss_at_one(clien
     make.get("c4", "saved", (20, 21), "20")
     make.get(client, None, (22, 23), level="ONE")
     make.get("c2", "older", (2.5, 3), "10")
-    assert (judged(make, CUT) == []) == is_excused
+    assert (violated(make, CUT) == []) == is_excused
 
 
 def test_a_delete_from_before_the_span_stays():
@@ -58,20 +64,20 @@ def test_a_delete_from_before_the_span_stays():
     make.delete("c1", (8, 8.9), "20")
     make.get("c2", None, (9.2, 9.3))
     make.get("c2", "value", (20, 21), "10")
-    assert judged(make, CUT)
+    assert violated(make, CUT)
 
 
 def test_a_lost_write_does_not_come_back():
     make = written()
     make.get("c2", "saved", (20, 21), "20")
     make.get("c2", "last", (30, 31), "40")
-    assert judged(make, CUT)
+    assert violated(make, CUT)
 
 
 def test_operations_within_the_span_are_judged():
     make = written()
     make.get("c2", "saved", (9.7, 9.8), "20")
-    assert judged(make, CUT)
+    assert violated(make, CUT)
 
 
 def test_two_cuts_lose_their_own_spans_only():
@@ -80,7 +86,7 @@ def test_two_cuts_lose_their_own_spans_only():
         make.set("c1", "between", (15, 16), "50")
         make.set("c1", "second", (19.5, 19.6), "60")
         make.get("c2", value, (30, 31), stamp)
-        return judged(make, CUT, Doubt(19.0, 20.0))
+        return violated(make, CUT, Doubt(19.0, 20.0))
 
     assert after("between", "50") == []
     assert after("last", "40")
@@ -95,24 +101,25 @@ def test_a_counter_loses_its_last_increments_only(total, holds):
     make.incr("c1", 2, (9.1, 9.2), stamp="8020")
     make.incr("c1", 3, (9.3, 9.4), stamp="8030")
     make.incr("c1", total, (20, 21), stamp="8040")
-    assert (judged(make, CUT) == []) is holds
+    assert (violated(make, CUT) == []) is holds
 
 
 def test_stamps_of_lost_writes_are_not_given_again():
     make = Maker(level="LINEARIZABLE")
     make.set("c1", "lost", (9.1, 9.2), "8020")
     make.set("c1", "next", (20, 21), "8010")
-    assert judged(make, CUT) == [FENCING]
+    assert violated(make, CUT) == [FENCING]
 
 
 @pytest.mark.parametrize(("total", "holds"), [(101, True), (103, True), (113, True), (111, False)])
 def test_increments_are_lost_in_their_own_order_not_in_that_of_their_answers(total, holds):
+    """The counter went 1, 3, 13, and may fall back to each. It never was 11."""
     make = Maker(level="LINEARIZABLE")
     make.incr("c1", 1, (1, 2))
     make.incr("c1", 13, (9.1, 9.3), amount=10)
     make.incr("c2", 3, (9.1, 9.4), amount=2)
     make.incr("c1", total, (20, 21), amount=100)
-    assert (judged(make, CUT) == []) is holds
+    assert (violated(make, CUT) == []) is holds
 
 
 def test_a_change_of_life_that_timed_out_within_the_span_may_have_happened_before():
@@ -120,4 +127,4 @@ def test_a_change_of_life_that_timed_out_within_the_span_may_have_happened_befor
     make.set("c1", "value", (1, 2), "10")
     make.add("expire", "c1", (8, 9.5), ttl_s=3.0, outcome="unknown")
     make.get("c2", None, (20, 21))
-    assert judged(make, CUT) == []
+    assert violated(make, CUT) == []

@@ -1,4 +1,11 @@
-"""All checkers together, over whole histories."""
+"""All checkers together, over whole histories.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.incr` takes the client, the returned total (None: unknown outcome),
+and the seconds of call and answer. `make.touch` takes a time to live in place of the value, and by
+default finds the key. `make.add` records the action that it names first. The default level is
+QUORUM.
+"""
 
 import cProfile
 import random
@@ -93,6 +100,7 @@ def test_every_property_is_found_under_its_name():
     ],
 )
 def test_a_write_at_one_may_be_lost_in_a_restart(level, restart_s, broken):
+    """Only a restart between the call of the write and the answer of the read excuses the loss."""
     make = Maker()
     make.set("c1", "a", (1, 2), "10", level=level)
     make.get("c2", None, (6, 7), level="ALL", final=True)
@@ -192,7 +200,7 @@ def busy_history(rng, count, *, keys):
     """Return the operations of ten clients on a store without faults."""
     history = History()
     held = {}
-    open_ = []
+    under_way = []
     for step in range(count):
         now_s = step * 0.01
         key, client = f"k{rng.randrange(keys)}", f"c{step % 10}"
@@ -202,8 +210,8 @@ def busy_history(rng, count, *, keys):
         kind = rng.random()
         if kind < 0.5:
             number = history.begin(client, Action.GET, key, **how)
-            value, read = held.get(key, (None, ""))
-            answer = {"value": value, "stamp": read if value is not None else ""}
+            value, held_stamp = held.get(key, (None, ""))
+            answer = {"value": value, "stamp": held_stamp if value is not None else ""}
         elif kind < 0.8:
             ttl_s = 500.0 if rng.random() < 0.2 else None
             number = history.begin(client, Action.SET, key, value=f"v{step}", ttl_s=ttl_s, **how)
@@ -216,10 +224,10 @@ def busy_history(rng, count, *, keys):
         else:
             number = history.begin(client, Action.TOUCH, key, ttl_s=1e9, **how)
             answer = {"found": held.get(key, (None,))[0] is not None}
-        open_.append((number, answer))
-        if len(open_) == 10:
-            while open_ and (len(open_) == 10 or rng.random() < 0.5):
-                number, answer = open_.pop(0)
+        under_way.append((number, answer))
+        if len(under_way) == 10:
+            while under_way and (len(under_way) == 10 or rng.random() < 0.5):
+                number, answer = under_way.pop(0)
                 history.end(number, now_s + 0.005, OperationOutcome.OK, **answer)
     history.close(count)
     return history

@@ -1,4 +1,10 @@
-"""The answer of a touch is checked against earlier operations, as a read is."""
+"""The answer of a touch is checked against earlier operations, as a read is.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.touch` takes a time to live in place of the value, and by default
+finds the key. The default level is QUORUM. `numbers` lists the operations that a violation blames,
+counted from 1.
+"""
 
 import pytest
 

@@ -32,23 +32,26 @@ def test_only_a_node_that_was_full_by_then_excuses_a_loss(loss, fuller_at_s, is_
         MemorySample(at_s=2.0, node="n1", held_bytes=40, **loss),
         MemorySample(at_s=fuller_at_s, node="n2", held_bytes=950),
     ]
-    found = spare_memory.check(sorted(samples, key=lambda each: each.at_s), 1000)
+    found = spare_memory.check(sorted(samples, key=lambda each: each.at_s), limit_bytes=1000)
     assert properties(found) == [violation.SPARE_MEMORY] * is_violated
 
 
 def test_spare_memory_holds_without_a_loss():
-    assert not spare_memory.check([MemorySample(at_s=1.0, node="n1", held_bytes=40)], 1000)
+    assert not spare_memory.check(
+        [MemorySample(at_s=1.0, node="n1", held_bytes=40)], limit_bytes=1000
+    )
 
 
 @pytest.mark.parametrize(
     ("lost", "unread", "keys"), [((), 100, []), (("job",), 20, ["job"]), (("job",), 19, [])]
 )
 def test_a_wanted_key_may_go_only_if_few_unread_values_are_left(lost, unread, keys):
+    """A loss is a violation once unread values are twice as many as the ten wanted keys."""
     wanted = [
         WantedKeys(kind="sessions", count=6, lost=()),
         WantedKeys(kind="locks", count=4, lost=lost),
     ]
-    assert [each.key for each in popular_keys.check(wanted, unread, 1.0)] == keys
+    assert [each.key for each in popular_keys.check(wanted, unread, at_s=1.0)] == keys
 
 
 @pytest.mark.parametrize(
@@ -62,6 +65,10 @@ def test_a_wanted_key_may_go_only_if_few_unread_values_are_left(lost, unread, ke
     ],
 )
 def test_one_may_fail_only_beside_quorum(errors, repeated_key, is_violated):
+    """A failure at ONE is a violation if QUORUM succeeds before it, and on its key after it.
+
+    `errors` are those of the three calls; an empty one is a success.
+    """
     asked = zip(("other", "page", repeated_key), ("QUORUM", "ONE", "QUORUM"), errors, strict=True)
     calls = [
         LevelCall(method="get", key=key, level=level, at_s=1.0, error=error)
@@ -71,18 +78,18 @@ def test_one_may_fail_only_beside_quorum(errors, repeated_key, is_violated):
 
 
 def line(turn_s):
-    """Return the waits of ten callers a second behind a holder of 1 s, if a turn takes so long."""
+    """Return the waits of callers who come ten a second, behind a holder that leaves at 1 s."""
     return [Wait(at / 10, max(at / 10, 1.0 + at * turn_s)) for at in range(100)]
 
 
 @pytest.mark.parametrize(("turn_s", "is_violated"), [(0.07, False), (0.08, False), (0.1, True)])
 def test_a_line_has_to_end(turn_s, is_violated):
-    found = lock_lines.check("stock", line(turn_s), 1.0, 1.0)
+    found = lock_lines.check("stock", line(turn_s), slow_s=1.0, released_s=1.0)
     assert properties(found) == [violation.LOCK_LINES] * is_violated
 
 
 def test_a_line_has_not_ended_while_one_caller_starves():
-    assert lock_lines.check("stock", [Wait(0.0, math.inf), *line(0.07)], 1.0, 1.0)
+    assert lock_lines.check("stock", [Wait(0.0, math.inf), *line(0.07)], slow_s=1.0, released_s=1.0)
 
 
 @pytest.mark.parametrize(

@@ -60,7 +60,7 @@ def test_every_operation_is_recorded_with_its_outcome():
     operations = run.history.operations
     assert {each.outcome for each in operations} == {OperationOutcome.OK}
     assert {each.client for each in operations} == {"c1"}
-    assert [each.batch for each in operations] == [0] * 9 + [1, 1, 2, 2, 2, 3, 3]
+    assert [each.batch for each in operations] == [0] * 9 + [1, 1, 2, 2, 2, 3, 3]  # 0: no batch
     found = [True, False, True, True, False]
     assert [each.found for each in operations] == [None] * 3 + found + [None] * 8
     assert operations[1].stamp == operations[2].stamp != ""
@@ -150,12 +150,14 @@ def test_a_workload_keeps_registers_and_counters_apart():
     applied = [each.applied for each in run.history.operations if each.action is Action.REPLACE]
     assert min(applied.count(True), applied.count(False)) > 20
     final = {each.key for each in run.history.operations if each.final and each.level == ATOMIC}
-    assert final == {key for key in levels if "-" in key}
+    assert final == {key for key in levels if "-" in key}, "the registers and the counters"
     assert not run.violations
 
 
 @pytest.mark.slow
 def test_a_mixed_workload_has_all_levels_on_the_same_keys_and_goes_on_to_new_ones():
+    """Two new keys come every 2 s, so 4.5 s use six."""
+
     async def scenario(world):
         mix = {**ALL_KINDS, "add": 1, "replace": 3, "incr": 3, "expire": 1}
         levels = ("LINEARIZABLE", "QUORUM", "ONE+ALL")
@@ -240,6 +242,8 @@ def test_an_error_is_recorded_as_failed_only_if_it_certainly_had_no_effect():
 
 @pytest.mark.slow
 def test_a_batch_has_an_outcome_for_each_of_its_keys():
+    """Exactly those keys fail that have both crashed nodes among their owners."""
+
     async def scenario(world):
         owners = {key: (await world.ask("n1", "ring", key=key))["owners"] for key in "abcdefghijkl"}
         await world.crash("n4")
@@ -349,6 +353,8 @@ def test_a_workload_that_begins_behind_a_cut_connects_later_or_gives_up():
 
 @pytest.mark.slow
 def test_a_client_waits_its_turn_and_makes_nothing_up():
+    """A client does not catch up on the calls that it could not make during a partition."""
+
     async def scenario(world):
         async with world.workload(clients=1, rate=100, timeout_s=1) as load:
             await world.sleep(1)

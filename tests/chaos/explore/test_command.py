@@ -1,3 +1,5 @@
+"""The command `explore`. It exits with 1 for a broken promise, and with 2 for wrong usage."""
+
 import argparse
 import shlex
 
@@ -21,15 +23,16 @@ def test_a_failure_comes_with_the_command_that_replays_it(capsys):
     with mutated("unasked-owner-is-ruled-out"):
         assert explore("--schedules", "60", "--themes", "guesses") == 1
         told = capsys.readouterr().out
-        again = shlex.split(told.splitlines()[1])[4:]
-        assert explore(*again) == 1
+        replay_options = shlex.split(told.splitlines()[1])[4:]
+        assert explore(*replay_options) == 1
     assert "never reached: WRITE_IN_NEW_RING" in told
     assert "ReplicaWriteReply" in capsys.readouterr().out
-    assert explore(*again) == 0
+    assert explore(*replay_options) == 0, "without the mutant, the same schedule holds"
 
 
 @pytest.mark.swarm
 def test_the_command_takes_every_step_that_a_search_draws():
+    """`_check_arguments` raises for none of the steps, among which are some that void a member."""
     decisions = set()
     for schedule, _ in search(0, 3 * len(THEMES)):
         world = make_world(schedule.setup)

@@ -1,3 +1,9 @@
+"""The explorer's judge: whether some order of the operations on a key explains their results.
+
+A result is the value read (None: absent), a total, or whether the key was there or was changed. The
+levels Q and L are QUORUM and LINEARIZABLE.
+"""
+
 import itertools
 import random
 
@@ -11,18 +17,19 @@ def done(kind, began, ended, value=0, result=None, outcome="ok"):
 
 
 def test_a_long_write_takes_effect_once():
-    history = [done("set", 0, 99, 7), done("get", 1, 2, result=7), done("delete", 3, 4)]
+    history = [done("set", 0, 99, value=7), done("get", 1, 2, result=7), done("delete", 3, 4)]
     assert has_order([*history, done("get", 5, 6)])
     assert not has_order([*history, done("get", 5, 6, result=7)])
 
 
 def test_a_write_may_take_effect_after_its_timeout_but_not_after_its_refusal():
     reads = [done("get", 2, 3), done("get", 4, 5, result=7)]
-    assert has_order([done("set", 0, 1, 7, outcome="unknown"), *reads])
-    assert not has_order([done("set", 0, 1, 7, outcome="failed"), *reads])
+    assert has_order([done("set", 0, 1, value=7, outcome="unknown"), *reads])
+    assert not has_order([done("set", 0, 1, value=7, outcome="failed"), *reads])
 
 
 def explains(order):
+    """Whether this order gives each operation its result, and agrees with their times."""
     held = None
     for each in order:
         held, result = each.apply(held)
@@ -51,11 +58,11 @@ def at(ms, kind, result=None, *, level="L", outcome="ok", **more):
     return KeyOperation("n1", kind, "x", level, ms, outcome=outcome, result=result, **times, **more)
 
 
-LEASE = at(0, "add", 1, value=7, ttl_ms=100)
+LEASE = at(0, "add", result=1, value=7, ttl_ms=100)
 
 
 def test_a_lease_blocks_others_exactly_until_its_last_renewal_ends():
-    renewed = [LEASE, at(50, "renew", 1, value=7, expected=7, ttl_ms=500)]
+    renewed = [LEASE, at(50, "renew", result=1, value=7, expected=7, ttl_ms=500)]
     for ms, is_free in ((540, False), (560, True)):
         assert has_order([*renewed, at(ms, "add", is_free, value=8)])
         assert not has_order([*renewed, at(ms, "add", not is_free, value=8)])
@@ -63,6 +70,7 @@ def test_a_lease_blocks_others_exactly_until_its_last_renewal_ends():
 
 @pytest.mark.parametrize(("ms", "result"), [(80, None), (120, 7)])
 def test_expiry_is_as_exact_as_the_clocks(ms, result):
+    """The lease of 100 ms ends 20 ms early or late, which only the larger clock error explains."""
     history = [LEASE, at(ms, "get", result)]
     assert has_order(history, ClockError(30, 30))
     assert not has_order(history, ClockError(10, 10))
@@ -77,7 +85,11 @@ def test_a_counter_keeps_its_first_expiry():
 
 @pytest.mark.parametrize(
     ("level", "finding", "may_return"),
-    [("Q", at(200, "get"), True), ("L", at(200, "get"), False), ("Q", at(200, "DEL", 0), False)],
+    [
+        ("Q", at(200, "get"), True),
+        ("L", at(200, "get"), False),
+        ("Q", at(200, "DEL", result=0), False),
+    ],
 )
 def test_only_an_ordinary_expire_restores_a_value_and_no_deleted_one(level, finding, may_return):
     late = at(50, "expire", level=level, outcome="unknown", ttl_ms=900)
@@ -91,7 +103,7 @@ def test_only_an_ordinary_expire_restores_a_value_and_no_deleted_one(level, find
     [
         (at(10, "get"), True),
         (at(10, "claim"), True),
-        (at(10, "DEL", 0), False),
+        (at(10, "DEL", result=0), False),
         (at(10, "set", value=5, ttl_ms=5), False),
     ],
 )

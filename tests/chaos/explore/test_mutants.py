@@ -1,3 +1,8 @@
+"""Each mutant, a bug that is edited into the product, has a schedule that shows it.
+
+`replay` returns the broken promise, or None if all hold.
+"""
+
 import pytest
 
 from chaos.explore.replay import replay

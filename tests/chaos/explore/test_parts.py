@@ -1,4 +1,8 @@
-"""The steps of the parts reach the cores. `mutants/parts.toml` shows that faults are noticed."""
+"""The steps of the parts reach the cores. `mutants/parts.toml` shows that faults are noticed.
+
+In `set n1 x L`, n1 writes the key x at LINEARIZABLE, which makes it a register; Q is QUORUM. `123`
+stands for n1, n2 and n3. docs/internals/explorer.md explains the steps.
+"""
 
 import pytest
 

@@ -1,4 +1,8 @@
-"""Schedules that long searches have found, and that are too rare for the search of a mutant."""
+"""Schedules that long searches have found, and that are too rare for the search of a mutant.
+
+`replay` returns the broken promise, or None if all hold. docs/internals/explorer.md explains the
+steps.
+"""
 
 import pytest
 

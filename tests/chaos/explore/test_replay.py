@@ -1,3 +1,9 @@
+"""Replaying and shrinking schedules.
+
+A schedule has settings before its colon, and then steps, which docs/internals/explorer.md explains.
+`replay` returns the broken promise, or None if all hold.
+"""
+
 import pytest
 
 from chaos.explore.replay import make_world, replay, shrink
@@ -32,6 +38,7 @@ def test_a_write_stays_open_until_a_held_link_is_free():
 
 
 def test_a_majority_never_loses_its_memory():
+    """The world ignores `kill n2` until the restarted n1 has pulled its replicas."""
     world = make_world()
     world.play("kill n1; kill n2; start n1; kill n2")
     assert len(world.nodes) == 3

@@ -1,3 +1,5 @@
+"""The explorer's search finds no fault in the product, and a seed repeats it."""
+
 import os
 import subprocess
 import sys

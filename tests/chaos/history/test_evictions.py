@@ -12,9 +12,7 @@ LOW, MIDDLE, HIGH = "1-1", "2-1", "3-1"
 
 
 def history(*rows):
-    """Return operations of one client on one key, one a second: sets with a stamp, and reads of
-    a value.
-    """
+    """Return a history of one key, with one operation a second from rows (action, value, stamp)."""
     made = History()
     for at, (action, value, stamp) in enumerate(rows):
         written = value if action is Action.SET else None
@@ -25,6 +23,10 @@ def history(*rows):
 
 
 def evicted(stamp, key="k", at_s=1.0):
+    """Return the operations for one eviction at `at_s`, which n1 reports at second 10.
+
+    Also asserts that the position in n1's reports advances, and is reset when n1 ends.
+    """
     evictions = Evictions()
     body = {"evictions": [{"key": key, "stamp": stamp, "age_s": 10.0 - at_s}], "last": 1}
     assert evictions.take("n1", body, 10.0)

@@ -1,3 +1,5 @@
+"""Recording operations in a history, its JSON form, and the time line of a violation."""
+
 import math
 
 import attrs
@@ -138,6 +140,7 @@ def some_history():
 
 
 def test_json_there_and_back():
+    """A loaded history has the same operations, and continues their numbers, times and values."""
     history = some_history()
     rows = history.as_json()
     assert rows[0]["action"] == "set"
@@ -177,14 +180,14 @@ def test_the_time_line_of_a_violation():
 
 def test_a_time_line_of_nothing_and_of_one_moment():
     assert Violation(DURABILITY, "text").timeline() == ""
-    one = attrs_at(some_history().operations[1], 1.0)
+    one = instant_copy(some_history().operations[1], 1.0)
     assert "|" in Violation(DURABILITY, "text", operations=(one,)).timeline(10)
 
 
-def attrs_at(operation, moment_s):
-    row = History()
-    number = row.begin(operation.client, operation.action, "k", at_s=moment_s, level="ONE")
-    return row.end(number, moment_s, OperationOutcome.OK)
+def instant_copy(operation, moment_s):
+    history = History()
+    number = history.begin(operation.client, operation.action, "k", at_s=moment_s, level="ONE")
+    return history.end(number, moment_s, OperationOutcome.OK)
 
 
 def test_properties_have_distinct_names():

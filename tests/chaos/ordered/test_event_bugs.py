@@ -1,4 +1,7 @@
-"""The subscribers of keyspace events notice each bug that is planted into the product."""
+"""The subscribers of keyspace events notice each bug that is planted into the product.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 from unittest.mock import patch
 
@@ -51,7 +54,7 @@ def events_are_not_undone():
 
 def expiry_has_no_event():
     def add(self, letter, *event, add=KeyEventLog.add):
-        if letter != "x":
+        if letter != "x":  # Redis's letter for events of expiry
             add(self, letter, *event)
 
     return patch.object(KeyEventLog, "add", add)
@@ -127,6 +130,7 @@ async def handovers(world):
 
 
 def hand_over(world, node):
+    """Make the leader of the ordered database 16 ask this node to lead instead."""
     for each in world.nodes:
         sender = behaviour_of(world.cluster[each], "ordered", OrderedActor)._used.get(16)
         if each != node and sender and sender.leader:

@@ -1,4 +1,7 @@
-"""The clients of ordered databases notice bugs that are planted into consumer groups."""
+"""The clients of ordered databases notice bugs that are planted into consumer groups.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 from unittest.mock import patch
 
@@ -13,6 +16,7 @@ pytestmark = [pytest.mark.swarm, pytest.mark.nightly]
 
 
 def never_noted(is_lost):
+    """Return a patch by which streams do not store the notes for which `is_lost` is true."""
     put = StreamNotes.put
     return patch.object(StreamNotes, "put", lambda self, note: is_lost(note) or put(self, note))
 

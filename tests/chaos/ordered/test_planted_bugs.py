@@ -1,4 +1,7 @@
-"""The clients of ordered databases notice each bug that is planted into the product."""
+"""The clients of ordered databases notice each bug that is planted into the product.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 import pytest
 
@@ -127,6 +130,8 @@ async def full_memory(world):
 
 
 def play(faults, seed):
+    """Run and judge a scenario on three nodes, with small pages and its entry of `OPTIONS`."""
+
     async def scenario(world):
         await faults(world)
         world.check_all()

@@ -1,4 +1,7 @@
-"""A write at ONE is kept although its coordinator has missed an atomic operation long before."""
+"""A write at ONE is kept although its coordinator has missed an atomic operation long before.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 from contextlib import suppress
 
@@ -16,6 +19,7 @@ KEYS = [f"k{number}" for number in range(8)]
 
 
 async def scenario(world):
+    """n1 and n2 add keys without n3. 20 s later, a client that reaches only n3 sets them at ONE."""
     async with world.client(timeout_s=0.5) as atomic, world.client(level="ONE") as alone:
         world.partition("c2", ("n1", "n2"))
         world.partition(("n1", "n2"), "n3")

@@ -1,4 +1,7 @@
-"""During ring changes, too, the checkers find planted bugs: each needs a scenario that shows it."""
+"""During ring changes, too, the checkers find planted bugs: each needs a scenario that shows it.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 import pytest
 

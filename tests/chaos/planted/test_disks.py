@@ -1,4 +1,8 @@
-"""The swarm searches for the known bugs of nodes with disks, in plans with fitting faults."""
+"""The swarm searches for the known bugs of nodes with disks, in plans with fitting faults.
+
+`search_plans` plants a bug, and fails unless some plan violates the given property. If it misses a
+rare bug, it skips the test.
+"""
 
 import pytest
 

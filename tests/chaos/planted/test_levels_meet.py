@@ -1,4 +1,7 @@
-"""Ordinary and atomic operations on the same new keys: none is lost, and none executed twice."""
+"""Ordinary and atomic operations on the same new keys: none is lost, and none executed twice.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 import pytest
 

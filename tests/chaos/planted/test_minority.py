@@ -1,4 +1,7 @@
-"""If a read has found a record at one owner only, later reads of other owners find it, too."""
+"""If a read has found a record at one owner only, later reads of other owners find it, too.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 from contextlib import suppress
 
@@ -18,6 +21,7 @@ NO_HINTS = {"no_hints": True}
 
 
 async def scenario(world):
+    """Write values that reach only n1. Read them without n3, and then without n1."""
     world.partition("c*", ("n2", "n3"))
     async with world.client(timeout_s=0.2) as writer:
         for key in KEYS:
@@ -38,6 +42,7 @@ async def scenario(world):
 
 
 def test_they_do():
+    """Later reads find the records, since the first reads have written them back."""
     run = play(scenario, options=NO_HINTS)
     assert not run.violations
     assert run.counters["write_backs"] >= len(KEYS)

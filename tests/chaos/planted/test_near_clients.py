@@ -1,4 +1,8 @@
-"""The guarantees of near caches hold under faults, and planted bugs that break them are found."""
+"""The guarantees of near caches hold under faults, and planted bugs that break them are found.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties. `search_plans`
+plants a bug, and fails unless some plan violates the given property.
+"""
 
 from contextlib import nullcontext
 

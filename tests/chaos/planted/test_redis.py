@@ -1,4 +1,9 @@
-"""The swarm searches for the known bugs of the Redis port, by the Redis clients of its plans."""
+"""The swarm searches for the known bugs of the Redis port, by the Redis clients of its plans.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties. `search_plans`
+plants a bug, and fails unless some plan violates the given property. If it misses a rare bug, it
+skips the test.
+"""
 
 import attrs
 import pytest

@@ -1,4 +1,7 @@
-"""A record that only one of two owners holds is copied to the other one, and stays where it was."""
+"""A record that only one of two owners holds is copied to the other one, and stays where it was.
+
+`search_runs` plants a bug, and fails unless some run violates the given properties.
+"""
 
 from contextlib import suppress
 
@@ -16,6 +19,7 @@ KEYS = [f"k{number}" for number in range(20)]
 
 
 async def scenario(world):
+    """Write keys without n3, let anti-entropy repair it, and read them from n1 and n2."""
     async with world.client(timeout_s=0.5) as client:
         away = world.isolate("n3")
         for key in KEYS:

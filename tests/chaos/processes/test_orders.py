@@ -11,7 +11,11 @@ from cluster.errors import InvalidValue, Timeout
 
 @attrs.define
 class FakeProcess:
-    """The parts of a node process that an order queue uses."""
+    """The parts of a node process that an order queue uses.
+
+    `seen` lists the executed actions. The action named by `refuses` is rejected, and the one named
+    by `loses` times out.
+    """
 
     id: str = "n1"
     running: bool = True
@@ -46,73 +50,73 @@ def process():
 
 
 @pytest.fixture
-def desk(process, nursery):
+def queue(process, nursery):
     made = OrderQueue(process, process.send)
     nursery.start_soon(made.work)
     return made
 
 
-async def test_orders_are_carried_out_in_order_and_confirmed(desk, process, autojump_clock):
+async def test_orders_are_carried_out_in_order_and_confirmed(queue, process, autojump_clock):
     process.slow_s = 1
     for order in orders("a", "b", "c"):
-        desk.give(order)
-    await desk.confirmed()
+        queue.give(order)
+    await queue.confirmed()
     assert process.seen == ["a", "b", "c"]
     assert trio.current_time() == 3
-    await desk.confirmed()
+    await queue.confirmed()
     assert trio.current_time() == 3
 
 
-async def test_a_command_is_sent_without_the_caller_waiting_for_it(desk, process, autojump_clock):
-    desk.give({"action": "a"})
+async def test_a_command_is_sent_without_the_caller_waiting_for_it(queue, process, autojump_clock):
+    queue.give({"action": "a"})
     await trio.sleep(1)
     assert process.seen == ["a"]
 
 
-async def test_commands_for_a_paused_process_wait_until_it_resumes(desk, process):
+async def test_commands_for_a_paused_process_wait_until_it_resumes(queue, process):
     for order in (PAUSE, *orders("a", "b")):
-        desk.give(order)
-    await desk.confirmed()
+        queue.give(order)
+    await queue.confirmed()
     assert process.seen == ["pause"]
-    assert desk.paused
-    desk.give(RESUME)
-    desk.give({"action": "c"})
-    await desk.confirmed()
+    assert queue.paused
+    queue.give(RESUME)
+    queue.give({"action": "c"})
+    await queue.confirmed()
     assert process.seen == ["pause", "resume", "a", "b", "c"]
-    assert not desk.paused
+    assert not queue.paused
 
 
-async def test_held_orders_come_before_later_ones(desk, process):
+async def test_held_orders_come_before_later_ones(queue, process):
     for order in (PAUSE, *orders("a"), RESUME, *orders("b")):
-        desk.give(order)
-    await desk.confirmed()
+        queue.give(order)
+    await queue.confirmed()
     assert process.seen == ["pause", "resume", "a", "b"]
 
 
-async def test_an_order_that_fails_is_told_once_to_who_waits(desk, process):
+async def test_an_order_that_fails_is_told_once_to_who_waits(queue, process):
     process.refuses, process.loses = "bad", "lost"
     for order in orders("bad", "good"):
-        desk.give(order)
+        queue.give(order)
     with pytest.raises(NotPossible, match="n1 refuses action=bad: no such thing"):
-        await desk.confirmed()
-    await desk.confirmed()
-    desk.give({"action": "lost"})
+        await queue.confirmed()
+    await queue.confirmed()
+    queue.give({"action": "lost"})
     with pytest.raises(OrderFailed, match="n1 did not do action=lost: too slow"):
-        await desk.confirmed()
+        await queue.confirmed()
     assert process.seen == ["good"]
 
 
-async def test_a_process_that_is_gone_takes_its_orders_with_it(desk, process, autojump_clock):
+async def test_a_process_that_is_gone_takes_its_orders_with_it(queue, process, autojump_clock):
     process.slow_s = 1
     for order in orders("a", "b"):
-        desk.give(order)
+        queue.give(order)
     await trio.sleep(0.5)
     process.running = False
     process.loses = "a"
-    desk.forget()
-    desk.give({"action": "c"})
-    await desk.confirmed()
+    queue.forget()
+    queue.give({"action": "c"})
+    await queue.confirmed()
     process.running = True
-    desk.give({"action": "d"})
-    await desk.confirmed()
+    queue.give({"action": "d"})
+    await queue.confirmed()
     assert process.seen == ["d"]

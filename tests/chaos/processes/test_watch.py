@@ -102,7 +102,7 @@ class AskedWorld(ProcessWorld):
         if topic == "stats":
             return STATS
         depth, *self.depths = self.depths
-        self.depths = self.depths or [depth]
+        self.depths = self.depths or [depth]  # the last one repeats
         held = actor(f"/{node}/a", queue_len=depth, crashes=self.crashes, last_error="Boom()")
         return {"path": f"/{node}", "children": [held]}
 
@@ -193,14 +193,14 @@ def test_crashes_by_actor():
 
 
 def test_only_what_nodes_send_each_other_counts_as_traffic():
-    still = {
-        FRAMES: 15,
+    expected = {
+        FRAMES: 15,  # 20 sent to peers, less 5 heartbeats
         REPAIRED: 0.0,
         COMPARING: 8,
         PURGED: 3,
         **dict.fromkeys(REPAIR_COUNTERS, 7),
     }
-    assert traffic(STATS) == still
+    assert traffic(STATS) == expected
     moved = {"kind": "counter", "series": [{"labels": {"direction": "in"}, "value": 3}]}
     assert traffic({**STATS, "metrics": {**STATS["metrics"], REPAIRED: moved}})[REPAIRED] == 3
 

@@ -74,7 +74,7 @@ def test_the_failures_of_a_run_are_grouped_without_their_keys(tmp_path):
                     await cache.get(f"secret-{number}")
 
     causes = causes_of(play(scenario, nodes=1, trace_dir=tmp_path, trace=True))
-    assert (causes["failed"]["calls"], causes["slow"]["calls"]) == (3, 1)
+    assert (causes["failed"]["calls"], causes["slow"]["calls"]) == (3, 1), "3 gets, 1 set"
     [cause] = causes["failed"]["causes"]
     assert cause["text"].startswith("a call at QUORUM: the deadline passed")
     assert "secret" not in cause["text"]

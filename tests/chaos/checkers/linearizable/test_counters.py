@@ -1,4 +1,8 @@
-"""Counters: correct and wrong histories, compared with trying all orders."""
+"""Counters: correct and wrong histories, compared with trying all orders.
+
+`make.incr` takes the client, the returned total (None: unknown outcome), and the seconds of call
+and answer. `numbers` lists the operations that a violation blames, counted from 1.
+"""
 
 import random
 
@@ -24,6 +28,7 @@ OPERATION = st.tuples(
 
 
 def made(rows):
+    """Return the operations for rows of `OPERATION`; "lost" is an increment without an answer."""
     make = Maker(level="LINEARIZABLE")
     for kind, invoke_s, took_s, total, amount in rows:
         at = (invoke_s, invoke_s + took_s)

@@ -70,13 +70,15 @@ def looks(value, *, is_there):
         ("expire", {"found": is_there}),
     ]
     if value.isdecimal():
-        calls.append(incr(0, int(value) + 1 if is_there else 1)[1:])
+        _, action, fields = incr(0, int(value) + 1 if is_there else 1)
+        calls.append((action, fields))
     return calls
 
 
 @pytest.mark.parametrize("life", LIVES)
 @pytest.mark.parametrize("is_there", [True, False])
 def test_a_value_goes_neither_early_nor_late(life, is_there):
+    """The value is there 0.2 s before its end and gone 0.2 s after, unless clocks err by more."""
     calls, value, end_s = LIVES[life]
     for look in looks(value, is_there=is_there):
         for after_s in (-0.2, 0.2):

@@ -1,3 +1,10 @@
+"""The checker of linearizability, on hand-made histories and against trying all orders.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.add` records the action that it names first. `numbers` lists the
+operations that a violation blames, counted from 1.
+"""
+
 import itertools
 import random
 
@@ -60,8 +67,9 @@ def effect(one, held):
 
 
 def random_operations(rng, *, deletes, atomic=False):
+    """Return two to six operations on one key with random answers, which may have no order."""
     count = rng.randrange(2, 7)
-    certain = rng.choice((1, 3))
+    ok_weight = rng.choice((1, 3))
     maker = Maker(level="LINEARIZABLE")
     values = []
     kinds = ["set", "get", "get", "delete" if deletes else "set"]
@@ -72,7 +80,7 @@ def random_operations(rng, *, deletes, atomic=False):
         invoke_s = rng.randrange(3 * count)
         at = (invoke_s, invoke_s + 1 + rng.randrange(count))
         kind = rng.choice(kinds)
-        how = {"outcome": rng.choice(("ok",) * certain + ("unknown", "failed"))}
+        how = {"outcome": rng.choice(("ok",) * ok_weight + ("unknown", "failed"))}
         is_ok = how["outcome"] == "ok"
         applied = rng.random() < 0.7 if is_ok else None
         expected = rng.choice([*values, *values, None]) if values else None
@@ -108,11 +116,12 @@ def test_agrees_with_trying_all_orders(seed, deletes, atomic):
         found = linearizability.check(operations)
         assert (not found) == expected, "\n".join(map(str, [*operations, *found]))
         bad += not expected
-    assert HISTORIES / 20 < bad < HISTORIES * 19 / 20
+    assert HISTORIES / 20 < bad < HISTORIES * 19 / 20, "both verdicts are common"
 
 
 @pytest.mark.slow
 def test_the_named_few_contradict_each_other():
+    """The blamed operations, with the sets of their values, are a violation on their own."""
     rng = random.Random(3)
     for _ in range(HISTORIES):
         operations = random_operations(rng, deletes=False)
@@ -271,7 +280,7 @@ def test_a_key_may_begin_at_a_lower_level():
     make.set("c1", "old", (0, 1), level="QUORUM")
     make.add("replace", "c2", (2, 3), value="new", expected="old", applied=True)
     make.get("c3", "old", (4, 5), level="ONE")
-    assert linearizability.check(make.operations) == [], "who reads at ONE may be behind"
+    assert linearizability.check(make.operations) == [], "a read at ONE may be behind"
     make.get("c3", "old", (4, 5))
     assert kinds(linearizability.check(make.operations)) == [LINEARIZABLE]
 
@@ -289,6 +298,7 @@ def test_a_replace_that_misses_the_current_value_is_a_violation():
 @pytest.mark.swarm
 @pytest.mark.parametrize(("count", "unknown"), [(20_000, 0.02), (3_000, 0.2)])
 def test_many_atomic_operations(count, unknown):
+    """A correct history passes, and fails once one unmet condition is reported as met."""
     operations = AtomicStore(random.Random(4), unknown=unknown).history(count)
     assert linearizability.check(operations) == []
     for at, one in enumerate(operations):

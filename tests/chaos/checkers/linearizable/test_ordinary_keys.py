@@ -1,4 +1,9 @@
-"""Keys that are used at QUORUM and ALL have one order by values, whatever their stamps say."""
+"""Keys that are used at QUORUM and ALL have one order by values, whatever their stamps say.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.touch` takes a time to live in place of the value, and by default
+finds the key. `make.add` records the action that it names first. The default level is QUORUM.
+"""
 
 import random
 
@@ -66,6 +71,7 @@ def test_a_write_that_timed_out_may_take_effect_much_later():
 @pytest.mark.parametrize(("near_s", "broken"), [(0, [LINEARIZABLE]), (1, [NEAR_READS]), (5, [])])
 @pytest.mark.parametrize(("action", "value"), [("set", "second"), ("delete", None)])
 def test_a_lost_write_is_found_without_any_stamp(action, value, near_s, broken):
+    """The read begins 3 s after the write. Only a near cache with a longer lease may miss it."""
     make = Maker()
     make.set("c1", "first", (0, 1))
     make.add(action, "c2", (2, 3), value=value)
@@ -84,6 +90,7 @@ def test_a_version_that_a_quorum_has_returned_works_as_a_condition(level, broken
 
 
 def test_a_burst_of_many_clients_is_decided_within_few_states():
+    """The budget is enough to accept the burst, and to reject it once a lost write is appended."""
     operations = MixedStore(random.Random(1), clients=24, mix=PLAIN, unknown=0).history(150)
     assert linearizability.check(operations, budget=5_000) == []
     make = Maker()

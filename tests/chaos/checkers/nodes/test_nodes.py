@@ -1,4 +1,9 @@
-"""Checks of the replicas, gauges and counters of nodes."""
+"""Checks of the replicas, gauges and counters of nodes.
+
+`convergence.check` takes the stamp of each key at each owner (None: no record). `bounds.check`
+takes samples, the limits of gauges, and their highest values at rest. `silence.check` takes
+counters before and after an idle time.
+"""
 
 import pytest
 
@@ -17,7 +22,7 @@ from chaos.history.violation import (
 
 def test_owners_that_hold_the_same():
     replicas = {"a": {"n1": "10", "n2": "10"}, "b": {"n2": None, "n3": None}, "c": {}}
-    assert convergence.check(replicas, CONVERGENCE, 9.0) == []
+    assert convergence.check(replicas, CONVERGENCE, at_s=9.0) == []
 
 
 @pytest.mark.parametrize(
@@ -29,7 +34,7 @@ def test_owners_that_hold_the_same():
     ],
 )
 def test_owners_that_differ(held, behind):
-    (violation,) = convergence.check({"same": {"n1": "1"}, "k": held}, CONVERGENCE, 9.0)
+    (violation,) = convergence.check({"same": {"n1": "1"}, "k": held}, CONVERGENCE, at_s=9.0)
     assert violation.property == CONVERGENCE
     assert violation.key == "k"
     assert violation.at_s == 9.0
@@ -38,7 +43,7 @@ def test_owners_that_differ(held, behind):
 
 def test_a_replica_without_a_replica_is_reported_as_behind():
     held = {"n1": "20", "n2": None}
-    (violation,) = convergence.check({"k": held}, CONVERGENCE_AFTER_READS, 9.0)
+    (violation,) = convergence.check({"k": held}, CONVERGENCE_AFTER_READS, at_s=9.0)
     assert violation.text == "the owners of 'k' differ: n1 20, n2 nothing; behind: n2."
 
 
@@ -108,7 +113,7 @@ def test_a_counter_may_grow_only_by_its_allowance():
 
 def test_a_node_that_holds_what_it_does_not_own_is_named_with_some_keys():
     held = {f"k{number}": "10" for number in range(10)}
-    (violation,) = strays.check({"n1": {}, "n4": held}, 9.0)
+    (violation,) = strays.check({"n1": {}, "n4": held}, at_s=9.0)
     assert (violation.property, violation.nodes, violation.at_s) == (OWNERS_ONLY, ("n4",), 9.0)
     assert violation.text.startswith("n4 holds replicas that it does not own: 'k0' 10, 'k1' 10,")
     assert violation.text.endswith("'k7' 10 and 2 more.")

@@ -6,8 +6,8 @@ from chaos.checkers.nodes.saturation import check_deaths, check_goodput, check_n
 
 
 def test_an_overloaded_cluster_has_to_serve_most_of_its_capacity():
-    assert not check_goodput(80, 100, 2, 1.0)
-    (violation,) = check_goodput(79, 100, 2, 1.0)
+    assert not check_goodput(80, capacity=100, times=2, at_s=1.0)
+    (violation,) = check_goodput(79, capacity=100, times=2, at_s=1.0)
     assert violation.text == "at 2 times the capacity of 100 calls a second, only 79 succeeded."
 
 
@@ -19,5 +19,5 @@ def test_normal_calls_succeed_and_are_quick(share, median_s, is_normal):
 
 
 def test_each_node_may_see_as_many_deaths_as_nodes_have_ended():
-    (violation,) = check_deaths({"n1": 1, "n2": 2}, 1, 1.0)
+    (violation,) = check_deaths({"n1": 1, "n2": 2}, ended=1, at_s=1.0)
     assert violation.nodes == ("n2",)

@@ -21,6 +21,11 @@ JOIN, LEAVE = planned(THREE, FOUR), planned(FOUR, THREE)
 
 
 def at_rest(rings, replicas, *dropped):
+    """Return the final state of a cluster with 256 partitions.
+
+    `rings` counts the rings after the first: two for each change. `dropped` are the replicas that
+    n1, n2 and so on have dropped; a node without a number counts as restarted.
+    """
     names = ("n1", "n2", "n3", "n4")
     return AtRest(9.0, rings, replicas, 256, dict(zip(names, dropped, strict=False)))
 
@@ -91,4 +96,5 @@ def test_weights_count_until_their_node_leaves():
 
 
 def test_nothing_is_said_after_changes_that_nobody_knows():
+    """Four rings mean two changes, of which only one is known, so nothing can be judged."""
     assert check([JOIN], at_rest(4, THREE, 7)) == []

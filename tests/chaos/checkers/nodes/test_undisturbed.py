@@ -1,4 +1,9 @@
-"""Operations in a cluster without faults."""
+"""Operations in a cluster without faults.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. The default level is QUORUM. `numbers` lists the operations that a violation
+blames, counted from 1.
+"""
 
 from chaos.checkers.nodes import undisturbed
 from chaos.history.violation import UNDISTURBED

@@ -1,3 +1,11 @@
+"""The checker of queues, on histories that are written as text.
+
+A line has the seconds of call and answer, the outcome, and a step: `q<a` pushes a to the queue q,
+`q>a` pops it, `q>` finds the queue empty, and `q>?` has no known answer. A pop that `blocks` waits
+for an element, one that `redelivers` may be undone, and a `confirmed` one was confirmed at once.
+All calls go to n1. Violations call the lines T1, T2 and so on.
+"""
+
 import random
 from collections import Counter
 from itertools import count
@@ -8,7 +16,7 @@ from chaos.checkers.ordered.queues import check, not_put_back
 from chaos.history.transactions import RecordedStep, Verb
 from tests.chaos.checkers.ordered.written import has_an_order, history, random_history
 
-HEALTHY = (0.0, 100.0)
+HEALTHY = (0.0, 100.0)  # the seconds between which nothing was broken
 
 
 @pytest.mark.parametrize(
@@ -42,7 +50,7 @@ def test_pops_that_block_are_judged_while_the_cluster_is_healthy(lines, told):
     (found,) = check(history(*lines), HEALTHY)
     assert told in found.text
     assert check(history(*lines)) == []
-    assert check(history(*lines), (50.0, 100.0)) == []
+    assert check(history(*lines), healthy=(50.0, 100.0)) == []
 
 
 @pytest.mark.parametrize(
@@ -79,14 +87,18 @@ def test_first_deliveries_keep_their_order_though_pops_may_be_undone():
 
 
 def test_an_element_has_to_come_back_if_the_node_of_its_pop_could_not_confirm_it():
+    """A missing element is a violation if its pop met a crash of its node or got an error.
+
+    It is none if the element came back, or if another unanswered pop may have taken it.
+    """
     lines = "0 1 ok q<a", "2 3 unknown q>? redelivers"
-    assert not_put_back(history(*lines), [(5.0, "n1")])
-    assert not not_put_back(history(*lines), [(1.0, "n1"), (5.0, "n2"), (6.0, "n1")])
-    assert not not_put_back(history(*lines, "12 13 ok q>a"), [(5.0, "n1")])
-    assert not not_put_back(history(*lines, "4 5 unknown q>?"), [(5.0, "n1")])
+    assert not_put_back(history(*lines), crashes=[(5.0, "n1")])
+    assert not not_put_back(history(*lines), crashes=[(1.0, "n1"), (5.0, "n2"), (6.0, "n1")])
+    assert not not_put_back(history(*lines, "12 13 ok q>a"), crashes=[(5.0, "n1")])
+    assert not not_put_back(history(*lines, "4 5 unknown q>?"), crashes=[(5.0, "n1")])
     refused = history(*lines)
     refused[1].error = "ERR it may or may not have taken effect"
-    assert not_put_back(refused, [])
+    assert not_put_back(refused, crashes=[])
 
 
 def test_a_task_that_its_worker_could_not_record_has_to_come_back():
@@ -122,6 +134,9 @@ def test_it_blames_no_history_that_has_an_order_and_nearly_all_others():
     for _ in range(3000):
         transactions = random_history(rng, draw_steps, rng.randint(3, 7))
         verdicts[has_an_order(transactions), not check(transactions)] += 1
-    assert not verdicts[True, False]
-    assert verdicts[False, False] > 200
-    assert verdicts[False, True] < verdicts[False, False] / 20
+    wrongly_blamed = verdicts[True, False]
+    rightly_blamed = verdicts[False, False]
+    missed = verdicts[False, True]
+    assert not wrongly_blamed
+    assert rightly_blamed > 200
+    assert missed < rightly_blamed / 20

@@ -1,3 +1,10 @@
+"""The checker of transactions, on histories that are written as text.
+
+A line has the seconds of call and answer, the outcome, and steps: `x+a` appends a to the key x,
+`x=ab` reads a and b, and `x=` reads nothing. A `piped` transaction follows the one before it in a
+pipeline. Violations call the lines T1, T2 and so on.
+"""
+
 import random
 from collections import Counter
 from itertools import count
@@ -102,8 +109,9 @@ def test_it_agrees_with_a_search_of_all_orders():
 
 
 def test_the_graph_grows_as_the_history_does():
+    """500 reads precede 500 appends: that takes a few edges for each, not one for each pair."""
     reads = ["0 1 ok x="] * 500
-    appends = [f"2 3 ok x+{chr(0x4E00 + at)}" for at in range(500)]
+    appends = [f"2 3 ok x+{chr(0x4E00 + at)}" for at in range(500)]  # distinct letters
     with patch.object(Precedence, "add", autospec=True, side_effect=Precedence.add) as add:
         assert check(history(*reads, *appends)) == []
     assert add.call_count < 5 * 1000

@@ -1,3 +1,10 @@
+"""The stamps of linearizable writes to a key are distinct, and rise from one write to the next.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.add` records the action that it names first. `numbers` lists the
+operations that a violation blames, counted from 1.
+"""
+
 from chaos.checkers.reads_and_writes import fencing
 from chaos.history.violation import FENCING
 from tests.chaos.checkers.kit.histories import Maker, kinds, numbers

@@ -1,5 +1,6 @@
-"""All checks that use floors, compared with a solver that tries every version for every
-operation.
+"""All checks that use floors, compared with a solver that tries every version for every operation.
+
+A floor is the lowest version that a read may return, given the operations before it.
 """
 
 import random
@@ -86,6 +87,7 @@ def histories(seed, least=2, **how):
     ],
 )
 def test_for_all_clients(seed, how):
+    """The checkers that compare all clients blame exactly the histories without a solution."""
     bad = 0
     for operations in histories(seed, **how):
         expected = solvable(operations, across)
@@ -97,6 +99,7 @@ def test_for_all_clients(seed, how):
 
 @pytest.mark.slow
 def test_in_sessions():
+    """The checker of sessions blames exactly the histories without a solution."""
     bad = 0
     for operations in histories(5, least=6, levels=("ONE", "ONE", "QUORUM")):
         expected = solvable(operations, in_session)
@@ -108,6 +111,7 @@ def test_in_sessions():
 
 @pytest.mark.swarm
 def test_touches_that_find_a_value_nothing_good_is_blamed_and_most_that_is_bad():
+    """With such touches, no solvable history is blamed, and over 90% of the others are."""
     how = {"levels": ("QUORUM", "QUORUM", "ALL", "ONE"), "touches": 0.5, "found": 0.6, "ttl": 0.4}
     bad = seen = 0
     for operations in histories(11, **how):
@@ -124,6 +128,7 @@ def test_touches_that_find_a_value_nothing_good_is_blamed_and_most_that_is_bad()
 @pytest.mark.swarm
 @pytest.mark.parametrize("left_out", ["all", "some"])
 def test_by_time_alone_nothing_good_is_blamed_and_most_that_is_bad(left_out):
+    """Without some or all stamps, no solvable history is blamed, and over 90% of the others are."""
     rng = random.Random(7)
     bad = seen = 0
     for operations in histories(8, levels=("QUORUM", "QUORUM", "ONE"), ttl=0, unstamped=0.5):

@@ -1,4 +1,9 @@
-"""Values from nowhere, and versions that contradict each other."""
+"""Values from nowhere, and versions that contradict each other.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. The default level is QUORUM. `numbers` lists the operations that a violation
+blames, counted from 1.
+"""
 
 import pytest
 

@@ -1,4 +1,9 @@
-"""Reads of all clients, one after the other, in hand-made histories."""
+"""Reads of all clients, one after the other, in hand-made histories.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. The default level is QUORUM. `numbers` lists the operations that a violation
+blames, counted from 1.
+"""
 
 import pytest
 
@@ -8,7 +13,7 @@ from tests.chaos.checkers.kit.histories import Maker, found_by, kinds, numbers
 
 
 def check(make):
-    return found_by(monotonic, make.ordered(), 1.0)
+    return found_by(monotonic, make.ordered(), clock_error_s=1.0)
 
 
 @pytest.fixture

@@ -1,4 +1,11 @@
-"""Reads that a client serves from its own memory, in hand-made histories."""
+"""Reads that a client serves from its own memory, in hand-made histories.
+
+`near_s` marks such a read, and is the length of its lease.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. The default level is QUORUM. `numbers` lists the operations that a violation
+blames, counted from 1.
+"""
 
 import pytest
 

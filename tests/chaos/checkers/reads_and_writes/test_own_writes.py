@@ -1,4 +1,9 @@
-"""Reads of a Redis connection from the replica of its node, in hand-made histories."""
+"""Reads of a Redis connection from the replica of its node, in hand-made histories.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. `make.incr` takes the client, the returned total (None: unknown outcome),
+and the seconds of call and answer. The default level is QUORUM.
+"""
 
 import pytest
 

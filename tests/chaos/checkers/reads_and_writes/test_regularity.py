@@ -1,4 +1,9 @@
-"""The earlier writes that a read must see, in hand-made histories."""
+"""The earlier writes that a read must see, in hand-made histories.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. The default level is QUORUM. `numbers` lists the operations that a violation
+blames, counted from 1.
+"""
 
 import pytest
 
@@ -8,7 +13,7 @@ from tests.chaos.checkers.kit.histories import Maker, found_by, kinds, numbers
 
 
 def check(make):
-    return found_by(regularity, make.ordered(), 1.0)
+    return found_by(regularity, make.ordered(), clock_error_s=1.0)
 
 
 @pytest.fixture
@@ -96,6 +101,7 @@ def test_finding_nothing_needs_a_delete(make):
     ],
 )
 def test_which_delete_explains_it(make, at, how, explains):
+    """A delete explains a miss if it may have happened, after the set and before the answer."""
     make.set("c1", "v", (0, 1), "10")
     make.delete("c2", at, **how)
     make.get("c3", None, (4, 6))

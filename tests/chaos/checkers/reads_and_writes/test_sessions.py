@@ -1,4 +1,9 @@
-"""Reads of one session at ONE, in hand-made histories."""
+"""Reads of one session at ONE, in hand-made histories.
+
+`make.set` and `make.get` take the client, the value (None: absent), the seconds of call and answer,
+and optionally a stamp. The default level is QUORUM. `numbers` lists the operations that a violation
+blames, counted from 1.
+"""
 
 import pytest
 
@@ -8,7 +13,7 @@ from tests.chaos.checkers.kit.histories import Maker, found_by, kinds, numbers
 
 
 def check(make):
-    return found_by(sessions, make.ordered(), 1.0)
+    return found_by(sessions, make.ordered(), clock_error_s=1.0)
 
 
 @pytest.fixture
@@ -86,6 +91,7 @@ def test_without_versions_by_the_order_of_writes(make):
 
 
 def test_an_own_write_that_has_not_heard_of_a_register_is_not_older_than_that(make):
+    """A write at ONE after a linearizable one may get a lower stamp, and may still be read."""
     make.set("c1", "first", (0, 1), "80", level="LINEARIZABLE")
     make.set("c1", "later", (2, 3), "10", level="ONE")
     make.get("c1", "later", (4, 5), "10", level="ONE")
@@ -93,6 +99,7 @@ def test_an_own_write_that_has_not_heard_of_a_register_is_not_older_than_that(ma
 
 
 def test_an_own_write_from_before_is(make):
+    """A session may not read its write at ONE after its own linearizable write has replaced it."""
     make.set("c1", "later", (0, 1), "10", level="ONE")
     make.set("c1", "first", (2, 3), "80", level="LINEARIZABLE")
     make.get("c1", "later", (4, 5), "10", level="ONE")

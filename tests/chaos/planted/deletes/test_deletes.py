@@ -1,4 +1,7 @@
-"""The swarm finds planted bugs in the ways by which deleted keys give their room back."""
+"""The swarm finds planted bugs in the ways by which deleted keys give their room back.
+
+`search_plans` plants a bug, and fails unless some plan violates the given property.
+"""
 
 from unittest.mock import patch
 

@@ -1,4 +1,7 @@
-"""The swarm searches for the planted bugs of expiry, by the loads of that kind."""
+"""The swarm searches for the planted bugs of expiry, by the loads of that kind.
+
+`search_plans` plants a bug, and fails unless some plan violates the given property.
+"""
 
 import attrs
 import pytest

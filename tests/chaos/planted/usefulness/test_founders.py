@@ -1,4 +1,9 @@
-"""The swarm's trial of founders finds the faults of earlier releases."""
+"""The swarm's trial of founders finds the faults of earlier releases.
+
+`search_plans` plants a bug, and fails unless some plan violates the given property. `shows` plays a
+script once without a bug, when all properties have to hold, and once with each bug, when the
+property beside it has to be violated.
+"""
 
 import random
 from unittest.mock import patch

@@ -1,4 +1,8 @@
-"""The scripts for clients that lose frames, or write beside a frozen node."""
+"""The scripts for clients that lose frames, or write beside a frozen node.
+
+`shows` plays a script once without a bug, when all properties have to hold, and once with each bug,
+when the property beside it has to be violated.
+"""
 
 import random
 from unittest.mock import patch

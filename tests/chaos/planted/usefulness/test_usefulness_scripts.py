@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs that make the cluster evict, refuse or wait without need."""
+"""Scripts for the planted bugs that make the cluster evict, refuse or wait without need.
+
+`shows` plays a script once without a bug, when all properties have to hold, and once with each bug,
+when the property beside it has to be violated.
+"""
 
 import random
 

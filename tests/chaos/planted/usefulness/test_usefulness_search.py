@@ -1,4 +1,7 @@
-"""The swarm finds planted bugs by its trials of usefulness."""
+"""The swarm finds planted bugs by its trials of usefulness.
+
+`search_plans` plants a bug, and fails unless some plan violates the given property.
+"""
 
 import pytest
 
