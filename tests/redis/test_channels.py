@@ -111,6 +111,7 @@ async def test_a_client_whose_token_is_removed_hears_nothing_more():
 
 
 def listener_of(kept):
+    """Return a listener that speaks RESP3, whose waiting messages count against `kept`."""
     return channels.ChannelListener(lambda: 3, kept, lambda: "workers")
 
 
@@ -151,7 +152,7 @@ async def listening_at_n3():
 
 
 def lose_messages_to_n3(cluster):
-    """Returns a function that ends this."""
+    """Drop the messages that n1 publishes to n3; returns a function that ends this fault."""
     return cluster.network.faults.drop("n1", "n3", 1.0, message="Published").stop
 
 

@@ -55,7 +55,11 @@ async def heard(say, within_s=0.5):
 
 @asynccontextmanager
 async def watched(letters="KA", nodes=3):
-    """Yield a cluster, a writer at n1, which leads, and a subscriber at the last node."""
+    """Yield a cluster, a writer at n1, which leads, and a subscriber at the last node.
+
+    `letters` choose the events, as in Redis: K for the channels of keys, with A for all changes, g
+    for generic commands, $ for strings, or m for misses.
+    """
     async with redis_cluster(nodes, **ORDERED_PORT) as cluster:
         writer = await at(cluster, "n1", f"{SET} {letters}", "SET first 1")
         yield cluster, writer, await at(cluster, f"n{nodes}", "PSUBSCRIBE __key*")
@@ -213,6 +217,7 @@ async def test_handovers_under_load_cut_no_subscriber_off():
 @pytest.mark.parametrize("is_last", [False, True])
 @virtual()
 async def test_lost_events_cut_off_the_subscribers_of_events_only(is_last):
+    """The next event reveals a gap at once. The loss of the last one is found in seconds."""
     async with watched() as (cluster, writer, subscriber):
         other = await at(cluster, "n3", "SUBSCRIBE news")
         fault = cluster.network.faults.drop("n1", "n3", 1.0, message="OrderedPart")

@@ -45,12 +45,13 @@ def use_new_commands(earlier, later):
 
 
 def set_bit(client, key):
+    """Try to set a bit; returns "set" or "refused", after checking that the value agrees."""
     try:
         client.setbit(key, 1, 1)
     except redis.ResponseError as error:
         refusal = str(error)
     else:
-        assert client.get(key) == b"@"
+        assert client.get(key) == b"@", "the byte 0b01000000"
         return "set"
     assert "does not know one of the commands" in refusal
     assert client.get(key) is None

@@ -14,6 +14,8 @@ from tests.redis.port.test_every_way import LIMITED
 from tests.redis.test_channels import heard
 
 IN_SCRIPT = "EVAL return(redis.call('spublish','news','d')) 0"
+SET_LONG_KEY = f"SET {'k' * 1025} v"
+"""Its key is too long for a node of an earlier release."""
 
 
 @pytest.mark.slow
@@ -21,6 +23,7 @@ IN_SCRIPT = "EVAL return(redis.call('spublish','news','d')) 0"
 async def test_messages_stay_in_their_namespace():
     async with redis_cluster(2) as cluster:
         say, listener = await talker(cluster), await talker(cluster, "n2")
+        # The number in a confirmation counts shard channels apart from the other subscriptions.
         assert await listener("PSUBSCRIBE *") == [b"psubscribe", b"*", 1]
         assert await listener("SSUBSCRIBE news") == [b"ssubscribe", b"news", 1]
         assert await listener("SUBSCRIBE other") == [b"subscribe", b"other", 2]
@@ -81,12 +84,12 @@ async def test_they_are_refused_beside_an_earlier_release():
         say = await talker(cluster)
         for line in "SSUBSCRIBE news", "SPUBLISH news a", "PUBSUB SHARDNUMSUB", IN_SCRIPT:
             assert "need an upgrade of all nodes: n2" in await say(line)
-            assert taken_counts(cluster)
+            assert taken_counts(cluster), "the refusal is counted"
         assert await say("PUBLISH news a") == 0
         await say("SELECT 16")
-        for line in IN_SCRIPT, f"SET {'k' * 1025} v":
+        for line in IN_SCRIPT, SET_LONG_KEY:
             assert "need an upgrade of all nodes: n2" in await say(line)
-            assert taken_counts(cluster)
+            assert taken_counts(cluster), "the refusal is counted"
 
 
 @pytest.mark.slow
@@ -99,8 +102,8 @@ async def test_long_keys_stay_refused_until_an_earlier_release_has_left_the_ring
         assert await say("SET k v") == "OK"
         cluster.kill("n2")
         await trio.sleep(10)
-        assert "need an upgrade of all nodes: n2" in await say(f"SET {'k' * 1025} v")
+        assert "need an upgrade of all nodes: n2" in await say(SET_LONG_KEY)
         assert await say(IN_SCRIPT) == 0
         await cluster.ask("n1", "change", remove=["n2"], force=True)
         await trio.sleep(10)
-        assert await say(f"SET {'k' * 1025} v") == "OK"
+        assert await say(SET_LONG_KEY) == "OK"

@@ -21,6 +21,7 @@ ENCODINGS = {
 
 
 async def in_every_way(say, subcommand):
+    """Return the answer for the key `k`, which must be the same alone, in a script and in MULTI."""
     words = [b"OBJECT", subcommand, b"k"]
     script = [b"EVAL", b"return redis.pcall(unpack(ARGV))", b"1", b"k", *words]
     alone, scripted, _, _, (queued,) = await say.many(words, script, [b"MULTI"], words, [b"EXEC"])

@@ -121,6 +121,7 @@ async def test_a_client_that_sends_no_more_gets_its_answers():
 
 
 async def test_the_connected_clients_are_told():
+    """The actor lists each client with its identity, until that client closes its connection."""
     async with port(identities=known("all", "some")) as connect, await connect() as first:
         resp = connect.node.context.refs.resp
         await first.send_all(b"AUTH all\r\n")
@@ -212,17 +213,17 @@ async def test_a_pipeline_is_answered_though_its_client_reads_only_at_the_end():
 @pytest.mark.slow
 async def test_a_client_subscribes_while_it_reads_no_messages(monkeypatch):
     """Celery subscribes to each result before it sends the task, and reads only at the end."""
-    made = []
+    channels = []
 
     async def prepare(publisher):
-        made.append(publisher.channels)
+        channels.append(publisher.channels)
 
     monkeypatch.setattr(Publisher, "prepare_to_listen", prepare)
     async with port() as connect, await connect() as stream:
         narrow(stream)
         for name, size_bytes in ((b"a", 16 << 20), (b"b", 1), (b"c", 1)):
             await stream.send_all(b"SUBSCRIBE %b\r\n" % name)
-            while not (made and made[0].deliver(name, bytes(size_bytes))):
+            while not (channels and channels[0].deliver(name, bytes(size_bytes))):
                 await trio.lowlevel.checkpoint()
         await stream.send_all(b"QUIT\r\n")
         heard = re.findall(rb"[a-zOK]+", await rest_of(stream))

@@ -39,7 +39,8 @@ async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
     """For a key that holds no text, MGET answers that it has no value, as Redis does."""
     async with redis_cluster(1) as cluster:
         say = await talker(cluster)
-        failing(say, [bytes(16) + b"\x03\xc2", Unavailable("down")])
+        record_of_false = bytes(16) + b"\x03\xc2"  # a stamp, the flag of msgpack, and the value
+        failing(say, [record_of_false, Unavailable("down")])
         assert await say("MGET list") == [None]
         assert (await say("MGET list lost")).startswith("-CLUSTERDOWN down (chain ")
 
@@ -83,15 +84,17 @@ async def test_a_pipeline_is_one_request_to_the_own_node(monkeypatch, nodes):
 @pytest.mark.slow
 @virtual()
 async def test_a_long_pipeline_keeps_the_order_on_each_key():
+    """Each number reads one of 700 keys and is stored there. An odd one is also incremented."""
     async with ports() as (_, connect):
         commands, answers = [], []
         for number in range(3000):
             key = f"k{number % 700}"
-            commands += [["GET", key], ["SET", key, number], ["INCR", key]][: 2 + number % 2]
+            commands += [["GET", key], ["SET", key, number]]
             last = number - 700
-            answers += [str(last + last % 2) if last >= 0 else None, "OK", number + 1][
-                : 2 + number % 2
-            ]
+            answers += [str(last + last % 2) if last >= 0 else None, "OK"]
+            if number % 2:
+                commands.append(["INCR", key])
+                answers.append(number + 1)
         assert await (await connect("n1")).ask(commands, 60) == answers
 
 
@@ -111,6 +114,7 @@ async def test_large_values_after_small_ones_are_not_read_one_by_one():
 @pytest.mark.slow
 @virtual()
 async def test_the_first_owner_of_a_key_executes_commands_without_its_client():
+    """The port of n1 opens a client connection only for a key whose first owner is another node."""
     async with ports() as (cluster, connect):
         link = await connect("n1")
         for first, clients in ("n1", 0), ("n2", 1):

@@ -302,13 +302,13 @@ async def test_a_client_that_takes_no_answers_makes_room_for_others():
     async with redis_cluster(3) as cluster:
         services = services_of(cluster)
         services.access_control.kept.waiting_max = VALUE_MAX + 1000
-        say, other = SlowReader(await talker(cluster)), await talker(cluster)
+        slow, other = SlowReader(await talker(cluster)), await talker(cluster)
         await other("SET", b"k", b"x" * VALUE_MAX)
         async with trio.open_nursery() as nursery:
-            nursery.start_soon(say.ask, [b"GET", b"k"])
+            nursery.start_soon(slow.ask, [b"GET", b"k"])
             await trio.sleep(1)
             assert await other.many(*[[b"GET", b"k"]] * 9) == [b"x" * VALUE_MAX] * 9
-        assert say.error == SLOW
+        assert slow.error == SLOW
         assert services.access_control.kept.size == 0
 
 
@@ -426,7 +426,7 @@ async def test_messages_of_channels_stand_between_answers():
         # hiredis 3.1 has no class for messages of channels, so their words tell them apart.
         answers = [each for each in found if each[0] not in (b"subscribe", b"message")]
         assert answers == [values] * 5
-        assert len(found) == 26
+        assert len(found) == 1 + 20 + 5, "the confirmation, the messages and the answers"
 
 
 @pytest.mark.slow
@@ -448,10 +448,11 @@ async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
 
 @virtual()
 async def test_limits():
+    """Cursors, subscriptions, watched keys and transactions are refused beyond their limits."""
     async with redis_cluster(1, value_max_bytes=4400, resp_request_max_bytes=1_200_000) as cluster:
         say = await talker(cluster)
         assert await say(f"SCAN {'9' * 4400}") == "-ERR invalid cursor"
-        names = [b"%d" % number for number in range(2327)]
+        names = [b"%d" % number for number in range(2327)]  # as many channels as fit the limit
         await say("SUBSCRIBE", *names)
         for _ in names[1:]:
             await say.receive()
@@ -507,6 +508,7 @@ async def test_databases_and_all_keys():
 @pytest.mark.slow
 @virtual()
 async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
+    """n1 needs one more owner. It asks n2, and turns to n3 when n2 stands still."""
     asked, ask = Counter(), RecordStore.ask
 
     def noted(store, topic, node=None, **arguments):
@@ -622,19 +624,19 @@ async def test_scripts_take_effect_in_one_step():
         source = (
             b"local n = redis.call('GET', KEYS[1]) or 0 return redis.call('SET', KEYS[1], n + 1)"
         )
-        sums = []
+        answers = []
 
         async def count(number):
             say = await talker(cluster, f"n{1 + number % 2}")
             for _ in range(10):
                 answer = await say("EVAL", source, b"1", b"n")
-                sums.append(answer)
+                answers.append(answer)
 
         async with trio.open_nursery() as nursery:
             for number in range(1, 5):
                 nursery.start_soon(count, number)
         say = await talker(cluster)
-        assert (sums, await say("GET n")) == (["OK"] * 40, b"40")
+        assert (answers, await say("GET n")) == (["OK"] * 40, b"40")
 
 
 @pytest.mark.slow

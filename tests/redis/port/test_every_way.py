@@ -154,12 +154,14 @@ async def in_a_pipeline(link):
 
 
 async def each_in_multi(link):
+    """Return each command's answer from its own EXEC, or the error that kept it from queueing."""
     found = await link.ask([each for words in WORDS for each in (["MULTI"], words, ["EXEC"])], 60)
     pairs = zip(found[1::3], found[2::3], strict=True)
     return [done[0] if noted == "QUEUED" else noted for noted, done in pairs]
 
 
 async def all_in_multi(link):
+    """Return the answers of one EXEC; if that fails, the answers from queueing the commands."""
     _, *noted, done = await link.ask([["MULTI"], *WORDS, ["EXEC"]], 60)
     return done if isinstance(done, list) else noted
 
@@ -213,6 +215,7 @@ async def test_limited_tokens_are_refused_the_same_commands(way, database):
         cluster["n1"].node.control.access_control.authority.put_in_force(rules(more=LIMITED))
 
         async def check(token, allowed):
+            """Check that only commands with exactly the scopes `allowed` pass; None: none do."""
             assert await say(link, f"AUTH {token}") == "OK"
             refused = [str(each).startswith("-NOPERM") for each in await answers(way, link)]
             assert refused == [scopes != allowed for scopes in SCOPES], token
@@ -252,6 +255,7 @@ async def test_a_script_that_handles_a_limit_keeps_its_writes_before_an_own_erro
     ],
 )
 def test_the_plans_of_other_commands(line, kind, scopes, keys, channels):
+    """Each letter is one scope (read, write), one key or one channel."""
     plan = plan_of(COMMANDS[line.split()[0]], line.encode().split())
     assert (plan.kind.name, {each.value[0] for each in plan.scopes}) == (kind, set(scopes))
     assert (b"".join(plan.keys), b"".join(plan.channels)) == (keys.encode(), channels.encode())

@@ -26,6 +26,9 @@ from cluster.redis.port.records.local_requests import (
 from tests.gateway.kit.identities import rules
 from tests.redis.port.ports import key_with, ports, requests_at, say
 
+SLOW_AT = 10
+"""The place of the command on the slow key among those of `lines_of`."""
+
 
 @pytest.fixture(autouse=True)
 def taken(monkeypatch):
@@ -144,7 +147,8 @@ async def with_a_slow_key(cluster, connect):
 
 
 def lines_of(command, slow, quick):
-    return [command.format(key) for key in [quick] * 10 + [slow] + [quick] * 9]
+    """Return 20 commands: one on the slow key, amid others on the quick key."""
+    return [command.format(key) for key in [quick] * SLOW_AT + [slow] + [quick] * 9]
 
 
 @pytest.mark.slow
@@ -153,7 +157,7 @@ async def test_a_slow_key_holds_up_other_reads_for_a_moment_only():
     async with ports(5) as (cluster, connect):
         links, slow, quick = await with_a_slow_key(cluster, connect)
         found = await at_once(links, lines_of("GET {}", slow, quick))
-        failed, took_s = found.pop(10)
+        failed, took_s = found.pop(SLOW_AT)
         assert (failed.text[:3], round(took_s)) == ("ERR", 2)
         assert {answer for answer, _ in found} == {None}
         assert SLOW_S < max(took_s for _, took_s in found) < 3 * SLOW_S
@@ -167,7 +171,7 @@ async def test_a_slow_key_holds_up_the_writes_of_its_request_for_a_moment_only()
         links, slow, quick = await with_a_slow_key(cluster, connect)
         before = await requests_at(cluster, "n1", "n2", "n3")
         found = await at_once(links, lines_of("SET {} v", slow, quick))
-        assert "may or may not" in found.pop(10)[0].text
+        assert "may or may not" in found.pop(SLOW_AT)[0].text
         assert {answer for answer, _ in found} == {"OK"}
         assert max(took_s for _, took_s in found) < SLOW_S / 2
         assert await requests_at(cluster, "n1", "n2", "n3") - before <= 4, "they share requests"
@@ -189,12 +193,12 @@ async def test_a_slow_key_holds_up_no_later_writes_and_its_write_is_not_repeated
         await trio.sleep(1.5 * SLOW_S if is_overtaken else STUCK_S + SLOW_S)
         assert await count() - before == 1
         found = await at_once(links, lines_of("SET {} v", slow, quick))
-        assert "may or may not" in found.pop(10)[0].text
+        assert "may or may not" in found.pop(SLOW_AT)[0].text
         assert {answer for answer, _ in found} == {"OK"}
         assert max(took_s for _, took_s in found) < SLOW_S / 4
         assert "may or may not" in (await other.receive()).text
         await trio.sleep(APART_S)
-        assert await count() - before == 20
+        assert await count() - before == 1 + len(links), "each write had a request of its own"
         await at_once(links, [f"SET {quick} v"] * 19)
         assert await count() - before <= 24, "they share requests again"
 
@@ -254,7 +258,7 @@ async def test_a_step_is_sent_again_only_if_it_never_began(monkeypatch):
         with monkeypatch.context() as patch:
             patch.setattr(local_requests, "_outcomes", lambda *_: [Timeout("perhaps")])
             assert (await say(link, f"INCR {key}")).text == f"ERR perhaps (chain {link.chain:x})"
-        assert await say(link, f"INCR {key}") == 3
+        assert await say(link, f"INCR {key}") == 3, "the step that timed out has counted once"
 
 
 @pytest.mark.slow

@@ -50,6 +50,7 @@ async def test_a_client_that_reads_its_answers_is_slowed_down_and_never_closed()
 
 @virtual()
 async def test_half_of_the_room_is_filled_while_commands_are_executed():
+    """A known client has one chunk taken and five read ahead. Of a stranger, none is read ahead."""
     room = PipelineRoom(10 * READ_BYTES, KeptBytes(0))
     async with trio.open_nursery() as nursery:
         client, stranger = Client(room, nursery, 100), Client(room, nursery, 100, is_known=False)

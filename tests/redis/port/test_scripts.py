@@ -22,12 +22,13 @@ RECORDED = (Path(__file__).parent / "lua" / "answers_of_redis.txt").read_text()
 
 @pytest.mark.parametrize("case", RECORDED.split("\n\n")[1:], ids=lambda case: case[:40])
 def test_answers_are_those_of_redis(case):
+    """A case is a script, and its indented answers: in RESP2, then in RESP3 if that differs."""
     source, *lines = case.splitlines()
-    due = [line[2:].encode().decode("unicode_escape").encode("latin-1") for line in lines]
+    expected = [line[2:].encode().decode("unicode_escape").encode("latin-1") for line in lines]
     script = Script(source.encode(), [b"k"], [], lambda *_: None, Mock(name_of=full_name))
-    answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
+    answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), time_us=0, seed=0).answer
     got = [re.sub(rb" script: \w{40}", b"", encoded(answer, protocol)) for protocol in (2, 3)]
-    assert got == [due[0], due[-1]]
+    assert got == [expected[0], expected[-1]]
 
 
 class Heard(list):
@@ -96,6 +97,7 @@ async def test_a_loaded_script_is_known_to_all_nodes_and_is_no_key_of_a_database
     async with redis_cluster(3) as cluster, cluster.client() as own:
 
         async def fresh(name):
+            """Return a client of a node that has just forgotten its cached scripts."""
             services_of(cluster, name).scripts.forget()
             return await talker(cluster, name)
 
@@ -126,7 +128,7 @@ async def test_clients_that_only_read_do_not_change_the_scripts_of_the_cluster()
 
 def test_a_script_without_a_key_writes_none():
     script = Script(b"return redis.pcall('SET', '', 1)", [], [], None, None)
-    answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), 0, 0).answer
+    answer = ScriptRun(script, KeyCell(None, 0, 1, VALUE_MAX), time_us=0, seed=0).answer
     assert answer.startswith("ERR a script uses one key here, which it gets in KEYS[1]; ")
     assert answer.endswith("use redis://HOST:PORT/16, or the port of --resp-ordered")
 

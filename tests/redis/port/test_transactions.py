@@ -51,6 +51,7 @@ def before_step(say, number, action):
 
 
 def counted(say):
+    """Return the numbers of transactions at n1, by scope and outcome."""
     series = say.cluster["n1"].node.registry.find(TRANSACTIONS_TOTAL).series
     return {labels: each.value for labels, each in series.items()}
 
@@ -80,8 +81,13 @@ async def test_scripts_see_the_commands_before_them_and_run_again_after_a_change
         left = "EVAL \"return redis.call('SCARD', KEYS[1])\" 1 s"
         taken, count = await run(say, "SPOP s 4", left)
         assert (count, len({*taken, *await say("SMEMBERS s")})) == (4, 8)
-        name = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
-        loaded = await run(say, f"EVALSHA {name} 0", "SCRIPT LOAD 'return 1'", f"EVALSHA {name} 0")
+        sha1_of_return_1 = "e0e1f9fabfc9d4800c877a703b823ac0578ff8db"
+        loaded = await run(
+            say,
+            f"EVALSHA {sha1_of_return_1} 0",
+            "SCRIPT LOAD 'return 1'",
+            f"EVALSHA {sha1_of_return_1} 0",
+        )
         assert (loaded[0][:8], loaded[2]) == ("NOSCRIPT", 1)
 
 
@@ -110,6 +116,11 @@ async def test_messages_follow_the_writes_and_only_those():
 @pytest.mark.parametrize("first", ["PING", "SET k 1 PX 1", "GETDEL deleted"])
 @virtual()
 async def test_watch_sees_a_key_that_came_and_went(first, is_late):
+    """`first` leaves the key absent: never written, expired or deleted.
+
+    Another client sets and deletes it, before EXEC or, if `is_late`, during it. A delete of the
+    absent key alone is no change.
+    """
     async with two_clients() as (say, other):
         key = "deleted" if "deleted" in first else "k"
         await say("SET deleted 1")
@@ -133,6 +144,7 @@ async def test_watch_sees_a_key_that_came_and_went(first, is_late):
 
 @virtual()
 async def test_a_watch_that_could_miss_a_change_lets_nothing_run(monkeypatch):
+    """EXEC answers nil after a WATCH that is too old, and after one that was refused."""
     monkeypatch.setattr(watches, "TRACE_S", 1.0)
     async with two_clients() as (say, _):
         await say("WATCH k")
@@ -304,6 +316,7 @@ async def test_commands_that_are_too_much_for_a_coordinator_are_still_one_step(f
 @pytest.mark.parametrize("is_watched", [False, True])
 @virtual()
 async def test_such_commands_lose_no_change_of_others(is_watched):
+    """Another client writes during a transaction that is too much for a coordinator."""
     async with two_clients() as (say, other):
         await say("SET k", LARGE)
         await say("WATCH k" if is_watched else "PING")

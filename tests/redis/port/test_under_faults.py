@@ -76,6 +76,7 @@ async def test_a_message_that_was_overtaken_is_not_heard():
 @pytest.mark.slow
 @virtual()
 async def test_a_large_command_that_loses_its_room_while_it_is_executed_is_not_refused():
+    """The command takes effect, so its client loses the connection and gets no refusal."""
     async with ports() as (cluster, connect):
         link, other = await connect("n1"), await connect("n1", "c2")
         await say(link, "INCR connects-the-client-of-the-node")

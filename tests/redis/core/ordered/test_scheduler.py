@@ -82,6 +82,7 @@ def test_large_work_begins_when_that_of_another_database_ends():
 
 @pytest.mark.usefixtures("large_values")
 def test_all_large_work_begins_that_fits():
+    """The first value fills the room. The two others wait for it, and then fit together."""
     world = calm(budget=BudgetAccess(size_bytes=lambda: 40 * LARGE_WORK_BYTES))
     values = {16: 2 * LARGE, 18: LARGE, 17: LARGE}  # 17 is woken before its turn
     writes = [world.submit("n1", [b"set", b"k", values[each]], database=each) for each in values]
@@ -98,8 +99,9 @@ def test_a_lost_wake_up_is_found(monkeypatch):
 
 
 def test_the_pages_that_a_report_has_loaded_follow_the_budget(monkeypatch):
+    cache_bytes_min = 5000
     for module in (budget, checkpoints):
-        monkeypatch.setattr(module, "CACHE_BYTES_MIN", 5000)
+        monkeypatch.setattr(module, "CACHE_BYTES_MIN", cache_bytes_min)
     used_bytes, budget_bytes = [], 1 << 30
     world = calm(budget=BudgetAccess(lambda: budget_bytes, used_bytes.append))
     world.submit("n1", *[[b"rpush", b"queue %d" % number, b"task"] for number in range(40)])
@@ -107,14 +109,14 @@ def test_the_pages_that_a_report_has_loaded_follow_the_budget(monkeypatch):
     world.restart("n1")
     world.submit("n1", [b"get", b"n"])
     world.run_for(0.2)
-    assert used_bytes[-1] < 5000
+    assert used_bytes[-1] < cache_bytes_min
     reports = report_queues(world, "n1")
     world.run_for(0.4)
     assert reports[0].has_leader
-    assert used_bytes[-1] > 5000
+    assert used_bytes[-1] > cache_bytes_min
     budget_bytes = 0
     world.run_for(checkpoints.SHRINK_S)
-    assert used_bytes[-1] <= 5000
+    assert used_bytes[-1] <= cache_bytes_min
 
 
 def disturb(world, number):

@@ -34,7 +34,10 @@ def scripts_that_show_their_source(monkeypatch):
 
 
 def sources_sent(world, node, *sources, loses=(), within_s=0.2):
-    """Run scripts in one transaction; returns the first letter of each source that was sent."""
+    """Run scripts in one transaction; returns the first letter of each source that was sent.
+
+    Messages of the type `loses` are dropped. The answers have to arrive in `within_s`.
+    """
     sent = []
 
     def deliver(sender, receiver, part):
@@ -65,11 +68,11 @@ def test_a_source_travels_once_to_each_leader():
 def test_an_evicted_source_is_sent_again(loses, within_s):
     world = calm()
     sources_sent(world, "n2", A, B)
-    sources_sent(world, "n3", C)
+    sources_sent(world, "n3", C)  # the leader keeps only two sources
     assert sources_sent(world, "n2", B, A, loses=loses, within_s=within_s) == b"ba"
     assert sources_sent(world, "n2", B, A) == b""
-    assert answers_to(world, "n1", [b"llen", b"log"]) == [7]
-    assert world.counts.script_misses == (not loses)
+    assert answers_to(world, "n1", [b"llen", b"log"]) == [7], "each script has run once"
+    assert world.counts.script_misses == (0 if loses else 1)
 
 
 def test_a_batch_may_have_more_scripts_than_a_leader_keeps():

@@ -35,6 +35,11 @@ from cluster.redis.core.ordered.transactions import (
     TransactionOutcome,
 )
 
+TICKET = 7
+"""The number by which the pop of `pop_under_way` is woken."""
+NO_TERM = 0
+"""The term of the leader is not known, or a copy of a batch is bound to none."""
+
 
 @pytest.fixture
 def host():
@@ -94,7 +99,7 @@ def write(**more):
 
 
 def pop_under_way(pops, **more):
-    transaction = Transaction([[b"blpop", b"q", b"0"]], TransactionKind.POP, ticket=7)
+    transaction = Transaction([[b"blpop", b"q", b"0"]], TransactionKind.POP, ticket=TICKET)
     pop = PendingTransaction(transaction, [].append, **more)
     pops.add(pop)
     pops.begin_attempt(pop)
@@ -113,7 +118,7 @@ def test_postponed_transactions_keep_their_turns_and_deadlines(node, scheduler, 
     writes = [write() for _ in range(3)]
     for each in writes:
         queue.add(each)
-    node.set_time(1.0, 0)
+    node.set_time(1.0, wall_ms=0)
     queue.put_back([queue.take(), queue.take()])
     assert list(queue) == writes
     assert {each.deadline for each in queue} == {host.limits.give_up_s}
@@ -122,14 +127,15 @@ def test_postponed_transactions_keep_their_turns_and_deadlines(node, scheduler, 
 def test_a_pop_that_is_woken_twice_is_queued_once(pops, queue):
     pop = pop_under_way(pops)
     pops.let_sleep(pop, place=1)
-    assert pops.sleeping_tickets() == [7]
-    pops.wake([7, 7, 8])
+    assert pops.sleeping_tickets() == [TICKET]
+    unknown_ticket = TICKET + 1
+    pops.wake([TICKET, TICKET, unknown_ticket])
     assert list(queue) == [pop]
 
 
 def test_a_waking_that_overtakes_the_answer_is_not_lost(pops, queue):
     pop = pop_under_way(pops)
-    pops.wake([7])
+    pops.wake([TICKET])
     assert queue.first is None
     pops.let_sleep(pop, place=1)
     assert queue.first is pop
@@ -138,7 +144,7 @@ def test_a_waking_that_overtakes_the_answer_is_not_lost(pops, queue):
 def test_a_pop_makes_its_last_attempt_at_its_timeout(node, pops, queue):
     pop = pop_under_way(pops, blocks_until=3.0)
     pops.let_sleep(pop, place=1)
-    node.set_time(pops.timeout_at, 0)
+    node.set_time(pops.timeout_at, wall_ms=0)
     pops.wake_timed_out()
     pops.begin_attempt(queue.take())
     assert pop.transaction.kind is TransactionKind.POP_LAST
@@ -152,7 +158,7 @@ def test_the_quickest_way_is_used_until_its_relay_is_lost(scheduler, host):
     relays.on_probed("n2", "n4", is_reached=True)
     relays.on_probed("n2", "n3", is_reached=True)
     assert relays.way_to("n2") == "n4"
-    assert relays.forget("n4") == ["n4", "n2"]
+    assert relays.forget("n4") == ["n4", "n2"], "the relay, and the node behind it"
     assert relays.way_to("n2") == DIRECT
 
 
@@ -168,7 +174,7 @@ def test_a_new_leader_has_an_unknown_term_and_gets_more_time(route):
     route.note_term("n2", 5)
     assert route.term == 5
     route.on_took_over("n3", is_newcomer=False)
-    assert route.term == 0
+    assert route.term == NO_TERM
     assert copies_until_silent(route) == PATIENT_UNANSWERED_MAX
 
 
@@ -177,52 +183,56 @@ def test_only_a_node_that_may_lead_makes_its_planned_check(node, scheduler, host
     host = attrs.evolve(host, may_lead=lambda: may_lead)
     checks = LeaderChecks(scheduler, host)
     checks.schedule()
-    node.set_time(checks.advance(), 0)
+    node.set_time(checks.advance(), wall_ms=0)
     assert not checks.is_due
-    assert checks.advance() == inf
+    assert checks.advance() == inf, "no further check is planned"
     assert checks.is_due is may_lead
 
 
 def test_long_work_extends_a_deadline_up_to_a_limit(node, scheduler, host):
     deadlines = BatchDeadlines(scheduler, attrs.evolve(host, clock=lambda: scheduler.now))
+    deadline = 4.0
     deadlines.begin_batch(0)
-    assert deadlines.extended(4.0, allows_takeover=True) == 4.0
-    node.set_time(10.0, 0)
-    deadlines.note_long_work(4.0)
-    busy_until = deadlines.extended(4.0, allows_takeover=False)
-    assert scheduler.now < busy_until < deadlines.extended(4.0, allows_takeover=True)
-    node.set_time(2 * LONG_MAX_S, 0)
-    deadlines.note_long_work(4.0)
-    assert deadlines.extended(4.0, allows_takeover=True) == 4.0 + LONG_MAX_S
+    assert deadlines.extended(deadline, allows_takeover=True) == deadline
+    node.set_time(10.0, wall_ms=0)
+    deadlines.note_long_work(deadline)
+    busy_until = deadlines.extended(deadline, allows_takeover=False)
+    assert scheduler.now < busy_until < deadlines.extended(deadline, allows_takeover=True)
+    node.set_time(2 * LONG_MAX_S, wall_ms=0)
+    deadlines.note_long_work(deadline)
+    assert deadlines.extended(deadline, allows_takeover=True) == deadline + LONG_MAX_S
 
 
 def test_after_an_unbound_copy_only_a_saved_answer_holds(scheduler, host):
-    batch = SentBatch(scheduler, host, 1, [])
+    """Any leader may execute a copy without a term, so later leaders have to know the answer."""
+    batch = SentBatch(scheduler, host, number=1, members=[])
     message = TransactionBatch(1, [], is_alone=True)
-    assert [batch.next_copy(message, term).term for term in (5, 0, 5)] == [5, 0, 0]
-    assert not batch.accept("n2", BatchCommitted(1, [], 1, is_unsaved=True))
-    assert batch.accept("n2", BatchCommitted(1, [], 1))
+    copies = [batch.next_copy(message, term) for term in (5, NO_TERM, 5)]
+    assert [copy.term for copy in copies] == [5, NO_TERM, NO_TERM]
+    assert not batch.accept("n2", BatchCommitted(number=1, outcomes=[], last=1, is_unsaved=True))
+    assert batch.accept("n2", BatchCommitted(number=1, outcomes=[], last=1))
 
 
 def test_late_answers_of_the_batch_before_do_not_replace_those_of_this_one(scheduler, host):
+    """Large answers travel ahead of the commit, whose message then has only a receipt for them."""
     own, late = (TransactionOutcome(Ending.DONE, [text]) for text in (b"own", b"late"))
-    batch = SentBatch(scheduler, host, 2, [write()])
-    assert batch.hold(AnswersAhead(2, 5, {0: own}))
-    assert batch.hold(AnswersAhead(1, 5, {0: late}))
-    receipt = TransactionOutcome(Ending.UNKNOWN, [_receipt_text(5)])
-    assert batch.accept("n2", BatchCommitted(2, [receipt], 2))
+    batch = SentBatch(scheduler, host, number=2, members=[write()])
+    assert batch.hold(AnswersAhead(number=2, term=5, outcomes={0: own}))
+    assert batch.hold(AnswersAhead(number=1, term=5, outcomes={0: late}))
+    receipt = TransactionOutcome(Ending.UNKNOWN, [_receipt_text(term=5)])
+    assert batch.accept("n2", BatchCommitted(number=2, outcomes=[receipt], last=2))
     assert batch.answer.outcomes == [own]
 
 
 def test_a_late_copy_has_only_the_writes_of_patient_clients(node, scheduler, host):
     hasty = write()
     patient = write(patience_s=30.0, connected=[True])
-    batch = SentBatch(scheduler, host, 1, [hasty, patient])
-    assert batch.pass_first_deadline() is hasty
-    assert batch.pass_first_deadline() is None
-    copy = batch.next_copy(TransactionBatch(1, [hasty.transaction, patient.transaction]), 0)
+    batch = SentBatch(scheduler, host, number=1, members=[hasty, patient])
+    assert batch.pass_first_deadline() is hasty, "it is given up"
+    assert batch.pass_first_deadline() is None, "the patient one is overdue, and stays"
+    copy = batch.next_copy(TransactionBatch(1, [hasty.transaction, patient.transaction]), NO_TERM)
     assert copy.transactions == [Transaction([]), patient.transaction]
-    node.set_time(30.0, 0)
+    node.set_time(30.0, wall_ms=0)
     assert batch.give_up_abandoned() == [patient]
     assert not batch.is_awaited
 
@@ -231,6 +241,7 @@ def test_a_late_copy_has_only_the_writes_of_patient_clients(node, scheduler, hos
     ("size_bytes", "expected_s"), [(4 << 20, [1, 2, 4, 8, 8]), (1 << 17, [1 / 32] * 5)]
 )
 def test_each_copy_of_a_large_batch_gets_more_time(scheduler, host, size_bytes, expected_s):
+    """A copy gets one second for each 4 MiB. For a large batch, that time doubles up to a limit."""
     deadlines, waits_s = BatchDeadlines(scheduler, host), []
     deadlines.begin_batch(size_bytes)
     for _ in expected_s:

@@ -94,6 +94,7 @@ def test_two_thousand_keys_expire_within_0_6_seconds_under_load(monkeypatch):
 
 
 def test_full_owners_stop_producers_soon_and_delay_no_checkpoint(monkeypatch):
+    """Once owners have no room, pushes are refused, but workers move tasks and keys expire."""
     world = world_with(monkeypatch)
 
     def serve(node, request, real=world.serve):

@@ -40,13 +40,14 @@ async def test_one_task_is_started_and_stays_until_the_connection_ends():
 
 async def test_names_before_a_refused_one_are_confirmed_before_the_error():
     wire = Wire()
-    subscriptions = subscriptions_on(wire, bytes_max=CHANNEL_BYTES + 1)
+    subscriptions = subscriptions_on(wire, bytes_max=CHANNEL_BYTES + len(b"a"))
     assert "subscriptions" in await subscriptions.execute([b"SUBSCRIBE", b"a", b"b"])
     assert wire.sent == [encoded([b"subscribe", b"a", 1])]
-    assert subscriptions.counts() == (1, 0, 0)
+    assert subscriptions.counts() == (1, 0, 0), "one channel, no pattern, no shard channel"
 
 
 async def test_no_answer_takes_the_place_of_a_confirmation():
+    """A client that loses its identity before its subscription is confirmed is disconnected."""
     wire = Wire()
     subscriptions = subscriptions_on(wire)
     await subscriptions.execute([b"SUBSCRIBE", b"a"])

@@ -11,7 +11,7 @@ from tests.redis.port.connection.kit import Wire
 async def test_small_answers_leave_together():
     wire = Wire()
     await wire.writer.write(OK)
-    await wire.writer.write_small([1], 4)
+    await wire.writer.write_small([1], size_bytes=4)
     await wire.writer.write_encoded([b":2\r\n"])
     await wire.writer.flush_last()
     assert wire.sent == [b"+OK\r\n:1\r\n:2\r\n"]
@@ -19,6 +19,7 @@ async def test_small_answers_leave_together():
 
 @pytest.mark.parametrize(("writes", "code"), [(False, b"-TRYAGAIN "), (True, b"-ERR ")])
 async def test_the_code_of_an_error_waits_for_the_rest_of_its_pipeline(writes, code):
+    """TRYAGAIN invites a repeat of the whole pipeline, so a later write turns it into ERR."""
     wire = Wire()
     wire.repeats.note_commands([[b"GET", b"k"], [b"INCR", b"n"]])
     wire.writer.add(Problem("TRYAGAIN later"))

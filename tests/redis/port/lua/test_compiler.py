@@ -31,4 +31,4 @@ def test_bytecode_that_is_far_larger_than_its_source_stays_within_the_limit():
 @pytest.mark.parametrize("statement", ["a=a+1 ", "a=-a ", "a=function()end ", "a={a,a,a,a} "])
 def test_the_densest_ordinary_code_is_compiled(statement):
     source = f"local a = 0 {statement * 20_000} return 7".encode()
-    assert run_script(source, [], [], list, 1024, only_compiles=True) is None
+    assert run_script(source, [], [], list, 1024, only_compiles=True) is None, "no error"

@@ -23,9 +23,13 @@ def test_it_finds_what_lua_finds(monkeypatch):
         pattern = "".join(rng.choices(PARTS, k=rng.randint(1, 5))).encode()
         text = "".join(rng.choices("aab1 ()-", k=rng.randint(0, 12))).encode()
         is_anchored = rng.random() < 0.3
-        real = find(text, b"^" * is_anchored + b"()" * (b"%1" not in pattern) + pattern)
+        anchor = b"^" if is_anchored else b""
+        # A capture keeps Lua from searching for plain text, but it would change what `%1` means.
+        capture = b"" if b"%1" in pattern else b"()"
+        real = find(text, anchor + capture + pattern)
+        is_valid, first, last = real[1], real[2], real[3]  # Lua counts from 1
         found = patterns.Trial(bridge, text, pattern, is_anchored=is_anchored).search(0)
-        if real[1] and pattern[0] not in b"*+-?":
-            assert found == (real[2] and (real[2] - 1, real[3])), (text, pattern)
+        if is_valid and pattern[0] not in b"*+-?":
+            assert found == (None if first is None else (first - 1, last)), (text, pattern)
             matches += found is not None
     assert matches > 300

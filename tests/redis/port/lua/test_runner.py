@@ -16,6 +16,8 @@ ANSWERS[b"large"] = bytes(VALUE_MAX)
 
 
 def run(source):
+    """Run a script with the key `k` and the arguments 1 and 2. `ANSWERS` answers its commands."""
+
     def call(words):
         return ANSWERS.get(words[0], Problem("ERR value is not an integer or out of range"))
 
@@ -179,6 +181,7 @@ def test_nothing_of_python_or_the_machine_is_within_reach():
     [(2, 2, "131072"), (16, 16, "(--value-max)"), (16, 1, "Missing bytes")],
 )
 def test_only_the_memory_of_a_script_limits_the_tables_that_it_unpacks(items, given, said):
+    """A msgpack array announces `items` times 65,536 zeros, and has `given` times 65,536."""
     data = bytes([0xDD, 0, items, 0, 0]) + bytes(given << 16)
     source, limits = b"return #cmsgpack.unpack(ARGV[1])", ScriptLimits(steps=10**8)
     assert said in str(run_script(source, [], [data], list, VALUE_MAX, limits=limits))

@@ -40,6 +40,8 @@ async def test_reads_write_nothing():
 @pytest.mark.slow
 @virtual()
 async def test_a_backup_keeps_the_pages_of_its_commit_and_only_until_it_ends():
+    """Of two backups, "a" ends by a request with `keep_s=0`, and "given up" by running out."""
+
     async def pages_after_changes():
         for _ in range(2):
             await store(link)
@@ -49,13 +51,13 @@ async def test_a_backup_keeps_the_pages_of_its_commit_and_only_until_it_ends():
     async with ordered(1) as (cluster, connect):
         link = await connect("n1")
         first = await pages_after_changes()
-        root = (await at(cluster, "n1", "ordered", ReadHead(16, 60, "a"))).root
+        root = (await at(cluster, "n1", "ordered", ReadHead(16, keep_s=60, backup="a"))).root
         second = await pages_after_changes() - first
-        await at(cluster, "n1", "ordered", ReadHead(16, 20, "given up"))
+        await at(cluster, "n1", "ordered", ReadHead(16, keep_s=20, backup="given up"))
         held = await pages_after_changes()
         assert held > first | second
-        assert len(held) < 3.3 * len(first)
-        await at(cluster, "n1", "ordered", ReadHead(16, 0, "a", root))
+        assert len(held) < 3.3 * len(first), "about three trees: two backups and the present one"
+        await at(cluster, "n1", "ordered", ReadHead(16, keep_s=0, backup="a", root=root))
         assert await pages_after_changes() & (first | second) == second
         await trio.sleep(12)
         assert second.isdisjoint(await pages_at(cluster, "n1"))
@@ -67,12 +69,12 @@ async def test_a_backup_goes_on_at_the_next_leader():
     async with ordered() as (cluster, connect):
         await store(await connect("n1"))
         await trio.sleep(1)
-        root = (await at(cluster, "n2", "ordered", ReadHead(16, 20, "a"))).root
+        root = (await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20, backup="a"))).root
         cluster.kill("n1")
         await store(await connect("n2"))
         for _ in range(3):
             await trio.sleep(12)
-            await at(cluster, "n2", "ordered", ReadHead(16, 20, "a", root))
+            await at(cluster, "n2", "ordered", ReadHead(16, keep_s=20, backup="a", root=root))
             assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
 
 
@@ -121,6 +123,7 @@ async def test_mass_expiry_leaves_the_tail_short_and_few_pages_unused(monkeypatc
 @virtual()
 async def test_workers_have_a_reserve_where_producers_are_refused():
     async def repeat_until_refused(command, size):
+        """Send `command(count)` with a value of this size; returns how many passed before OOM."""
         for count in range(200):
             if hasattr(answer := await ask(link, *command(count), "x" * size), "text"):
                 assert answer.text.startswith("OOM")

@@ -44,11 +44,13 @@ def _slow_poller(monkeypatch):
 
 
 def words(lines):
+    """Split "GET a; GET b" into the words of each command."""
     return [line.encode().split() for line in lines.split("; ")]
 
 
 @virtual()
 async def test_clients_are_told_to_repeat_only_what_was_not_done(monkeypatch):
+    """Clients repeat a pipeline after LOADING, so it ends with ERR if it may have written."""
     monkeypatch.setattr(port, "PIPELINE_COMMANDS_MAX", 1)
     unknown, down = Timeout("perhaps"), Unavailable("down")
     async with redis_cluster(1) as cluster:
@@ -85,7 +87,7 @@ async def test_the_commands_of_a_worker_do_not_wake_the_task_of_its_connection()
         assert await client.many(*words("GET n; PUBLISH news a; GET n")) == [b"1", 0, b"1"]
         await client("WATCH n")
         await client("INCR n")
-        assert not (await client.many(*words("MULTI; INCR n; EXEC")))[-1]
+        assert not (await client.many(*words("MULTI; INCR n; EXEC")))[-1], "WATCH still counts"
 
 
 @virtual()
@@ -132,7 +134,9 @@ async def test_a_pop_ends_when_its_actor_crashes():
 
 
 @pytest.mark.parametrize("database", [0, 16])
-@pytest.mark.parametrize(("still_s", "leaves", "length"), [(6, 1, 0), (6, 0, 1), (0, 1, 1)])
+@pytest.mark.parametrize(
+    ("still_s", "leaves", "length"), [(6, True, 0), (6, False, 1), (0, True, 1)]
+)
 @pytest.mark.usefixtures("_slow_poller")
 @virtual()
 async def test_a_node_that_stood_still_drops_the_command_of_a_client_that_left(
@@ -174,13 +178,14 @@ async def test_sentinels_spread_hosts_and_a_node_that_is_cut_off_sends_its_clien
 @pytest.mark.slow
 @virtual()
 async def test_without_a_majority_a_pop_fails_before_the_subscription_of_its_worker():
+    priority_queue_of_kombu = "q\x06\x163"
     async with ordered() as (cluster, connect):
         worker, listener = await connect("n1"), await connect("n1")
         await say(listener, "LLEN q", "SUBSCRIBE news")
         cluster.kill("n2")
         cluster.kill("n3")
         with trio.fail_after(5), pytest.raises(ConnectionLost, match="closed"):
-            await worker.ask([["BRPOP", "q", "q\x06\x163", 1]], 60)
+            await worker.ask([["BRPOP", "q", priority_queue_of_kombu, 1]], 60)
         worker = await connect("n1")
         for line in ("HDEL unacked a", "BRPOP q 1"):
             assert (await say(worker, line)).text.startswith("LOADING")
@@ -204,15 +209,16 @@ async def test_client_kill_closes_connections_that_idle_wait_or_listen():
         await reader("AUTH reader")
         for each in (admin, *others):
             await each.many(*words("AUTH all; SELECT 16"))
-        await others[0]("SUBSCRIBE news")
-        await others[1].stream.send_all(b"BLPOP q 0\r\n")
+        listener, waiter, _idler = others
+        await listener("SUBSCRIBE news")
+        await waiter.stream.send_all(b"BLPOP q 0\r\n")
         assert await reader("CLIENT KILL USER all") == 0
         assert await admin("CLIENT KILL nowhere:1") == "-ERR No such client"
         assert await admin("CLIENT KILL TYPE pubsub") == 1
         assert await admin("CLIENT KILL USER all") == 2
         await admin("RPUSH q a")
         await trio.sleep(1)
-        assert await admin("LLEN q") == 1
+        assert await admin("LLEN q") == 1, "the killed pop has taken nothing"
         assert b"connected_clients:2\r" in await admin("INFO clients")
         assert await admin(f"CLIENT KILL ID {await admin('CLIENT ID')} SKIPME no") == 1
         for each in (admin, *others):

@@ -41,7 +41,10 @@ def slow_down(cluster):
 
 
 async def timed(cluster, link, *lines):
-    """Send commands; returns the last answer and their record, which has the caller's time."""
+    """Send commands; returns the last answer, and the trace record of their call.
+
+    The duration in that record has to be the one that the caller has seen.
+    """
     began = trio.current_time()
     answer = await say(link, *lines)
     (end,) = cluster[link.node].node.system.trace.where(kind="call", chain=link.chain)
@@ -50,6 +53,7 @@ async def timed(cluster, link, *lines):
 
 
 def explained(cluster, folder, chains):
+    """Write the traces of all nodes; returns for each chain the line that explains its time."""
     for name in cluster.names:
         write_ring(cluster[name].node.system.trace, folder / name)
     return explain_calls([folder / name for name in cluster.names], chains)
@@ -134,6 +138,7 @@ async def test_waiting_for_an_element_is_not_slow():
 @pytest.mark.parametrize("database", [0, 16])
 @virtual()
 async def test_a_command_is_one_tree_of_spans(database):
+    """The context of a span has the id of its trace in 16 bytes, and then the span's own id."""
     async with traced_cluster(resp="0.0.0.0:6379", otlp_sample=1.0) as (cluster, spans):
         for node in ("n1", "n2"):
             link = RedisLink(cluster.network.transport(f"at-{node}"), tuple, generator(1))
@@ -155,6 +160,10 @@ async def test_a_command_is_one_tree_of_spans(database):
 
 @virtual()
 async def test_slowlog_shows_each_identity_its_part():
+    """An entry has a number, a time, a duration, the command, and the client's address and name.
+
+    An identity sees only the entries of its own keys. A reader does not learn who has sent them.
+    """
     async with redis_cluster(2, rules()) as cluster:
         admin, reader, some = [await talker(cluster) for _ in range(3)]
         for each, name in ((admin, "all"), (reader, "reader"), (some, "some")):

@@ -10,6 +10,7 @@ from tests.redis.port.ports import say
 
 
 async def consumers(connect, nodes, group="g"):
+    """Create a group; returns a blocked consumer at each of these nodes, oldest first."""
     await say(await connect("n1"), f"XGROUP CREATE s {group} $ MKSTREAM")
     links = [await connect(node) for node in nodes]
     for name, link in enumerate(links):
@@ -18,8 +19,10 @@ async def consumers(connect, nodes, group="g"):
     return links
 
 
-async def got(link):
-    return (await link.receive())[0][1][0][0]
+async def received_id(link):
+    """Return the id of the entry that a consumer gets."""
+    [(_stream, [(entry_id, _fields)])] = await link.receive()
+    return entry_id
 
 
 @pytest.mark.slow
@@ -31,7 +34,12 @@ async def test_each_group_serves_its_consumers_in_turn_and_wakes_no_crowd():
         before = counted(cluster, "commits_total")
         await say(link, "MULTI", *(f"XADD s {ms} f v" for ms in (1, 2, 3)), "EXEC")
         with trio.fail_after(0.1):
-            assert [await got(each) for each in (*crowd[:3], other)] == ["1-0", "2-0", "3-0", "1-0"]
+            assert [await received_id(each) for each in (*crowd[:3], other)] == [
+                "1-0",
+                "2-0",
+                "3-0",
+                "1-0",
+            ]
         await trio.sleep(0.1)
         assert counted(cluster, "commits_total") - before <= 6
 
@@ -92,4 +100,4 @@ async def test_a_consumer_that_has_left_passes_its_turn_on():
         await gone.close()
         await say(await connect("n1"), "XADD s 1 f v")
         with trio.fail_after(0.1):
-            assert await got(second) == "1-0"
+            assert await received_id(second) == "1-0"

@@ -33,15 +33,18 @@ from tests.redis.port.ports import say
 
 
 async def count_on(link, until, numbers):
+    """Increment a counter until this time, and append each answer to `numbers`."""
     while trio.current_time() < until:
         numbers.append(await say(link, "INCR n"))
 
 
 async def at(cluster, name, actor, request):
+    """Return the answer of an actor of the node `name` to a request."""
     return await ask_actor(cluster[name].node.system.ref(actor), request, 30.0)
 
 
 async def pages_at(cluster, name):
+    """Return the keys of the pages of database 16 that a node stores."""
     keys, cursor = [], "0."
     while cursor:
         page = await at(cluster, name, "replicator", ScanKeys(cursor, 1000, page_prefix(16)))
@@ -94,7 +97,10 @@ async def test_a_new_leader_loads_few_pages_for_scattered_keys(is_pipeline):
 @pytest.mark.slow
 @virtual()
 async def test_a_node_of_an_earlier_release_holds_up_commands_and_is_sent_nothing(monkeypatch):
-    """It would close the connection. Here it leads, as one that was downgraded has done."""
+    """Such a node would close its connection at a message about an ordered database.
+
+    Here n1 plays it, and is the leader, like a node that has led before its downgrade.
+    """
     hello, heard = LocalNode.hello, []
     monkeypatch.setattr(
         LocalNode, "hello", lambda it: attrs.evolve(hello(it), has_ordered=it.node_id != "n1")
@@ -164,9 +170,12 @@ async def test_the_pages_of_a_backup_stay_through_changes_and_a_change_of_the_le
 @pytest.mark.slow
 @virtual()
 async def test_lost_pages_are_an_error_until_the_database_is_flushed():
+    """Each record has one copy. A restart loses some pages, while another node keeps the head."""
     async with ordered(5, replication_factor=1) as (cluster, connect):
-        head = (await cluster.ask("n1", "ring", key_b64="/29yZGVyZWQ6MTY6aGVhZA=="))["owners"][0]
-        leader, other, *_ = [name for name in cluster.names if name != head]
+        head_owner = (await cluster.ask("n1", "ring", key_b64="/29yZGVyZWQ6MTY6aGVhZA=="))[
+            "owners"
+        ][0]
+        leader, other, *_ = [name for name in cluster.names if name != head_owner]
         await ask(await connect(leader), "RPUSH", "list", *["x" * 3000] * 200)
         cluster.kill(leader)
         await cluster.start(leader, seeds=(other,), replication_factor=1)
@@ -354,6 +363,7 @@ async def count_slowly(link, times, pause_s):
 )
 @virtual()
 async def test_a_busy_leader_without_a_copy_of_the_register_hands_over_to_an_able_owner(lack):
+    """`lack` makes all owners unable to lead. Only if it is empty does one of them take over."""
     async with ordered(5) as (cluster, connect):
         owners, (first, second) = roles(cluster)
         for name in owners:
@@ -408,7 +418,7 @@ async def test_an_owner_that_was_displaced_unawares_leads_again():
 @virtual()
 async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
     def with_request(node, *message):
-        del sender.on_message
+        del sender.on_message  # only the first message comes with a request
         sender.on_message(node, *message)
         sender.route.lead_instead(node)
 
@@ -425,7 +435,10 @@ async def test_a_request_to_lead_that_comes_with_an_answer_is_followed():
 @pytest.mark.parametrize(("away_s", "takeovers"), [(0.3, 1), (1.3, 2)])
 @virtual()
 async def test_a_leader_outlasts_a_short_refusal_of_its_commits(monkeypatch, away_s, takeovers):
-    """Swarm seed 1400275 with `+only_ordered` had a takeover for each link that closed."""
+    """A takeover ends each WATCH, so EXEC succeeds only if the first leader has stayed.
+
+    Swarm seed 1400275 with `+only_ordered` had a takeover for each link that closed.
+    """
 
     def refusing(store, kind, *given, change=DatabaseStore._change):
         if kind is AtomicKind.REPLACE and trio.current_time() < until:

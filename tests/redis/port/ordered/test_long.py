@@ -112,6 +112,7 @@ async def test_a_node_that_is_killed_in_a_long_script_leaves_no_thread(monkeypat
 )
 @virtual()
 async def test_reads_in_a_loop_do_not_pass_all_rows(read):
+    """Fifty passes over all rows would exceed the limit of steps, and end in an error."""
     async with ordered(1, ordered_steps_max=20_000) as (_, connect):
         link = await connect("n1")
         await ask(link, "ZADD", "z", *[each for each in range(1, 1501) for _ in range(2)])
@@ -124,6 +125,7 @@ async def test_reads_in_a_loop_do_not_pass_all_rows(read):
 @pytest.mark.parametrize("delete", ["'del', 'a1'", "'flushdb'"])
 @virtual()
 async def test_keys_finds_a_key_whose_delete_was_undone(delete):
+    """The endless loop exceeds the limit of steps, which undoes all that the script has done."""
     async with ordered(1, ordered_steps_max=3000) as (_, connect):
         link = await connect("n1")
         await ask(link, "MSET", "a1", 1, *range(300))

@@ -14,9 +14,11 @@ from tests.redis.port.ordered.kit import ask, counted, ordered
 from tests.redis.port.ports import say
 
 QUEUE_OF_KOMBU = ("q", "q\x06\x163")
+"""The keys of one queue of kombu: the list `q`, and its list for priority 3."""
 
 
 async def blocked(link, *words):
+    """Send a command and let it arrive; returns the link, with the answer still unread."""
     await link.send(words)
     await trio.sleep(0.1)
     return link
@@ -123,6 +125,8 @@ async def test_a_client_that_has_left_gets_no_element(node):
 
 
 def delay_commands(monkeypatch, name, seconds):
+    """Let leaders wait before each transaction that begins with the command `name`."""
+
     def slowly(self, node, transaction, run=_Term._run):
         yield from self._scheduler.sleep(seconds if transaction.commands[0][0] == name else 0.0)
         return (yield from run(self, node, transaction))
@@ -183,6 +187,10 @@ async def test_an_element_comes_back_if_it_never_reaches_the_port(monkeypatch):
 
 @virtual()
 async def test_a_write_that_gets_late_during_a_roll_call_needs_its_client(monkeypatch):
+    """In a roll call the port tells which clients have left. Here its answer is held back.
+
+    Meanwhile the client of INCR has left, so that command is not executed.
+    """
     delay_commands(monkeypatch, b"SET", 0.3)
     async with ordered(1) as (_, connect):
         first, waiter, leaver = [await connect("n1") for _ in range(3)]
@@ -284,6 +292,10 @@ async def test_a_node_that_stops_ends_busy_connections_without_an_error(lines):
 async def test_an_element_comes_back_if_its_node_dies_before_its_client_goes_on(
     which, keys, then, left
 ):
+    """A worker confirms its element by a further command, or by staying connected for a while.
+
+    `then` is what it does after its pop: nothing, a command, or waiting. `left` is the final list.
+    """
     async with ordered(resp_redeliver=which) as (cluster, connect):
         worker, other = await connect("n1"), await connect("n2")
         await say(worker, "RPUSH q a b")

@@ -14,7 +14,7 @@ from tests.redis.port.talk import ORDERED_PORT, redis_cluster, talker
 @virtual()
 async def test_each_port_has_its_own_numbers():
     async with redis_cluster(1, **ORDERED_PORT) as cluster:
-        old = await talker(cluster)
+        general = await talker(cluster)
         say = await talker(cluster, port=PortKind.ORDERED)
         await say("RPUSH jobs a")
         await say("SELECT 15")
@@ -23,30 +23,30 @@ async def test_each_port_has_its_own_numbers():
             assert await say(f"SELECT {number}") == "-ERR DB index is out of range"
         assert b" db=15 " in await say("CLIENT INFO")
         assert await say("CONFIG GET databases") == {b"databases": b"16"}
-        assert await old("CONFIG GET databases") == {b"databases": b"32"}
-        await old("SET cached 1")
+        assert await general("CONFIG GET databases") == {b"databases": b"32"}
+        await general("SET cached 1")
         _, first, last, _ = (await say("INFO keyspace")).split(b"\r\n")
         assert (first[:10], last[:11]) == (b"db0:keys=1", b"db15:keys=2")
-        assert b"db31:keys=2" in await old("INFO keyspace")
+        assert b"db31:keys=2" in await general("INFO keyspace")
         await say("MULTI")
         assert await say("SELECT 15") == "QUEUED"
         assert (await say("SELECT 31")).startswith("-ERR")
         await say("RESET")
         assert await say("LLEN jobs") == 1
-        await old("SELECT 16")
-        assert await old("BRPOP jobs 1") == [b"jobs", b"a"]
+        await general("SELECT 16")
+        assert await general("BRPOP jobs 1") == [b"jobs", b"a"]
 
 
 @virtual()
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
 async def test_flushall_spares_the_keys_that_the_port_does_not_have(lines):
     async with redis_cluster(1, **ORDERED_PORT) as cluster:
-        old = await talker(cluster)
+        general = await talker(cluster)
         say = await talker(cluster, port=PortKind.ORDERED)
-        await old("SET cached 1")
+        await general("SET cached 1")
         for line in ("SET a 1", "SELECT 2", "SET b 1", *lines):
             await say(line)
-        assert await old("INFO keyspace") == b"# Keyspace\r\ndb0:keys=1,expires=0,avg_ttl=0\r\n"
+        assert await general("INFO keyspace") == b"# Keyspace\r\ndb0:keys=1,expires=0,avg_ttl=0\r\n"
 
 
 @virtual()

@@ -22,6 +22,8 @@ def leaders(cluster, *nodes):
 
 
 def ignore(monkeypatch, kind):
+    """Let all nodes drop the messages of this type; with `()` they drop none."""
+
     def take(self, node, database, message, relay, take=OrderedDatabases._take):
         if not isinstance(message, kind):
             take(self, node, database, message, relay)
@@ -140,6 +142,8 @@ def test_a_node_leads_after_a_power_cut_though_no_command_comes():
 @pytest.mark.parametrize("node", ["n1", "n2"])
 @virtual()
 async def test_each_command_is_answered_before_clients_repeat_it(node):
+    """redis-py repeats a command after 5 s, so a node that is cut off has to fail it earlier."""
+
     async def fail(link):
         with trio.fail_after(4.5):
             assert "ordered database" in (await say(link, "RPUSH q a")).text
@@ -156,6 +160,11 @@ async def test_each_command_is_answered_before_clients_repeat_it(node):
 @pytest.mark.slow
 @virtual()
 async def test_a_long_command_lets_others_wait_and_brings_back_no_pop(monkeypatch):
+    """While APPEND takes 12 s, three INCRs wait for it, and the client of a push leaves.
+
+    The list stays empty: that push is dropped, and the element that was popped does not return.
+    """
+
     def slowly(self, node, transaction, run=_Term._run):
         yield from self._scheduler.sleep(12.0 if transaction.commands[0][0] == b"APPEND" else 0.0)
         return (yield from run(self, node, transaction))

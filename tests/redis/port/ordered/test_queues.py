@@ -27,10 +27,12 @@ async def listed(cluster, *fields):
 @pytest.mark.slow
 @virtual()
 async def test_top_shows_length_workers_of_all_nodes_and_leader():
+    """The list of a kombu priority has no row of its own, and `top` prints no terminal codes."""
+    mail_of_priority_3 = "mail\x06\x163"
     async with ordered() as (cluster, connect):
         await say(await connect("n2"), "RPUSH \x1b[2Jjobs a b c", "ZADD later 1 a", "HSET job f v")
         for node in ("n1", "n3"):
-            await (await connect(node)).send(["BRPOP", "mail", "mail\x06\x163", 0])
+            await (await connect(node)).send(["BRPOP", "mail", mail_of_priority_3, 0])
         await trio.sleep(0.5)
         assert await listed(cluster, "type", "length", "waiting", "leader") == [
             ("\x1b[2Jjobs", "list", 3, 0, "n2"),
@@ -87,6 +89,8 @@ async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writ
 
 @virtual()
 async def test_series_are_few_and_name_only_keys_that_the_identity_may_read(monkeypatch):
+    """The series with the empty name sums up all queues that have no series of their own."""
+
     async def series(asker):
         lines = (await scrape(cluster["n1"].node._wiring.node, asker)).splitlines()
         start = 'hypercache_dist_queue_length{database="16",queue='

@@ -1,4 +1,10 @@
-"""A task without its usual record returns only if a node may have failed that, and only once."""
+"""A popped task without a record returns to its list only if the record may have failed, and once.
+
+A worker of kombu records each task that it has popped (`RECORD`), and removes that record when the
+task is done (`ACK`). A worker with `no_ack` does neither. In a check, a node asks the others
+whether a record has failed there. `taken` pushes and pops a task; `returned` waits, and counts the
+tasks that are back.
+"""
 
 from itertools import count
 
@@ -10,7 +16,7 @@ from cluster.core.values import hash_of
 from cluster.redis.core.ordered.confirmations import PopConfirmations
 from cluster.services.messages.front_door import Drain
 from tests.redis.port.ordered.kit import counted, ordered
-from tests.redis.port.ordered.test_tasks import POPS, RECORD, TASK, returned, taken
+from tests.redis.port.ordered.test_tasks import BLOCKING_POP, RECORD, TASK, returned, taken
 from tests.redis.port.ports import say
 
 pytestmark = pytest.mark.slow
@@ -60,7 +66,7 @@ async def test_a_task_with_no_ack_does_not_return_for_ever(how, monkeypatch):
         times, until = 0, trio.current_time() + 40
         while trio.current_time() < until:
             times += bool(await say(worker, "BRPOP q 5"))
-        assert times == 2
+        assert times == 2, "the task has returned once"
 
 
 @pytest.mark.parametrize(("pop", "back"), [("RPOP q", 0), ("BRPOP q 1", 1)])
@@ -90,13 +96,17 @@ async def test_an_acknowledged_task_stays_away_if_its_copy_has_no_ack():
         auditor = await taken(await connect("n1"), "BRPOP copy 1", "copy")
         await say(await connect("n1"), *RECORD, *ACK)
         await say(auditor, "BRPOP copy 1")
-        await say(worker, POPS[0])
+        await say(worker, BLOCKING_POP)
         assert await returned(worker) == 0
 
 
 @pytest.mark.parametrize("before", ["nothing", "collision", "copies", "one no_ack"])
 @virtual()
 async def test_a_later_task_is_kept(before):
+    """Whatever has happened `before`, a task returns if its record may be lost with a node.
+
+    In a collision, the name of another list has the same lowest 16 bits in its hash.
+    """
     async with ordered() as (cluster, connect):
         if before == "copies":
             worker, other = await connect("n1"), await connect("n3")
@@ -117,7 +127,7 @@ async def test_a_later_task_is_kept(before):
         await trio.sleep(15)
         await taken(worker)
         cluster.kill("n2")  # with the record
-        await say(worker, POPS[0])
+        await say(worker, BLOCKING_POP)
         assert await returned(worker) == 1
 
 
@@ -179,7 +189,7 @@ async def test_a_busy_worker_that_records_its_tasks_takes_none_with_it(then, nod
         assert await say(pooled, "LLEN q:1") == 0
         if then == "records":
             await say(pooled, *RECORD, *ACK)
-        await (worker.close() if then != "goes on" else say(worker, POPS[0]))
+        await (worker.close() if then != "goes on" else say(worker, BLOCKING_POP))
         assert await returned(pooled, "q:1") == (then == "dies")
 
 
@@ -190,9 +200,9 @@ async def test_a_task_that_ends_each_worker_returns_once():
         await say(pooled, "LPUSH q " + TASK.replace('"t"', '"bad"'))
         for _ in range(2):
             worker = await connect("n1")
-            await say(worker, f"RPUSH q {TASK}", POPS[0])
+            await say(worker, f"RPUSH q {TASK}", BLOCKING_POP)
             await say(pooled, *RECORD, *ACK)
-            assert "bad" in (await say(worker, POPS[0]))[1]
+            assert "bad" in (await say(worker, BLOCKING_POP))[1]
             await worker.close()
             lengths.append(await returned(pooled))
         assert lengths == [1, 0]
@@ -214,7 +224,7 @@ async def test_a_transient_reply_needs_no_check():
         client = await connect("n1")
         cluster.kill("n3")
         reply = TASK.replace('"t"', '"t","delivery_mode":1')
-        assert reply in await say(client, f"LPUSH q {reply}", POPS[0])
+        assert reply in await say(client, f"LPUSH q {reply}", BLOCKING_POP)
         assert await returned(client) == counted(cluster, "record_checks_total") == 0
 
 

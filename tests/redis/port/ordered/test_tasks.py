@@ -19,16 +19,20 @@ from tests.redis.port.ports import say
 
 TASK = json.dumps({"body": "", "properties": {"delivery_tag": "t"}}, separators=(",", ":"))
 RECORD = "MULTI", "ZADD app:index 1 t", "HSET app:taken t []", "EXEC"
-POPS = "BRPOP q q:1 1", "RPOP q"
+"""The transaction by which a worker of kombu records that it has taken `TASK`."""
+BLOCKING_POP = "BRPOP q q:1 1"
+POPS = BLOCKING_POP, "RPOP q"
 
 
-async def taken(link, pop=POPS[0], queue="q"):
+async def taken(link, pop=BLOCKING_POP, queue="q"):
+    """Push `TASK` and pop it by this link, without recording it; returns the link."""
     await say(link, f"LPUSH {queue} {TASK}")
     assert TASK in await say(link, pop)
     return link
 
 
 async def returned(link, queue="q"):
+    """Wait until unconfirmed pops are undone; returns how many tasks the queue has then."""
     await say(link, f"LLEN {queue}")
     await trio.sleep(12)
     return await say(link, f"LLEN {queue}")
@@ -67,7 +71,7 @@ async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on
             await trio.sleep(0.05)
         with patch(
             "cluster.redis.core.ordered.leading.redelivery.is_held", return_value=False
-        ):  # 0.2.0
+        ):  # as a leader of 0.2.0
             assert "OOM" in (await say(worker if pop == "RPOP q" else other, *RECORD)).text
         assert await say(worker, pop) is None
         assert await returned(other) == 1
@@ -98,6 +102,7 @@ async def test_a_task_comes_back_if_the_memory_for_clients_has_no_room_for_its_r
 @pytest.mark.parametrize(("more", "left"), [((), 1), (("GET other",), 0)])
 @virtual()
 async def test_a_task_comes_back_if_its_record_is_too_large_but_not_for_other_commands(more, left):
+    """With `more` commands in it, the failed transaction does not count as the record of a task."""
     async with ordered(1, value_max_bytes=4096) as (_, connect):
         worker = await taken(await connect("n1"), "RPOP q")
         large = f"HSET app:taken t {'b' * 5000}"
@@ -111,6 +116,7 @@ async def test_a_task_comes_back_if_its_record_is_too_large_but_not_for_other_co
 @pytest.mark.parametrize("case", ["elsewhere", "copies", "unrecorded"])
 @virtual()
 async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
+    """The record fails at another node, beside a copy of the task, or after an unrecorded task."""
     async with ordered() as (_, connect):
         other = await connect("n1" if case == "copies" else "n2")
         if case == "copies":
@@ -120,7 +126,7 @@ async def test_a_task_comes_back_wherever_its_record_fails(case, closes):
         worker = await taken(await connect("n1"))
         with patch.object(Executor, "run", side_effect=StoreFailedError("pages cannot be read")):
             assert "pages" in (await say(other, *RECORD)).text
-        await (worker.close() if closes else say(worker, POPS[0]))
+        await (worker.close() if closes else say(worker, BLOCKING_POP))
         assert await returned(other) == 1
 
 
@@ -146,7 +152,7 @@ async def test_an_unrecorded_first_task_comes_back_unless_all_nodes_are_well(
                 patch.object(confirmations, "RecordsFailed", WakePops),
             ):
                 assert "pages" in (await say(other, *RECORD)).text
-        await (worker.close() if closes else say(worker, POPS[0]))
+        await (worker.close() if closes else say(worker, BLOCKING_POP))
         assert await returned(await connect("n3")) == (fault != "none")
 
 

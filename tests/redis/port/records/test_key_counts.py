@@ -19,6 +19,7 @@ from tests.redis.port.talk import redis_cluster, talker
 
 
 async def count(say, database=0, *prefixes):
+    """Return the number of keys in a database, for an identity with these key prefixes."""
     return await say.services.keyspace.count(database, Identity("", ALL_SCOPES, prefixes))
 
 
@@ -63,6 +64,7 @@ async def test_only_the_keys_that_a_client_sees_count_and_none_is_listed(monkeyp
 @pytest.mark.slow
 @virtual()
 async def test_owners_that_have_missed_writes_and_deletes_change_nothing():
+    """Of 1,000 keys, one owner each has missed the writes of 400, and the deletes of 200 others."""
     async with redis_cluster(3) as cluster:
         say = await filled(cluster, 1000)
         tables = [table_of(cluster, name) for name in cluster.names]
@@ -127,6 +129,7 @@ def as_release_0_3_0(_):
 
 
 def without_keys(**fields):
+    """Return a change that gives an answer these fields, and sets all its counts to zero."""
     return lambda answer: answer | fields | {"counts": [[0, 0]] * len(answer["counts"])}
 
 
@@ -136,6 +139,7 @@ def without_keys(**fields):
 )
 @virtual()
 async def test_keys_are_listed_if_too_few_owners_have_a_say(change):
+    """Counts are ignored if their owner is too old, does not vote, or has another ring."""
     async with redis_cluster(3) as cluster:
         say = await filled(cluster, 50)
         change_counts(say, change)

@@ -47,6 +47,7 @@ async def test_owners_send_only_keys_that_begin_like_the_pattern():
 @pytest.mark.parametrize("limit", ["", "LONG_PAGE_KEYS_MAX", "LONG_PAGE_BYTES_MAX", "frames"])
 @virtual()
 async def test_pages_are_long_unless_a_limit_forbids_it(monkeypatch, limit):
+    """`limit` names a constant that is lowered, or small frames; empty means no such limit."""
     if limit.isupper():
         monkeypatch.setattr(record_topics, limit, 1000)
     frames = {"value_max_bytes": 1000, "frame_max_bytes": 65_536} if limit == "frames" else {}

@@ -109,7 +109,7 @@ async def test_values_of_a_key_that_others_write_are_stored_by_its_coordinator()
         say = await talker(cluster)
         assert (await cluster.ask("n1", "ring", key="n"))["owners"][0] != "n1"
         assert await say("SET n 1") == "OK"
-        local._note_contended([b"n"], [0])
+        local._note_contended([b"n"], places=[0])
         before = await requests_at(cluster, "n1")
         assert [await say("SET n 5"), await say("INCR n")] == ["OK", 6]
         answers = await say.many([b"SET", b"n", b"7"], [b"GET", b"n"])
@@ -160,6 +160,7 @@ async def test_commands_on_thousands_of_keys_let_others_run_in_between():
 @pytest.mark.slow
 @virtual()
 async def test_a_reply_leaves_out_large_records_not_small_ones():
+    header_bytes = 17  # of a record: its stamp and its flags
     async with redis_cluster(3) as cluster:
         local = services_of(cluster).store.local
         services = services_of(cluster)
@@ -169,11 +170,11 @@ async def test_a_reply_leaves_out_large_records_not_small_ones():
         await say("SET small 1")
         before = await requests_at(cluster, "n2")
         first = read(local, [b"small"])  # the others wait for its reply
-        calls = [read(local, names), read(local, [b"small"])]
-        assert len(*await first.wait()) == len(*await calls[1].wait()) == 18
-        assert (await calls[0].wait()).count(LEFT_OUT) == 7
-        records = await services.store.finish(calls[0])
-        assert [len(record) for record in records] == [700_017] * 9
+        large, small = read(local, names), read(local, [b"small"])
+        assert len(*await first.wait()) == len(*await small.wait()) == header_bytes + 1
+        assert (await large.wait()).count(LEFT_OUT) == 7
+        records = await services.store.finish(large)
+        assert [len(record) for record in records] == [header_bytes + 700_000] * 9
         assert await requests_at(cluster, "n2") == before, "this node reads the rest, too"
 
 
@@ -230,14 +231,16 @@ async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
             await trio.sleep(0.1)
             nursery.start_soon(store.finish, store.begin_read(keys))
             await trio.sleep(3)
-            local.take([ReadReply(1, [None, None], full, 3, 2)])
+            local.take([ReadReply(1, [None, None], failures=full, asked=3, answered=2)])
             await trio.sleep(0.1)
             whole, rest = replicator.requests
             assert (rest.keys, rest.deadline) == ([b"b"], whole.deadline)
-            local.take([ReadReply(2, [None], [], 3, 2)])
+            local.take([ReadReply(2, [None], failures=[], asked=3, answered=2)])
             begun = store.begin_read(keys)
             nursery.cancel_scope.cancel()
-        local.take([ReadReply(3, [None, None], full, 3, 2)])  # the port has ended
+        local.take(
+            [ReadReply(3, [None, None], failures=full, asked=3, answered=2)]
+        )  # the port has ended
         _, record = await store.finish(begun)
         assert value_of(record) == b"1", "another node was asked"
 
@@ -246,5 +249,5 @@ async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
 async def test_a_write_that_was_read_after_its_deadline_has_no_effect():
     async with redis_cluster(1) as cluster:
         call = LocalCall(Write, Level.QUORUM, [b"k"], [b"\x011"])
-        (error,) = await services_of(cluster).store.local.begin_alone(call, -1.0).wait()
+        (error,) = await services_of(cluster).store.local.begin_alone(call, deadline=-1.0).wait()
         assert error.effect is Effect.NONE

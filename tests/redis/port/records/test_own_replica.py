@@ -85,7 +85,7 @@ async def test_own_reads_need_no_request_and_no_other_node():
 )
 @virtual()
 async def test_a_write_that_the_own_replica_has_missed_is_seen(monkeypatch, before, write, after):
-    """The last two find nothing to write, since another client was first."""
+    """Another client sends `before`. In the last two cases, that leaves `write` nothing to do."""
     async with ports() as (cluster, connect):
         link, other = await connect("n1"), await connect("n2")
         await say(link, "SET k 1")
@@ -114,7 +114,8 @@ async def test_a_node_without_a_replica_that_votes_asks_a_quorum():
         assert [await say(link, f"GET {far}"), await say(link, f"GET {near}")] == ["1", "2"]
         assert (own_reads(cluster, "no_copy"), own_reads(cluster)) == (1, 1)
         routes = cluster["n1"].node._replicator.replica_reader._coordinator.routes
-        routes.set_recovering("n1", (1 << len(routes.view.table.rows)) - 1)
+        all_partition_bits = (1 << len(routes.view.table.rows)) - 1
+        routes.set_recovering("n1", all_partition_bits)
         assert await say(link, f"GET {near}") == "2"
         assert own_reads(cluster, "no_copy") == 2
 
@@ -145,7 +146,7 @@ async def test_a_proposal_that_only_this_node_has_accepted_is_not_shown():
         await other.send(["INCR", key])
         await trio.sleep(0.1)
         record = cluster["n1"].node._replicator.replica_reader.peek(key.encode())
-        assert (is_ballot(record), record[-1]) == (True, 2)
+        assert (is_ballot(record), record[-1]) == (True, 2), "n1 holds the proposed count"
         assert not await is_own(cluster, link, f"GET {key}")
 
 

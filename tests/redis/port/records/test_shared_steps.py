@@ -24,7 +24,7 @@ class Coordinator:
 
 
 async def execute_all(shared, count, key=b"k"):
-    """Let each client execute two calls, and return the answers of each client."""
+    """Let `count` clients execute two calls each; returns for each whether it got its answers."""
     answers = {}
 
     async def use(number):
@@ -43,7 +43,7 @@ async def test_waiting_commands_are_sent_as_one_step(monkeypatch):
     coordinator = Coordinator()
     shared = SharedSteps(coordinator)
     assert await execute_all(shared, 20) == dict.fromkeys(range(20), True)
-    assert coordinator.steps == [(b"k", 2), (b"k", 38)]
+    assert coordinator.steps == [(b"k", 2), (b"k", 19 * 2)], "the first client, then all others"
     assert not shared._next
 
 
@@ -58,6 +58,7 @@ async def test_a_slow_step_holds_up_no_other_for_long():
 
 @virtual()
 async def test_those_who_joined_a_client_that_is_interrupted(monkeypatch):
+    """They get their answers if the shared step has not begun, and a `Timeout` if it has."""
     monkeypatch.setattr(shared_steps, "WAIT_S", 5)
     for after_s, outcome in ((0.5, list), (1.5, Timeout)):
         shared = SharedSteps(Coordinator())

@@ -57,7 +57,7 @@ async def test_a_stop_answers_exactly_the_commands_of_a_shared_connection_that_i
         answers = await answers_to_the_end(client)
         count = int(await (await talker_in(database, cluster, "n3"))("GET n"))
         assert answers == [*range(1, count + 1)]
-        assert 17 < count < 23
+        assert 17 < count < 23, "one command every 5 ms, for the 0.1 s before the stop"
     assert not cluster.logged("stopping anyway")
 
 
@@ -79,7 +79,8 @@ async def test_a_stop_executes_a_pipeline_that_has_arrived_for_as_long_as_it_may
         with trio.fail_after(actor.BEGIN_WITHIN_S + 0.5):
             answers = await answers_to_the_end(client)
         count = int(await (await talker_in(16, cluster, "n3"))("GET n"))
-        assert answers[2::3] == [[number] for number in range(1, count + 1)]
+        answers_to_exec = answers[2::3]
+        assert answers_to_exec == [[number] for number in range(1, count + 1)]
         assert (count == 50) == is_whole
 
 
@@ -112,6 +113,7 @@ async def test_a_client_that_reads_nothing_holds_up_a_stop_for_a_stated_time_onl
 @pytest.mark.slow
 @virtual()
 async def test_a_job_comes_back_if_a_stop_closes_the_connection_that_has_taken_it():
+    """The second pop confirms the first job, so only the second job returns."""
     async with redis_cluster(resp_redeliver="all") as cluster:
         worker, other = await talker_in(16, cluster), await talker_in(16, cluster, "n2")
         await other("RPUSH q a b")

@@ -37,6 +37,10 @@ async def selected(cluster):
 )
 @virtual()
 async def test_neither_messages_nor_writes_that_depend_on_reads_are_repeated(lines, errors, code):
+    """The transactions of `lines` end with `errors` in turn; None lets one run.
+
+    The last answer has the code LOADING only if the whole pipeline may safely be sent again.
+    """
     async with redis_cluster(1) as cluster:
         client = await selected(cluster)
         with failing(*errors):

@@ -42,7 +42,7 @@ async def talkers(*nodes):
 
 
 def cut_off(cluster, *, is_executed):
-    """Let n2 lose all answers, or all its requests."""
+    """Let n2 lose all answers if `is_executed`, or else all its requests; returns the fault."""
     ends = ["n1", "n3"], "n2"
     return cluster.network.faults.cut(*(ends if is_executed else reversed(ends)))
 

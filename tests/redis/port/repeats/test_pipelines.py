@@ -37,6 +37,10 @@ def codes_in(answers):
 @pytest.mark.slow
 @virtual()
 async def test_a_key_without_a_majority_invites_a_repeat_only_if_nothing_is_written():
+    """In `CODES`, the key `lost` has lost two of its three owners, and `well` has all.
+
+    Clients repeat a pipeline after CLUSTERDOWN, and not after ERR.
+    """
     async with redis_cluster(5) as cluster:
         lost = await key_with(cluster, lambda owners: {"n4", "n5"} <= {*owners})
         well = await key_with(cluster, {"n4", "n5"}.isdisjoint)
@@ -48,7 +52,7 @@ async def test_a_key_without_a_majority_invites_a_repeat_only_if_nothing_is_writ
             answers = await client.many(*words(lines.replace("lost", lost).replace("well", well)))
             assert codes_in(answers) == {code}, lines
         await client.stream.send_all(f"GET {lost}\r\nINC".encode())
-        assert (await client.receive()).code == "ERR"
+        assert (await client.receive()).code == "ERR", "the unfinished command may be a write"
 
 
 @virtual()

@@ -44,6 +44,7 @@ async def test_wait_counts_the_copies_that_each_write_needs(nodes, level, at_res
 @pytest.mark.slow
 @virtual()
 async def test_waitaof_waits_for_the_disks():
+    """`WAITAOF local others timeout_ms` answers with the counts of local and of other disks."""
     async with redis_cluster(3, data_dir="disk", fsync_interval_s=4.0) as cluster:
         say = await talker(cluster)
         await say("SET k", VALUE)
@@ -54,7 +55,7 @@ async def test_waitaof_waits_for_the_disks():
         assert await say("WAITAOF 1 1 0") == [1, 1]
         assert await disks_with_value(cluster) >= 2
         for node, known in ("n2", [1, 0]), ("n3", [0, 0]):
-            cluster.break_disk(node, 1000, 0)
+            cluster.break_disk(node, delay_s=1000, failure=0)
             await say("INCR count")
             assert await say("WAITAOF 1 1 5000") == known
 
@@ -78,7 +79,7 @@ async def test_waitaof_without_a_timeout_fails_rather_than_answer_too_few(monkey
     monkeypatch.setattr("cluster.redis.port.reports.durability.WAIT_MAX_S", 3)
     async with redis_cluster(1, data_dir="disk") as cluster:
         say = await talker(cluster)
-        cluster.break_disk("n1", WAIT_MAX_S, 0)
+        cluster.break_disk("n1", delay_s=WAIT_MAX_S, failure=0)
         await say("SET k", VALUE)
         with trio.fail_after(4):
             assert (await say("WAITAOF 1 0 0")).startswith("-ERR too few nodes have confirmed")
@@ -103,10 +104,11 @@ def status(**changes):
     ],
 )
 def test_a_disk_counts_once_it_has_saved_a_complete_copy(first, second, is_only_copy, is_saved):
+    """`first` and `second` say how two statuses of a node differ from that of a healthy one."""
     watch = DiskWatch(connected_at=0, is_only_copy=is_only_copy, saves_first=False)
-    watch.note(status(**first), 10, 10)
+    watch.note(status(**first), asked_at=10, now=10)
     assert not watch.is_saved
-    watch.note(status(**second), 11, 11)
+    watch.note(status(**second), asked_at=11, now=11)
     assert watch.is_saved is is_saved
 
 
@@ -120,5 +122,5 @@ def test_a_disk_counts_once_it_has_saved_a_complete_copy(first, second, is_only_
 )
 def test_a_synced_write_is_missing_on_a_disk_that_was_replaced(changes, is_saved):
     watch = DiskWatch(connected_at=0, is_only_copy=False, saves_first=True)
-    watch.note(status(**changes), 10, 10)
+    watch.note(status(**changes), asked_at=10, now=10)
     assert watch.is_saved is is_saved

@@ -71,6 +71,7 @@ BY_DATABASE = {
 
 
 def taken_counts(cluster, node="n1"):
+    """Return the refusals since the last call, by command and reason, and reset their counters."""
     series = cluster[node].node.registry.find("hypercache_dist_resp_refused_total").series
     counts = {labels: each.value for labels, each in series.items()}
     series.clear()
@@ -79,6 +80,7 @@ def taken_counts(cluster, node="n1"):
 
 @virtual()
 async def test_each_refusal_counts_once():
+    """The tables give the command and reason under which a pipeline counts; None: it does not."""
     async with redis_cluster(1, value_max_bytes=2048) as cluster:
         say = await talker(cluster)
         for database, own in BY_DATABASE.items():

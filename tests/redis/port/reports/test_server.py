@@ -18,18 +18,20 @@ from tests.redis.port.talk import redis_cluster, talker
 
 def test_settings_are_the_options_of_the_node():
     names = ("appendonly", "appendfsync", "maxmemory-policy")
-    plain = server.settings_of(Config(), 9)
+    plain = server.settings_of(Config(), clients_max=9)
     assert [*map(plain.get, names)] == ["no", None, "allkeys-lfu"]
     config = Config(data_dir="d", eviction="none")
-    durable = server.settings_of(config, 9)
+    durable = server.settings_of(config, clients_max=9)
     assert [*map(durable.get, names)] == ["yes", "everysec", "noeviction"]
-    assert "appendfsync" not in server.settings_of(Config(data_dir="d", fsync_interval_s=5), 9)
+    assert "appendfsync" not in server.settings_of(
+        Config(data_dir="d", fsync_interval_s=5), clients_max=9
+    )
 
 
 @virtual()
 async def test_maxmemory_is_the_limit_in_force():
     async with redis_cluster(1, memory_max_bytes=64 << 20) as cluster:
-        assert "67108864" in str(await (await talker(cluster))("CONFIG GET maxmemory"))
+        assert str(64 << 20) in str(await (await talker(cluster))("CONFIG GET maxmemory"))
 
 
 @virtual()
