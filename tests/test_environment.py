@@ -1,3 +1,5 @@
+"""The clocks, random streams and buggify sites that a node gets, in reality and in simulation."""
+
 import random
 import subprocess
 import sys
@@ -19,7 +21,7 @@ def test_streams_are_functions_of_seed_and_name():
     assert random_stream(7, "swim").getrandbits(64) == draw
     assert random_stream(8, "swim").getrandbits(64) != draw
     assert random_stream(7, "gossip").getrandbits(64) != draw
-    assert draw == 16100569326185772921
+    assert draw == 16100569326185772921, "recorded, so that a seed keeps its meaning"
 
 
 @pytest.mark.slow

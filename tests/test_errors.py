@@ -14,8 +14,8 @@ def test_every_failure_code_becomes_a_cluster_error_with_its_message(code):
     assert isinstance(error, ClusterError)
     assert str(error) == "its words"
     is_unknown = code.name in ("TIMEOUT", "INTERNAL", "LEVEL_CONFLICT")
-    due = (Effect.UNKNOWN, None) if is_unknown else (Effect.NONE, False)
-    assert (error.effect, type(error).executed) == due
+    expected = (Effect.UNKNOWN, None) if is_unknown else (Effect.NONE, False)
+    assert (error.effect, type(error).executed) == expected
 
 
 def test_an_error_of_a_program_may_have_other_bases():

@@ -78,9 +78,9 @@ async def test_only_with_chaos_is_there_a_way_to_break_a_node():
     assert type(environment.transport) is FaultyTransport
     faults.clock.skew_ms = 1
     assert environment.skew_ms == 1
-    for chaos, made in ((None, 0), (faults, 1)):
+    for chaos, stutter_actors in ((None, 0), (faults, 1)):
         tree = Node(Config(node_id="n1"), environment, faults=chaos).system.introspect()
-        assert str(tree).count("/n1/stutter'") == made
+        assert str(tree).count("/n1/stutter'") == stutter_actors
 
 
 def test_the_exit_code_is_that_of_the_node(monkeypatch):
@@ -128,8 +128,9 @@ def test_one_line_gives_a_free_port_for_each_taken_one(flags, monkeypatch, capfd
         assert node.main([f"{flag}={address}" for flag, address in ports.items()]) == 1
         [line] = [each for each in capfd.readouterr().err.splitlines() if " ERROR " in each]
         advised = line.rpartition("use: ")[2].split()
-        assert advised[::2] == flags
-        for address in advised[1::2]:
+        advised_flags, free_addresses = advised[::2], advised[1::2]
+        assert advised_flags == flags
+        for address in free_addresses:
             stack.enter_context(socket.create_server(parse_address(address)))
 
 

@@ -77,4 +77,5 @@ def test_the_manual_and_its_scenarios_use_no_internal_member_of_the_world():
     paths += (ROOT / "chaos" / "scenarios").rglob("*.py")
     used = {name for path in paths for name in re.findall(r"\bworld\.(\w+)", path.read_text())}
     assert "workload" in used
-    assert not used & set(MEMBERS["chaos.world.World"][1])
+    _, internal = MEMBERS["chaos.world.World"]
+    assert not used & set(internal)

@@ -24,6 +24,7 @@ class Deciding(Behaviour):
 @pytest.mark.parametrize("seed", range(3))
 @virtual()
 async def test_amounts_add_up_in_few_records_and_the_timer_ends(seed):
+    """The trace record of a sum has the peer as its `outcome`, and the amount as its `bytes`."""
     rng = random.Random(seed)
     root = SupervisorSpec("", (ChildSpec("queue", lambda: Deciding(system.trace)),))
     system = ActorSystem("n1", root, rng=rng)

@@ -65,6 +65,10 @@ def test_the_messages_to_peers_are_those_that_have_a_tag():
 
 @pytest.mark.slow
 def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):
+    """mypy has to refuse exactly the marked lines of `SENDER`.
+
+    Each inbox also gets `complex` as a further message, for which each actor must lack a handler.
+    """
     sender = tmp_path / "sender.py"
     sender.write_text(SENDER)
     source = (ROOT / INBOXES).read_text()

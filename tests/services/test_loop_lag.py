@@ -6,6 +6,7 @@ from cluster.services.loop_lag import LoopLag
 
 
 def test_the_latest_timer_is_kept_and_one_that_fires_a_hair_early_is_in_time():
+    """The gauge keeps the greatest lag, and a negative lag counts in the lowest bucket."""
     registry = Registry()
     trace = TraceLog("n1", prefix=1, clock=lambda: 1.0)
     lag = LoopLag(registry, trace)

@@ -12,7 +12,7 @@ class Ring:
 
 
 class Sleeper(Behaviour):
-    """Notes when its timer fires. Any other message is a function that sets the timer."""
+    """Notes when its timer fires. Any other message is a method of `Timer` with its time."""
 
     def __init__(self, late_s):
         self.timer = Timer(Ring(), lambda: late_s)
@@ -28,7 +28,10 @@ class Sleeper(Behaviour):
 
 
 def fired_at(*orders, late_s=0.0):
-    """Give each order, or wait for each number of seconds; return when the timer has fired."""
+    """Return the times at which the timer fires, on a clock that starts at 10.
+
+    An order is a method of `Timer` with its time, or a number of seconds to wait.
+    """
     harness = Harness(Sleeper(late_s), now=10.0)
     for order in (*orders, 100.0):
         if isinstance(order, float):

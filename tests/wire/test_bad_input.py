@@ -36,6 +36,10 @@ W, R, RW, RWR, RR, RRR = (
 
 DEEP_BYTES = 5_000_000
 """Size of JSON that is nested too deeply; Python 3.14 refuses it later than 3.11."""
+RING_REQUEST = 31
+"""The tag of a message without fields."""
+FRAME_START = b"\x95\x01\x05\x06\x07"
+"""In msgpack, the bytes of `frame_of` that come before the list of messages."""
 
 
 def refused(frame, codec=MSGPACK):
@@ -52,6 +56,7 @@ def refused(frame, codec=MSGPACK):
 
 
 def frame_of(*rows):
+    """Return a frame of protocol version 1 with `HEADER`. A row is a message's tag and fields."""
     return msgpack.packb([1, 5, 6, 7, list(rows)])
 
 
@@ -114,7 +119,7 @@ def frame_of(*rows):
     ],
 )  # fmt: skip
 def test_the_reason_names_message_and_field(row, reason):
-    assert reason in refused(frame_of([31], row))
+    assert reason in refused(frame_of([RING_REQUEST], row))
 
 
 @pytest.mark.parametrize(
@@ -144,8 +149,8 @@ def test_bad_frames(content, reason):
         b"",
         b"\xc1",
         b"\x95\x01",
-        frame_of([31])[:-1],
-        frame_of([31]) + b"\x00",
+        frame_of([RING_REQUEST])[:-1],
+        frame_of([RING_REQUEST]) + b"\x00",
         b"\xdd\xff\xff\xff\xff" + bytes(100),
         b"\xdc\xff\xff" + bytes(100),
         b"\xdf\xff\xff\xff\xff" + bytes(100),
@@ -156,9 +161,9 @@ def test_bad_frames(content, reason):
         b"\xdd\x00\x01\x80\x00" * 100_000,
         b"\x91" * 4_000_000,
         b"\x81\xa1a" * 1_000_000,
-        b"\x95\x01\x05\x06\x07\xdd\x00\x01\x86\xa1" + b"\x90" * 100_001,
-        b"\x95\x01\x05\x06\x07\x91\x92\x20" + b"\x91" * 900 + b"\x00",
-        b"\x95\x01\x05\x06\x07\x91\xa2\xff\xfe",
+        FRAME_START + b"\xdd\x00\x01\x86\xa1" + b"\x90" * 100_001,
+        FRAME_START + b"\x91\x92\x20" + b"\x91" * 900 + b"\x00",
+        FRAME_START + b"\x91\xa2\xff\xfe",
         b"\x81\xc0\x01",
         b"\x81\x91\x01\x01",
         bytes(5 * 1024 * 1024),
@@ -197,7 +202,7 @@ def test_bad_utf8_in_json():
 def test_limits_of_the_frame():
     codec = Codec(limits=FrameLimits(frame_bytes_max=1000, messages_max=5, keys_max=8))
     assert "a frame of 1001 bytes, at most 1000" in refused(bytes(1001), codec)
-    assert "6 messages, at most 5" in refused(frame_of(*[[31]] * 6), codec)
+    assert "6 messages, at most 5" in refused(frame_of(*[[RING_REQUEST]] * 6), codec)
     assert "9 exceeds" in refused(frame_of([R, 1, 2, 0, [b"k"] * 9]), codec)
     as_json = Codec("json", codec.limits)
     rows = json.dumps([1, 5, 6, 7, [[5, 1, list(range(9))]]]).encode()
@@ -213,7 +218,7 @@ LONG_LIST = b"\xdc" + struct.pack(">H", 65_000)
 def test_a_frame_has_a_limited_number_of_items_in_all_its_lists(item):
     lists = LONG_LIST + item * 65_000
     count = 4_000_000 // len(lists)
-    frame = b"\x95\x01\x05\x06\x07\x91\xdc" + struct.pack(">H", count) + lists * count
+    frame = FRAME_START + b"\x91\xdc" + struct.pack(">H", count) + lists * count
     assert "more than 300000 items" in refused(frame)
     with pytest.raises(ProtocolError, match="request_id: list"):
         MSGPACK.decode(frame_of([W, [[[]] * 1000 for _ in range(100)]]), 0.0)
@@ -226,7 +231,7 @@ def test_a_frame_of_json_has_a_limited_number_of_items():
 
 def test_a_large_frame_has_no_extension_types():
     lists = LONG_LIST + msgpack.packb(msgpack.ExtType(5, b"x")) * 65_000
-    assert "extension" in refused(b"\x95\x01\x05\x06\x07\x91\x92\x01" + lists)
+    assert "extension" in refused(FRAME_START + b"\x91\x92\x01" + lists)
 
 
 def test_no_garbage_is_collected_while_a_large_frame_is_decoded():
@@ -303,15 +308,15 @@ def test_mutated_frames(codec, messages, seed):
     for _ in range(rng.randint(1, 4)):
         at = rng.randrange(len(frame))
         kind = rng.randrange(4)
-        if kind == 0:
+        if kind == 0:  # flip a bit
             frame[at] ^= 1 << rng.randrange(8)
-        elif kind == 1:
+        elif kind == 1:  # announce bytes, a text, a list or a map of any length
             frame[at : at + 1] = struct.pack(
                 "!BI", rng.choice(b"\xc6\xdb\xdd\xdf"), rng.getrandbits(32)
             )
-        elif kind == 2:
+        elif kind == 2:  # lose some bytes
             del frame[at : at + rng.randint(1, 8)]
-        else:
+        else:  # repeat some bytes
             frame[at:at] = frame[rng.randrange(len(frame)) :][: rng.randint(1, 20)]
         if not frame:
             break
@@ -322,6 +327,10 @@ def test_mutated_frames(codec, messages, seed):
 @settings(max_examples=150, deadline=None)
 @given(MESSAGES, st.lists(st.tuples(st.integers(0, 9), PLAIN), max_size=2), st.integers(-2, 2))
 def test_compiled_readers_and_writers_agree_with_the_general_hooks(message, changes, longer):
+    """They also agree on a damaged row.
+
+    `longer` fields are added to it, or cut off if that is negative. `changes` replace fields.
+    """
     kind = type(message)
     family = CLIENT_FAMILY if kind in CLIENT_FAMILY.tags else NODE_FAMILY
     general = family.general_reader(kind)

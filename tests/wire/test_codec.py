@@ -105,7 +105,7 @@ def test_tags_and_fields_are_part_of_the_protocol():
 
 @both
 def test_a_deadline_travels_as_budget(codec):
-    request = Read(1, 2, 105.0009, [b"k"])
+    request = Read(1, level=2, deadline=105.0009, keys=[b"k"])
     frame = codec.encode(HEADER, [request], now=100.0)
     (got,) = codec.decode(frame, now=5000.0).messages
     assert got.deadline == pytest.approx(5005.0)
@@ -116,7 +116,7 @@ def test_a_deadline_travels_as_budget(codec):
 
 def test_an_endless_deadline_is_a_day():
     codec = CODECS["msgpack"]
-    frame = codec.encode(HEADER, [Read(1, 2, float("inf"), [])], now=0.0)
+    frame = codec.encode(HEADER, [Read(1, level=2, deadline=float("inf"), keys=[])], now=0.0)
     assert codec.decode(frame, now=0.0).messages[0].deadline == 86_400.0
 
 
@@ -124,9 +124,13 @@ def test_an_endless_deadline_is_a_day():
     ("age_ms", "taken_s"), [(-9000, 0.0), (0, 0.0), (500, 0.0), (1500, 1.0), (60_000, 59.5)]
 )
 def test_the_age_of_a_frame_is_taken_off(age_ms, taken_s):
+    """The first 500 ms of the age do not count, since clocks may differ by that much."""
     codec = CODECS["msgpack"]
     sent_ms = 1_700_000_000_000
-    frame = codec.encode(FrameHeader(sent_ms << 16 | 5, 0, 0), [Read(1, 2, 2.0, [])], now=0.0)
+    clock = sent_ms << 16 | 5  # the milliseconds, above a counter of 16 bits
+    frame = codec.encode(
+        FrameHeader(clock, 0, 0), [Read(1, level=2, deadline=2.0, keys=[])], now=0.0
+    )
     (got,) = codec.decode(frame, now=10.0, wall_ms=lambda _: sent_ms + age_ms).messages
     assert got.deadline == pytest.approx(12.0 - taken_s)
     (got,) = codec.decode(frame, now=10.0).messages
@@ -135,7 +139,7 @@ def test_the_age_of_a_frame_is_taken_off(age_ms, taken_s):
 
 def test_a_frame_without_clock_has_no_age():
     codec = CODECS["msgpack"]
-    frame = codec.encode(HEADER, [Read(1, 2, 2.0, [])], now=0.0)
+    frame = codec.encode(HEADER, [Read(1, level=2, deadline=2.0, keys=[])], now=0.0)
     assert codec.decode(frame, now=10.0, wall_ms=lambda _: 1 << 40).messages[0].deadline == 12.0
 
 
@@ -213,9 +217,8 @@ def test_the_cache_of_encoded_large_messages_is_bounded():
 
 
 def test_an_integral_weight_is_written_as_float():
-    (got,) = decode_rows([NODE_FAMILY.writer(MembersUpdate)[1](
-        MembersUpdate([MemberEntry("n1", "a:1", 1, "", 2)])
-    )])  # fmt: skip
+    _, row_of = NODE_FAMILY.writer(MembersUpdate)
+    (got,) = decode_rows([row_of(MembersUpdate([MemberEntry("n1", "a:1", 1, "", weight=2)]))])
     assert repr(got.members[0].weight) == "2.0"
 
 

@@ -26,6 +26,7 @@ KEYS = [key_of("a" * 32), key_of("b" * 32)]
 
 
 NUMBERS = itertools.count()
+NO_OBJECTION = ""
 
 
 def new_nonce():
@@ -37,6 +38,7 @@ def welcome(seal=b""):
 
 
 def talked(credential):
+    """Return the transcript and the challenge of a handshake in which the node wants a token."""
     hello = attrs.evolve(client_hello(5), nonce=credential.nonce())
     challenge = Challenge(new_nonce(), wants_token=True)
     return transcript_of(hello, challenge), challenge
@@ -54,13 +56,13 @@ def test_a_token_is_covered_where_others_can_read_it():
 
 
 def test_a_client_may_insist_that_nodes_know_its_token():
-    assert TokenCredential(new_nonce, "a-token").objection(welcome()) == ""
+    assert TokenCredential(new_nonce, "a-token").objection(welcome()) == NO_OBJECTION
     insists = TokenCredential(new_nonce, "Bearer a-token", is_mutual=True)
     assert "has not asked who this is" in insists.objection(welcome())
     transcript, challenge = talked(insists)
     proof, keys = insists.prove(transcript, challenge, "127.0.0.1:1")
     assert keys == (digest_of("a-token"),)
-    assert proof.token == "", "who asks for it would know it"
+    assert proof.token == "", "a node that was sent the token could pretend to know it"
     without = TokenCredential(new_nonce, lambda: None, is_mutual=True)
     with pytest.raises(HandshakeRefused, match="no token"):
         without.prove(transcript, challenge, "n1:1")
@@ -112,7 +114,7 @@ def test_a_token_that_nodes_know_by_its_hash_is_told_to_nobody(given, by_tls, wi
 def test_a_client_without_a_token_shows_nothing_and_takes_any_node():
     credential = TokenCredential(new_nonce)
     assert credential.prove(*talked(credential), "127.0.0.1:1") == (Proof(), ())
-    assert credential.objection(welcome()) == ""
+    assert credential.objection(welcome()) == NO_OBJECTION
 
 
 def test_a_function_gives_a_token_for_each_connection():
@@ -130,6 +132,7 @@ def test_a_function_gives_a_token_for_each_connection():
 
 
 def test_a_client_tells_the_secret_of_its_session_with_every_token_but_covered():
+    """Two connections send different bytes, which both uncover to the same secret."""
     tokens = iter(["one", "two"])
     credential = TokenCredential(new_nonce, lambda: next(tokens))
     secrets, told = set(), set()
@@ -162,4 +165,4 @@ def test_a_node_takes_only_nodes_that_want_to_know_its_secret():
     assert shown == (Proof(answer=proof_of(KEYS[0], transcript)), KEYS), "the first one is used"
     assert "--auth-file" in credential.objection(welcome())
     old_peers = True
-    assert credential.objection(welcome()) == ""
+    assert credential.objection(welcome()) == NO_OBJECTION

@@ -77,6 +77,7 @@ def test_an_invalid_frame_is_not_dissected(frame):
 
 @given(frame=st.binary(max_size=40))
 def test_any_bytes(frame):
+    """No exception is raised, whatever follows the first byte of a msgpack or JSON frame."""
     dissect(b"\x95" + frame)
     dissect(b"[" + frame)
 

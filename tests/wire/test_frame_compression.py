@@ -72,12 +72,12 @@ def test_random_damage_raises_nothing_else(packer):
 
 def counted(monkeypatch):
     """The numbers of frames that were compressed and that were not."""
-    seen = {True: 0, False: 0}
+    seen = {"compressed": 0, "plain": 0}
     compress = FrameCompressor.compress
 
     def counting(self, frame):
         packed = compress(self, frame)
-        seen[packed is not frame] += 1
+        seen["plain" if packed is frame else "compressed"] += 1
         return packed
 
     monkeypatch.setattr(FrameCompressor, "compress", counting)
@@ -91,7 +91,7 @@ async def test_nodes_and_clients_pack_what_they_say_to_each_other(monkeypatch):
         values = {f"{number}": "text " * 1_000 for number in range(50)}
         await cache.set_many(values)
         assert await cache.get_many(list(values)) == values
-    assert seen[True] > 3
+    assert seen["compressed"] > 3
 
 
 @virtual()

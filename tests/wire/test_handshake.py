@@ -1,3 +1,5 @@
+"""Which hellos a node welcomes or rejects, and which welcomes the dialler accepts."""
+
 import attrs
 import pytest
 
@@ -29,7 +31,19 @@ CLIENT = attrs.evolve(client_hello(5), version_max=9)
 
 
 def test_a_peer_is_welcome():
-    welcome = Welcome(4, "blue", "n1", 100, 1024, 1 << 20, 1 << 22, [1], 3, 0, REQUEST_TAG_MAX)
+    welcome = Welcome(
+        version=4,
+        cluster="blue",
+        node_id="n1",
+        boot=100,
+        virtual_nodes=1024,
+        value_max=1 << 20,
+        frame_max=1 << 22,
+        ring=[1],
+        replication_factor=3,
+        wall_ms=0,
+        request_tag_max=REQUEST_TAG_MAX,
+    )
     assert judge(PEER, MINE, ring=[1]) == welcome
     assert judge(PEER, MINE, ring=[1], known_boot=PEER.boot) == welcome
 
@@ -37,7 +51,7 @@ def test_a_peer_is_welcome():
 def test_a_boot_that_was_followed_by_another_is_refused_and_told_which():
     answer = judge(PEER, MINE, known_boot=PEER.boot + 1)
     assert isinstance(answer, Reject)
-    assert answer.known_boot == 201
+    assert answer.known_boot == PEER.boot + 1
     assert "n2 in boot 00000000000000c9, later than its 00000000000000c8" in answer.reason
     assert not answer.myself
     other = judge(attrs.evolve(PEER, cluster="red"), MINE, known_boot=PEER.boot + 1)
@@ -90,7 +104,17 @@ def test_a_client_is_welcome_to_any_cluster_or_to_the_one_it_names():
     assert isinstance(judge(CLIENT, MINE), Welcome)
     assert isinstance(judge(attrs.evolve(CLIENT, cluster="blue"), MINE), Welcome)
     assert isinstance(judge(attrs.evolve(CLIENT, cluster="red"), MINE), Reject)
-    assert client_hello(5) == Hello(1, 1, "", "client", "", 5, 0, 0, "")
+    assert client_hello(5) == Hello(
+        version_min=1,
+        version_max=1,
+        cluster="",
+        role="client",
+        id="",
+        boot=5,
+        virtual_nodes=0,
+        replication_factor=0,
+        address="",
+    )
 
 
 @pytest.mark.parametrize(

@@ -46,6 +46,7 @@ def test_columns_that_belong_together_are_refused_if_one_is_shorter(kind):
     names = [field.name for field in attrs.fields(kind)]
     for column in COLUMNS[kind].names[1:]:
         shorter = [*row]
-        shorter[1 + names.index(column)] = row[1 + names.index(column)][:1]
+        at = 1 + names.index(column)  # a row begins with its tag
+        shorter[at] = row[at][:1]
         with pytest.raises(ProtocolError, match=f"{kind.__name__}.{column}: 1 items for 2"):
             Codec().decode(msgpack.packb([*header, [shorter]]), now=0.0)

@@ -34,6 +34,7 @@ from tests.services.context import SettlingHarness, context_of
 WALL_MS = 1_700_000_000_000
 INTERVAL_S = 16.0
 RECORD = (WALL_MS << 16).to_bytes(8, "big") + bytes(8) + b"\x01x"
+"""The value `x`, with a stamp of the time `WALL_MS`."""
 MEMBERS = tuple(RingMember(f"n{number}", f"h{number}:1") for number in (1, 2, 3))
 
 
@@ -100,12 +101,20 @@ class World:
         for _ in range(rounds):
             sent = self.sent()
             pushes = self.told(Deliver)
-            self.harness.take_told() if pushes else None
+            if pushes:
+                self.harness.take_told()
             for push in pushes:
                 for key in push.keys:
                     self.there.put(key, self.here.table[key])
                 size = sum(map(len, push.keys))
-                done = Delivered(push.token, True, 0.01, len(push.keys), size, "")
+                done = Delivered(
+                    token=push.token,
+                    ok=True,
+                    took_s=0.01,
+                    keys=len(push.keys),
+                    bytes=size,
+                    reason="",
+                )
                 self.harness.deliver(done)
             questions = [each for each in sent if not isinstance(each, Compared)]
             self.reports = [each for each in sent if isinstance(each, Compared)] or self.reports
@@ -143,8 +152,17 @@ def test_equal_replicas_are_proof_for_both(world):
     world.play()
     assert world.metric("clean_total") == 1
     (equal,) = world.told(ComparedEqual)
-    assert equal == ComparedEqual("n2", WALL_MS + 1000, list(range(256)), [], 22, [])
-    assert world.reports == [Compared(equal.at_ms, equal.partitions, [], [])]
+    assert equal == ComparedEqual(
+        "n2",
+        at_ms=WALL_MS + 1000,
+        partitions=list(range(256)),
+        except_leaves=[],
+        boot=22,
+        lacking_leaves=[],
+    )
+    assert world.reports == [
+        Compared(equal.at_ms, partitions=equal.partitions, except_leaves=[], lacking_leaves=[])
+    ]
 
 
 def test_divergent_keys_are_repaired_both_ways_after_a_second_comparison(world):
@@ -239,8 +257,8 @@ def test_an_own_replicator_without_time_ends_the_session(world):
 
 def test_unsolicited_messages_change_nothing(world):
     world.hear(DigestReply(77, 22, 0, [], b"", [], [], b"", []))
-    world.harness.deliver(Delivered(9, True, 0.1, 1, 1, ""))
-    world.harness.deliver(DigestHeard("n9", 5, Compared(1, [1], [])))
+    world.harness.deliver(Delivered(token=9, ok=True, took_s=0.1, keys=1, bytes=1, reason=""))
+    world.harness.deliver(DigestHeard("n9", 5, Compared(1, partitions=[1], except_leaves=[])))
     assert world.told(ComparedEqual) == []
     assert world.metric("refused_total") == 1, "n9 owns nothing"
 
@@ -248,25 +266,45 @@ def test_unsolicited_messages_change_nothing(world):
 @pytest.mark.parametrize(
     "report",
     [
-        Compared(WALL_MS + 10_000, [1], []),
-        Compared(WALL_MS, [256], []),
-        Compared(WALL_MS, [1], [256 * 256]),
-        Compared(WALL_MS, [-1], []),
-        Compared(WALL_MS, [1], [], [256 * 256]),
+        Compared(WALL_MS + 10_000, partitions=[1], except_leaves=[]),
+        Compared(WALL_MS, partitions=[256], except_leaves=[]),
+        Compared(WALL_MS, partitions=[1], except_leaves=[256 * 256]),
+        Compared(WALL_MS, partitions=[-1], except_leaves=[]),
+        Compared(WALL_MS, partitions=[1], except_leaves=[], lacking_leaves=[256 * 256]),
     ],
 )
 def test_a_report_that_makes_no_sense_is_refused(world, report):
+    """Its time is far ahead, or it names a partition or a leaf that does not exist."""
     world.hear(report)
     assert world.told(ComparedEqual) == []
     assert world.metric("refused_total") == 1
 
 
 def test_a_report_is_proof_and_no_later_than_now(world):
-    world.hear(Compared(WALL_MS + 400, [1, 2], [300], [600]))
-    world.hear(Compared(WALL_MS, [1, 2], [300]))
+    """A peer's report of equal partitions is passed on, with its time capped at this node's."""
+    world.hear(
+        Compared(WALL_MS + 400, partitions=[1, 2], except_leaves=[300], lacking_leaves=[600])
+    )
+    world.hear(Compared(WALL_MS, partitions=[1, 2], except_leaves=[300]))
     assert world.told(ComparedEqual) == [
-        ComparedEqual("n2", WALL_MS, [1, 2], [300], 22, [600], WALL_MS + 400),
-        ComparedEqual("n2", WALL_MS, [1, 2], [300], 22, None, WALL_MS),
+        ComparedEqual(
+            "n2",
+            at_ms=WALL_MS,
+            partitions=[1, 2],
+            except_leaves=[300],
+            boot=22,
+            lacking_leaves=[600],
+            told_ms=WALL_MS + 400,
+        ),
+        ComparedEqual(
+            "n2",
+            at_ms=WALL_MS,
+            partitions=[1, 2],
+            except_leaves=[300],
+            boot=22,
+            lacking_leaves=None,
+            told_ms=WALL_MS,
+        ),
     ]
 
 
@@ -356,4 +394,6 @@ def test_a_question_names_the_ring_and_the_peer(world):
     ring = RingView(1, MEMBERS, 256, 3)
     assert outgoing.header.digest == ring.digest
     assert not outgoing.urgent
-    assert asked == [DigestQuestion("n2", DigestRequest(2, 0, []), ring.digest)]
+    assert asked == [
+        DigestQuestion("n2", DigestRequest(exchange_id=2, level=0, items=[]), ring.digest)
+    ]

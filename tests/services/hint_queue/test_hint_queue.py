@@ -63,6 +63,7 @@ class World:
         return self.harness.world.ref(f"/n1/{name}")
 
     def told(self):
+        """Take the sent messages as (receiver, message), but put each `HintsHeld` in `held`."""
         told, self.harness.world.told[:] = list(self.harness.world.told), []
         pairs = [(each.path.removeprefix("/n1/"), each.message) for each in told]
         self.held.update(pair for pair in pairs if isinstance(pair[1], HintsHeld))
@@ -74,6 +75,7 @@ class World:
         return self.told()
 
     def back(self, node="n3", after=0.2):
+        """Let a peer come up; returns the messages of the next `after` seconds."""
         self.deliver(PeerUp(node, 7, self.ref("link")))
         self.harness.advance(after)
         self.harness.settle()
@@ -100,17 +102,25 @@ def test_hints_are_delivered_by_the_replicator_once_the_peer_is_back():
     world = World()
     assert world.deliver(missed(b"a", b"b")) == []
     assert world.metric("hints", "n3") == 2
+    hint_bytes = 160 + len(b"a") + 20  # the overhead, the key, and the hint itself
     reply = world.harness.request(GetHints())
-    assert reply.value == HintStatus(2, 2 * (160 + 1 + 20), 0.0, {"n3": 2})
+    assert reply.value == HintStatus(
+        total=2, bytes=2 * hint_bytes, oldest_age_s=0.0, targets={"n3": 2}
+    )
     ((to, delivery),) = world.back()
     assert to == "replicator"
     assert isinstance(delivery, Deliver)
     assert (delivery.node_id, delivery.keys, delivery.records) == ("n3", [b"a", b"b"], None)
     assert (delivery.origin, delivery.timeout_s) == (Origin.HINT, 2.0)
-    assert world.deliver(Delivered(delivery.token, True, 0.01, 2, 100, "")) == []
+    assert (
+        world.deliver(Delivered(delivery.token, ok=True, took_s=0.01, keys=2, bytes=100, reason=""))
+        == []
+    )
     assert world.metric("hints_replayed_total", "n3") == 2
     assert world.metric("hints", "n3") == 0
-    assert world.harness.request(GetHints()).value == HintStatus(0, 0, 0.0, {})
+    assert world.harness.request(GetHints()).value == HintStatus(
+        total=0, bytes=0, oldest_age_s=0.0, targets={}
+    )
 
 
 def test_a_peer_that_is_away_again_gets_nothing():
@@ -118,10 +128,10 @@ def test_a_peer_that_is_away_again_gets_nothing():
     world.deliver(missed(b"a"))
     world.deliver(PeerUp("n3", 7, world.ref("link")))
     world.deliver(PeerDown("n3", 7, "gone"))
-    assert world.back("n2", 5.0) == []
+    assert world.back("n2", after=5.0) == []
     world.deliver(PeerUp("n3", 7, world.ref("link")))
     world.deliver(PeersReset())
-    assert world.back("n2", 5.0) == []
+    assert world.back("n2", after=5.0) == []
 
 
 def test_hints_over_the_limit_are_reported_to_anti_entropy():
@@ -145,7 +155,15 @@ def test_hints_that_the_peer_refuses_for_good_are_reported_to_anti_entropy():
     world = World()
     world.deliver(missed(b"a"))
     ((_, delivery),) = world.back()
-    end = Delivered(delivery.token, False, 0.01, 1, 50, "too old", FailureCode.TOO_OLD)
+    end = Delivered(
+        delivery.token,
+        ok=False,
+        took_s=0.01,
+        keys=1,
+        bytes=50,
+        reason="too old",
+        code=FailureCode.TOO_OLD,
+    )
     assert world.deliver(end) == [("anti_entropy", MarkDirty("n3", (partition(b"a"),)))]
 
 
@@ -172,11 +190,11 @@ def test_wait_drained_is_answered_when_no_hints_are_left():
     assert world.harness.request(WaitDrained("n2")).answered
     world.deliver(missed(b"a", node="n2"))
     ((_, delivery),) = world.back()
-    world.deliver(Delivered(delivery.token, True, 0.01, 1, 50, ""))
+    world.deliver(Delivered(delivery.token, ok=True, took_s=0.01, keys=1, bytes=50, reason=""))
     assert for_n3.answered
     assert not for_all.answered
     ((_, delivery),) = world.back("n2")
-    world.deliver(Delivered(delivery.token, True, 0.01, 1, 50, ""))
+    world.deliver(Delivered(delivery.token, ok=True, took_s=0.01, keys=1, bytes=50, reason=""))
     assert for_all.answered
 
 
@@ -224,7 +242,7 @@ def test_it_can_misbehave_within_its_promises():
 
 
 def test_a_notice_weighs_what_it_holds():
-    assert weigh(missed(b"key", b"k")) == 4 + 2 * len(RECORD)
+    assert weigh(missed(b"key", b"k")) == len(b"key") + len(b"k") + 2 * len(RECORD)
     assert weigh(GetHints()) == 0
 
 

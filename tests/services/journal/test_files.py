@@ -1,3 +1,5 @@
+"""Work on files runs in another thread, which a cancelled caller does not wait for."""
+
 import errno
 import threading
 

@@ -13,7 +13,7 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 @virtual()
 async def test_the_story_has_one_line_for_a_failure_and_one_for_its_end(code, state):
     async with memory_cluster(1, data_dir="disk") as cluster, cluster.client() as cache:
-        mend = cluster.break_disk("n1", 0, code)
+        mend = cluster.break_disk("n1", delay_s=0, failure=code)
         await cache.set("key", "value")
         await trio.sleep(10)
         mend()

@@ -33,6 +33,8 @@ LATER = r.make(stamp(6, BOOT), b"\x02later")
 EXPIRING = r.make(stamp(5, BOOT), b"\x01short", 1_000)
 DELETED = r.tombstone(stamp(7, BOOT))
 REGISTER = r.make(ballot(8, BOOT), b"\x03\x07")
+READINGS_PER_MS = 1 << 16
+"""A clock reading has the milliseconds above a counter of 16 bits."""
 
 
 def head(number, before_bytes=0, **other):
@@ -43,26 +45,29 @@ def head(number, before_bytes=0, **other):
 def segment(first, *portions, is_last=False):
     """Return a segment whose frames were synced one by one."""
     data = START + framed(first, 0)
-    moment = Moment(wall_ms=1_700_000_000_000, clock=9 << 16, ring=RING, is_last=is_last)
+    moment = Moment(
+        wall_ms=1_700_000_000_000, clock=9 * READINGS_PER_MS, ring=RING, is_last=is_last
+    )
     for portion in portions:
         data += framed(packed(moment, portion), len(data))
     return data
 
 
 async def load(files, node_id="n1", cluster="default", partitions=PARTITIONS, replication_factor=3):
-    told = []
+    warnings = []
     loaded = await load_journal(
         files,
         cluster=cluster,
         node_id=node_id,
         partitions=partitions,
         replication_factor=replication_factor,
-        warn=told.append,
+        warn=warnings.append,
     )
-    return loaded, told
+    return loaded, warnings
 
 
 async def written(*segments):
+    """Return files in memory that hold these segments, numbered from 1."""
     files = MemoryFiles()
     for number, data in enumerate(segments, 1):
         await files.create(number, data)
@@ -78,22 +83,27 @@ def example():
     """Return the two segments that are saved in `format-1`."""
     first = segment(
         head(1),
-        Portion([0], [b"a", b"b"], [VALUE, EXPIRING], watermarks=[(0, bytes(7) + b"\x04")]),
-        Portion([], [b"a", b"c", b"d"], [LATER, DELETED, REGISTER]),
-        Portion([], [b"d"], [b""], retired=[(b"d", REGISTER[:16])]),
+        Portion(
+            dropped=[0],
+            keys=[b"a", b"b"],
+            records=[VALUE, EXPIRING],
+            watermarks=[(0, bytes(7) + b"\x04")],
+        ),
+        Portion(keys=[b"a", b"c", b"d"], records=[LATER, DELETED, REGISTER]),
+        Portion(keys=[b"d"], records=[b""], retired=[(b"d", r.stamp_of(REGISTER))]),
     )
-    return first, segment(head(2, len(first)), Portion([], [b"e"], [VALUE]), is_last=True)
+    return first, segment(head(2, len(first)), Portion(keys=[b"e"], records=[VALUE]), is_last=True)
 
 
 async def test_files_of_format_1_open_for_ever():
     """The first release with a journal has written these files. Never replace them."""
     files = await written(*(path.read_bytes() for path in sorted(FORMAT_1.iterdir())))
-    journal, told = await load(files)
+    journal, warnings = await load(files)
     found = journal.found.replay
-    assert told == []
+    assert warnings == []
     assert (found.boots, found.clock, found.wall_ms) == (
         [BOOT, BOOT + (1 << 20)],
-        9 << 16,
+        9 * READINGS_PER_MS,
         1_700_000_000_000,
     )
     assert journal.found.known_boots.as_rows() == (
@@ -111,17 +121,17 @@ async def test_files_of_format_1_open_for_ever():
         b"d": None,
         b"e": VALUE,
     }
-    assert table.retired_registers.of(b"d") == REGISTER[:16]
+    assert table.retired_registers.of(b"d") == r.stamp_of(REGISTER)
     assert table.watermarks.saved(0) == bytes(7) + b"\x04"
     assert table.expire(2_000, 100) == 1
     assert table.get(b"b") == r.expiry_marker(EXPIRING)
-    assert clock.tick(0) > 9 << 16
+    assert clock.tick(0) > 9 * READINGS_PER_MS
 
 
 async def test_an_empty_directory_is_a_new_node(tmp_path):
     directory = Directory(str(tmp_path / "new" / "one"))
-    journal, told = await load(directory)
-    assert (journal.found.replay, journal.found.ring, journal.upkeep.last, told) == (
+    journal, warnings = await load(directory)
+    assert (journal.found.replay, journal.found.ring, journal.upkeep.last, warnings) == (
         None,
         None,
         0,
@@ -134,35 +144,35 @@ async def test_records_saved_before_damage_to_the_journal_are_not_loaded():
     first, second = example()
     files = await written(first, second)
     files.damage(1, len(first) - 200)
-    journal, told = await load(files)
+    journal, warnings = await load(files)
     assert records(journal) == {b"e": VALUE}
     assert not journal.found.replay.is_whole
     assert journal.upkeep.aside == {1: "damaged"}
-    assert "segment 1 of the journal is damaged or missing" in told[0]
+    assert "segment 1 of the journal is damaged or missing" in warnings[0]
 
 
 async def test_a_missing_segment_is_damage():
     first, second = example()
     files = MemoryFiles()
     await files.create(1, first)
-    await files.create(3, segment(head(3, len(second)), Portion([], [b"f"], [VALUE])))
-    journal, told = await load(files)
+    await files.create(3, segment(head(3, len(second)), Portion(keys=[b"f"], records=[VALUE])))
+    journal, warnings = await load(files)
     assert records(journal).keys() == {b"f"}
-    assert len(told) == 1
+    assert len(warnings) == 1
 
 
 async def test_a_torn_end_is_no_damage_and_stays_so():
     first, _ = example()
     torn = first[:-5]
     files = await written(torn)
-    journal, told = await load(files)
-    assert told == []
+    journal, warnings = await load(files)
+    assert warnings == []
     assert records(journal).keys() == {b"a", b"b", b"c", b"d"}
     known = journal.upkeep.last_bytes
     assert known < len(torn)
-    files = await written(torn, segment(head(2, known), Portion([], [b"e"], [VALUE])))
-    journal, told = await load(files)
-    assert told == []
+    files = await written(torn, segment(head(2, known), Portion(keys=[b"e"], records=[VALUE])))
+    journal, warnings = await load(files)
+    assert warnings == []
     assert records(journal).keys() == {b"a", b"b", b"c", b"d", b"e"}
 
 
@@ -189,12 +199,14 @@ async def test_a_partition_that_was_being_saved_again_is_there_as_it_was():
     missing.
     """
     first, _ = example()
-    torn = packed(Moment(goes_on=True), Portion([0], [b"a"], [LATER]))
-    whole = packed(Moment(goes_on=True), Portion([partition_of(b"a", partition_shift(PARTITIONS))]))
+    torn = packed(Moment(goes_on=True), Portion(dropped=[0], keys=[b"a"], records=[LATER]))
+    whole = packed(
+        Moment(goes_on=True), Portion(dropped=[partition_of(b"a", partition_shift(PARTITIONS))])
+    )
     expected = {b"a": LATER, b"b": EXPIRING, b"c": DELETED}
     for data in (torn, whole):
-        journal, told = await load(await written(first + framed(data, len(first))))
-        assert (records(journal), told) == (expected, [])
+        journal, warnings = await load(await written(first + framed(data, len(first))))
+        assert (records(journal), warnings) == (expected, [])
     data = first + framed(whole, len(first)) + framed(packed(Moment(), Portion()), len(first))
     journal, _ = await load(await written(data))
     assert b"a" not in records(journal)
@@ -203,26 +215,28 @@ async def test_a_partition_that_was_being_saved_again_is_there_as_it_was():
 @pytest.mark.parametrize("at", [3, len(START) + 2, len(START) + 30])
 async def test_the_last_segment_may_be_damaged_where_it_begins(at):
     first, _ = example()
-    second = segment(head(2, len(first)), Portion([], [b"a"], [DELETED]), Portion())
+    second = segment(head(2, len(first)), Portion(keys=[b"a"], records=[DELETED]), Portion())
     files = await written(first, second)
     files.damage(2, at)
-    journal, told = await load(files)
-    assert (records(journal), set(journal.upkeep.aside), len(told)) == ({}, {1, 2}, 1)
+    journal, warnings = await load(files)
+    assert (records(journal), set(journal.upkeep.aside), len(warnings)) == ({}, {1, 2}, 1)
 
 
 @pytest.mark.parametrize("size", [0, 5, len(START), len(START) + 9])
 async def test_a_segment_that_had_just_begun_is_nothing(size):
     first, second = example()
     files = await written(first, second[:size])
-    journal, told = await load(files)
-    assert told == []
+    journal, warnings = await load(files)
+    assert warnings == []
     assert (journal.upkeep.last, journal.upkeep.last_bytes) == (1, len(first)), (
         "its number is used again"
     )
     assert records(journal).keys() == {b"a", b"b", b"c"}
-    files = await written(first, second[:size], segment(head(3), Portion([], [b"f"], [VALUE])))
-    journal, told = await load(files)
-    assert told == []
+    files = await written(
+        first, second[:size], segment(head(3), Portion(keys=[b"f"], records=[VALUE]))
+    )
+    journal, warnings = await load(files)
+    assert warnings == []
     assert records(journal).keys() == {b"a", b"b", b"c", b"f"}
 
 
@@ -314,11 +328,12 @@ async def restarted(*portions):
 
 
 def states(pairs):
-    return [Portion([], [key], [record]) for key, record in pairs]
+    return [Portion(keys=[key], records=[record]) for key, record in pairs]
 
 
 @pytest.mark.parametrize("end", [b"", DELETED])
 async def test_earlier_states_evict_nothing_and_take_limited_memory(end, monkeypatch):
+    """Large values exceed the limit only until `end` removes them: no record, or a tombstone."""
     monkeypatch.setattr(loaded_limit, "PASS_BYTES", 0)
     sizes, note_added = [], loaded_limit.LoadedLimit.note_added
 
@@ -329,11 +344,11 @@ async def test_earlier_states_evict_nothing_and_take_limited_memory(end, monkeyp
     monkeypatch.setattr(loaded_limit.LoadedLimit, "note_added", measure)
     kept = [b"kept:%d" % number for number in range(50)]
     gone = [b"gone:%d" % number for number in range(60)]
-    large = r.make(stamp(1 << 16, BOOT), b"\x01" + bytes(5000))
+    large = r.make(stamp(READINGS_PER_MS, BOOT), b"\x01" + bytes(5000))
     table, ledger = await restarted(
-        Portion([], kept, [VALUE] * len(kept)),
+        Portion(keys=kept, records=[VALUE] * len(kept)),
         *states((key, large) for key in gone),
-        Portion([], gone, [end] * len(gone)),
+        Portion(keys=gone, records=[end] * len(gone)),
     )
     assert table.get_many(kept) == [VALUE] * len(kept)
     assert table.get_many(gone) == [end or None] * len(gone)
@@ -350,7 +365,10 @@ async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_o
     monkeypatch.setattr(loaded_limit, "PASS_BYTES", pass_bytes)
     rng = random.Random(seed)
     writes = [
-        (b"%d" % rng.randrange(300), r.make(stamp(at << 16, BOOT), b"\x01" + bytes(1000)))
+        (
+            b"%d" % rng.randrange(300),
+            r.make(stamp(at * READINGS_PER_MS, BOOT), b"\x01" + bytes(1000)),
+        )
         for at in range(10, 610)
     ]
     page = PREFIX + b"page"
@@ -370,9 +388,13 @@ async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_o
 
 async def test_markers_of_earlier_evictions_push_out_no_value():
     values = [
-        (b"%d" % at, r.make(stamp(at << 16, BOOT), b"\x01" + bytes(1000))) for at in range(80)
+        (b"%d" % at, r.make(stamp(at * READINGS_PER_MS, BOOT), b"\x01" + bytes(1000)))
+        for at in range(80)
     ]
-    gone = [(b"%d" % at, r.make(stamp(at << 16, BOOT), b"\x01", 1)) for at in range(100, 900)]
+    gone = [
+        (b"%d" % at, r.make(stamp(at * READINGS_PER_MS, BOOT), b"\x01", 1))
+        for at in range(100, 900)
+    ]
     table, ledger = await restarted(
         *states(values), *states((key, r.expiry_marker(record)) for key, record in gone)
     )
@@ -389,10 +411,14 @@ async def test_a_long_flush_does_not_wait_in_memory_and_counts_as_a_whole(has_en
             assert len(self._flush) < FLUSH_FRAMES_MAX
             super().apply(moment, portion)
 
-    data, count = segment(head(1), Portion([], [b"early"], [VALUE])), 3 * FLUSH_FRAMES_MAX + 5
+    data, count = (
+        segment(head(1), Portion(keys=[b"early"], records=[VALUE])),
+        3 * FLUSH_FRAMES_MAX + 5,
+    )
     for at in range(1, count + 1):
         moment = Moment(goes_on=at < count or not has_end)
-        data += framed(packed(moment, Portion([], [b"%d" % at], [VALUE])), len(data))
+        data += framed(packed(moment, Portion(keys=[b"%d" % at], records=[VALUE])), len(data))
     replay = Watched(PARTITIONS)
-    assert await replay_segment(segment_of(1, data), None, replay) == (False, len(data))
-    assert sum(map(len, replay._records)) == 1 + count * has_end
+    is_damaged, readable_bytes = await replay_segment(segment_of(1, data), None, replay)
+    assert (is_damaged, readable_bytes) == (False, len(data))
+    assert sum(map(len, replay._records)) == (1 + count if has_end else 1)

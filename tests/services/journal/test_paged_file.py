@@ -27,6 +27,7 @@ STEPS = st.lists(
 
 @given(st.integers(1, 30), STEPS)
 def test_it_is_like_the_whole_in_memory(path, piece_bytes, steps):
+    """A step is a search, as (text, start), or a slice, as (start, end)."""
     file = PagedFile(path, piece_bytes)
     assert len(file) == len(CONTENT)
     for first, second in steps:

@@ -100,7 +100,9 @@ class World:
             self.frames.append(codec.decode(await connection.receive(), 0.0))
 
     def send(self, *messages, urgent=False, clock=1):
-        self.link.tell(Outgoing(FrameHeader(clock, 1, 2), list(messages), urgent))
+        self.link.tell(
+            Outgoing(FrameHeader(clock=clock, epoch=1, digest=2), list(messages), urgent)
+        )
 
     def told(self, kind):
         return [message for message in self.peers.messages if isinstance(message, kind)]
@@ -147,12 +149,12 @@ async def test_only_requests_and_answers_skip_the_task_of_the_link(monkeypatch, 
     async with linked() as (world, _):
         await trio.sleep(0.1)
         monkeypatch.setattr(MemoryConnection, "send", lambda *args: sent.append(1) or send(*args))
-        world.link.hand_over(Outgoing(FrameHeader(1, 1, 2), messages))
+        world.link.hand_over(Outgoing(FrameHeader(clock=1, epoch=1, digest=2), messages))
         assert world.traffic.frames_out.value == at_once
         for number in (2, 3):  # the first must not overtake, the second finds the link idle
-            world.link.hand_over(Outgoing(FrameHeader(1, 1, 2), [write(number)]))
+            world.link.hand_over(Outgoing(FrameHeader(clock=1, epoch=1, digest=2), [write(number)]))
             await trio.sleep(0.1)
-        assert len(sent) == (not at_once)
+        assert len(sent) == (0 if at_once else 1), "frames that the task has sent"
         arrived = [each for frame in world.frames for each in frame.messages]
         assert [each.round_id for each in arrived[len(messages) :]] == [2, 3]
 
@@ -166,16 +168,18 @@ async def test_queued_messages_are_sent_in_one_frame_with_urgent_ones_first():
         world.send(RingRequest(), urgent=True, clock=0)
         await trio.sleep(0.1)
         [frame] = world.frames
-        assert frame.header == FrameHeader(2, 1, 2)
+        assert frame.header == FrameHeader(clock=2, epoch=1, digest=2)
         assert frame.messages[0] == RingRequest()
         assert [each.round_id for each in frame.messages[1:]] == [1, 2, 3]
 
 
 @virtual()
 async def test_a_large_ordered_message_waits_only_once():
+    """A copy of a message that still waits is dropped. Each has two parts with its checksum."""
+
     def send(checksum):
         parts = [OrderedPart(16, checksum, index, 2, b"part") for index in range(2)]
-        world.link.tell(Outgoing(FrameHeader(0, 0, 0), parts, has_parts=True))
+        world.link.tell(Outgoing(FrameHeader(clock=0, epoch=0, digest=0), parts, has_parts=True))
 
     async with linked() as (world, _):
         await world.peers.wait_count(1)
@@ -214,7 +218,7 @@ async def test_data_for_a_slow_peer_is_dropped_while_the_outbox_is_full(monkeypa
         arrived = [each for frame in world.frames for each in frame.messages]
         assert RingRequest() in arrived
         assert arrived[-1].round_id == 999
-        assert len(arrived) + world.traffic.overflowed.value == 207
+        assert len(arrived) + world.traffic.overflowed.value == 207, "206 writes and the request"
         assert len(arrived) < 80
 
 
@@ -313,7 +317,7 @@ async def test_a_peer_that_knows_a_later_boot_of_this_node_is_told_of():
     async with linked(answer=later) as (world, _):
         await trio.sleep(0.5)
         boot, reason = world.outdated[0]
-        assert boot == 6
+        assert boot == 6, "one more than the boot of n1"
         assert "knows node n1 in boot 0000000000000006, later than its 0000000000000005" in reason
         assert world.told(LinkUp) == []
 
@@ -384,7 +388,9 @@ async def test_a_frame_on_our_link_is_ignored_with_a_warning():
     async with linked() as (world, _):
         await world.peers.wait_count(1)
         [there] = world.there._ends.values()
-        await there.send(Codec("msgpack").encode(FrameHeader(0, 0, 0), [RingRequest()], 0.0))
+        await there.send(
+            Codec("msgpack").encode(FrameHeader(clock=0, epoch=0, digest=0), [RingRequest()], 0.0)
+        )
         await trio.sleep(0.1)
         assert world.log == [("warning", "n2:1 sent a frame on our link: ignored")]
         world.send(write(1))
@@ -408,7 +414,7 @@ async def test_stopping_it_closes_the_connection():
 
 
 def test_the_weight_of_a_message_is_that_of_its_records():
-    header = FrameHeader(0, 0, 0)
+    header = FrameHeader(clock=0, epoch=0, digest=0)
     assert weigh(Outgoing(header, [write(1, 500), write(2, 20)])) == 520
     assert weigh(Outgoing(header, [MembersUpdate([])])) == 0
     assert weigh(object()) == 0

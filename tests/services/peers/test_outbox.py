@@ -12,7 +12,7 @@ from cluster.services.peers.traffic import Traffic
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
 
-HEADER = FrameHeader(0, 1, 2)
+HEADER = FrameHeader(clock=0, epoch=1, digest=2)
 CODEC = Codec()
 
 
@@ -48,7 +48,7 @@ def write(size):
     return ReplicaWrite(1, 9.0, [b"k"], [bytes(size)], [])
 
 
-def filled(box, count, size):
+def put_writes(box, count, size):
     box.put(HEADER, [write(size) for _ in range(count)], 0.0)
 
 
@@ -61,9 +61,9 @@ def test_a_frame_right_after_another_one_waits_only_if_more_may_follow():
             return True
 
     box, wire = outbox()[0], Quick()
-    filled(box, 1, 10)
+    put_writes(box, count=1, size=10)
     assert box.write_now(wire)
-    filled(box, 1, 10)
+    put_writes(box, count=1, size=10)
     assert not box.write_now(wire)
     assert box.write_now(wire, gathers=False)
     assert wire.sent == 2
@@ -78,7 +78,7 @@ async def test_frames_that_the_connection_takes_at_once_cost_no_turn_of_the_even
             return True
 
     (box, traffic), wire = outbox(), Roomy()
-    filled(box, 2, SLICE_BYTES)
+    put_writes(box, count=2, size=SLICE_BYTES)
     assert not box.write_now(wire)
     with trio.testing.assert_no_checkpoints():
         await box.write(wire, one_by_one=True)
@@ -98,7 +98,7 @@ async def test_the_rest_of_a_frame_is_sent_before_the_next_one():
             self.has_unsent, self.frames = False, self.frames + 1
 
     box, wire = outbox()[0], Narrow()
-    filled(box, 2, 10)
+    put_writes(box, count=2, size=10)
     await box.write(wire, one_by_one=True)
     assert (wire.frames, wire.has_unsent) == (2, False)
 
@@ -106,7 +106,7 @@ async def test_the_rest_of_a_frame_is_sent_before_the_next_one():
 async def test_an_urgent_message_is_sent_with_the_next_slice():
     box, traffic = outbox()
     wire = Wire()
-    filled(box, 8, SLICE_BYTES // 2 - 1000)
+    put_writes(box, count=8, size=SLICE_BYTES // 2 - 1000)
     await box.write_slice(wire)
     box.put(HEADER, [Ping(1, 0, [])], 0.0, urgent=True, heartbeat=True)
     while box:
@@ -120,7 +120,7 @@ async def test_an_urgent_message_is_sent_with_the_next_slice():
 async def test_a_message_larger_than_a_slice_leaves_alone():
     box, _ = outbox()
     wire = Wire()
-    filled(box, 2, 2 * SLICE_BYTES)
+    put_writes(box, count=2, size=2 * SLICE_BYTES)
     await box.write_slice(wire)
     assert wire.frames == [["ReplicaWrite"]]
     await box.write_slice(wire)
@@ -131,7 +131,7 @@ async def test_a_message_larger_than_a_slice_leaves_alone():
 async def test_messages_cut_off_by_a_lost_connection_are_counted_as_dropped(slices):
     box, traffic = outbox()
     wire = Wire(frames_max=slices - 1)
-    filled(box, 4, SLICE_BYTES - 1000)
+    put_writes(box, count=4, size=SLICE_BYTES - 1000)
     for _ in range(slices):
         await box.write_slice(wire)
     box.clear()
@@ -143,7 +143,7 @@ async def test_frames_of_heartbeats_alone_are_counted_apart():
     wire = Wire()
     box.put(HEADER, [Ping(1, 0, [])], 0.0, urgent=True, heartbeat=True)
     await box.write_slice(wire)
-    filled(box, 1, 10)
+    put_writes(box, count=1, size=10)
     box.put(HEADER, [Ping(1, 0, [])], 0.0, urgent=True, heartbeat=True)
     await box.write_slice(wire)
     assert [len(frame) for frame in wire.frames] == [1, 2]
@@ -154,14 +154,14 @@ async def test_messages_of_different_ring_epochs_are_sent_in_separate_frames():
     box, traffic = outbox()
     wire = Wire()
     for epoch in (1, 1, 2, 3, 3):
-        box.put(FrameHeader(9, epoch, 100 + epoch), [write(10)], 0.0)
+        box.put(FrameHeader(clock=9, epoch=epoch, digest=100 + epoch), [write(10)], 0.0)
     assert not box.write_now(wire), "it takes several frames"
     await box.write_slice(wire)
     assert wire.epochs == [1, 2, 3]
     assert [len(frame) for frame in wire.frames] == [2, 1, 2]
     assert not box
-    box.put(FrameHeader(9, 3, 103), [write(10)], 0.0)
-    box.put(FrameHeader(9, 4, 104), [write(10)], 0.0)
+    box.put(FrameHeader(clock=9, epoch=3, digest=103), [write(10)], 0.0)
+    box.put(FrameHeader(clock=9, epoch=4, digest=104), [write(10)], 0.0)
     box.clear()
     assert traffic.dropped.value == 2
     assert not box
@@ -170,11 +170,11 @@ async def test_messages_of_different_ring_epochs_are_sent_in_separate_frames():
 async def test_a_later_ring_is_named_though_nobody_has_read_the_clock_since():
     box, _ = outbox()
     wire = Wire()
-    box.put(FrameHeader(9, 0, 0), [write(10)], 0.0)
-    box.put(FrameHeader(0, 1, 101), [write(10)], 0.0)
+    box.put(FrameHeader(clock=9, epoch=0, digest=0), [write(10)], 0.0)
+    box.put(FrameHeader(clock=0, epoch=1, digest=101), [write(10)], 0.0)
     await box.write_slice(wire)
     assert wire.epochs == [0, 1]
     assert wire.clocks == [9, 9]
-    box.put(FrameHeader(0, 0, 0), [write(10)], 0.0)
+    box.put(FrameHeader(clock=0, epoch=0, digest=0), [write(10)], 0.0)
     await box.write_slice(wire)
     assert wire.epochs[2:] == [1], "an actor that does not know the ring yet takes nothing back"

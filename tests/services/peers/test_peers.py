@@ -112,7 +112,7 @@ def test_a_link_that_comes_up_is_told_all_members():
     world = World("h2:1")
     world.deliver(Bound("h1:1"))
     told = world.deliver(LinkUp("h2:1", world.link(1), "n2", 200))
-    header = FrameHeader(0, 0, 0)
+    header = FrameHeader(clock=0, epoch=0, digest=0)
     entry = MemberEntry("n2", "h2:1", 200, "", 1.0)
     update = Outgoing(header, [MembersUpdate([OWN, entry])], urgent=True)
     assert told[-1] == ("peers/link-1", update)
@@ -160,9 +160,14 @@ def test_a_link_that_was_given_up_meanwhile_means_nothing():
 def test_members_that_are_heard_of_are_dialled_and_passed_on():
     world = World("h2:1")
     world.up()
-    told = world.deliver(MembersHeard("n2", FrameHeader(0, 4, 9), [SECOND, THIRD, OWN]))
+    told = world.deliver(
+        MembersHeard("n2", FrameHeader(clock=0, epoch=4, digest=9), [SECOND, THIRD, OWN])
+    )
     known = frozenset({"n1", "n2", "n3"})
-    assert ("ring_keeper", MemberMet(SECOND, 4, 9, known, known)) in told
+    assert (
+        "ring_keeper",
+        MemberMet(SECOND, epoch=4, digest=9, known_there=known, known_here=known),
+    ) in told
     met = [each for _, each in told if isinstance(each, MemberMet)]
     assert len(met) == 1, "a member introduces itself, and nobody else"
     assert world.links() == ["link-1", "link-2"]
@@ -176,7 +181,7 @@ def test_invalid_member_entries_are_counted_and_start_no_link():
     world = World("h2:1")
     world.up()
     bad = [MemberEntry("n4", "no address", 400, "", 1.0), attrs.evolve(THIRD, boot=1 << 63)]
-    assert world.deliver(MembersHeard("n2", FrameHeader(0, 0, 0), bad)) == []
+    assert world.deliver(MembersHeard("n2", FrameHeader(clock=0, epoch=0, digest=0), bad)) == []
     assert world.links() == ["link-1"]
     name = "hypercache_dist_introductions_refused_total"
     [family] = [each for each in world.registry.families() if each.name == name]
@@ -186,11 +191,11 @@ def test_invalid_member_entries_are_counted_and_start_no_link():
 def test_peer_events_are_sent_on_the_unbounded_control_lane():
     world = World("h2:1")
     controls = [each.control for each in world.harness.world.told]
-    assert controls == [True] * 7
+    assert controls == [True] * 7, "five times `PeersReset`, and twice `Republish`"
     for event in (world.up, lambda: world.deliver(LinkDown("h2:1", "lost"))):
         event()
         lanes = [e.control for e in world.harness.world.told if isinstance(e.message, PEER_EVENTS)]
-        assert lanes == [True] * 5
+        assert lanes == [True] * 5, "one for each subscriber"
     world.up()
     world.deliver(Republish(world.ref("replicator")))
     assert [each.control for each in world.harness.world.told] == [True]
@@ -246,7 +251,7 @@ def test_members_are_listed_with_their_state():
     world = World("h2:1")
     assert world.harness.request(GetMembers()).value == ()
     world.up()
-    world.deliver(MembersHeard("n2", FrameHeader(0, 0, 0), [SECOND, THIRD]))
+    world.deliver(MembersHeard("n2", FrameHeader(clock=0, epoch=0, digest=0), [SECOND, THIRD]))
     rows = world.harness.request(GetMembers()).value
     assert [(each.id, each.state, each.zone) for each in rows] == [
         ("n1", "alive", ""),
@@ -269,7 +274,7 @@ def test_a_member_that_gives_an_address_which_leads_here_is_told_of():
     world = World("h2:1")
     world.up()
     at_home = attrs.evolve(THIRD, address="localhost:1")
-    world.deliver(MembersHeard("n2", FrameHeader(0, 0, 0), [SECOND, at_home]))
+    world.deliver(MembersHeard("n2", FrameHeader(clock=0, epoch=0, digest=0), [SECOND, at_home]))
     world.deliver(LinkIsSelf("localhost:1"))
     level, text = world.log[-1]
     assert level == "warning"

@@ -1,38 +1,43 @@
-"""Replies go to the newest connection of a session, and to none that has ended."""
+"""Replies go to the newest connection of a session, and to none that has ended.
+
+`heard` and `gone` take a session and the number of its connection; a newer one has a higher number.
+`heard` returns whether the frame counts, and `gone` whether the session is left without connection.
+"""
 
 from cluster.services.replicator.mail import ENDED_MAX, ReplyRoutes
 
 FIRST, SECOND = object(), object()
+SESSION, OTHER_SESSION = 7, 8
 
 
 def test_replies_go_to_where_requests_come_from():
     callers = ReplyRoutes()
-    assert callers.get(7) is None
-    assert callers.heard(7, 1, FIRST)
-    assert callers.heard(8, 2, SECOND)
-    assert (callers.get(7), callers.get(8)) == (FIRST, SECOND)
+    assert callers.get(SESSION) is None
+    assert callers.heard(SESSION, 1, FIRST)
+    assert callers.heard(OTHER_SESSION, 2, SECOND)
+    assert (callers.get(SESSION), callers.get(OTHER_SESSION)) == (FIRST, SECOND)
 
 
 def test_a_late_frame_of_the_connection_before_does_not_turn_them_back():
     callers = ReplyRoutes()
-    callers.heard(7, 1, FIRST)
-    assert callers.heard(7, 2, SECOND)
-    assert not callers.heard(7, 1, FIRST)
-    assert not callers.gone(7, 1), "the session lives on"
-    assert callers.get(7) is SECOND
-    assert callers.heard(7, 2, SECOND)
+    callers.heard(SESSION, 1, FIRST)
+    assert callers.heard(SESSION, 2, SECOND)
+    assert not callers.heard(SESSION, 1, FIRST)
+    assert not callers.gone(SESSION, 1), "the session lives on"
+    assert callers.get(SESSION) is SECOND
+    assert callers.heard(SESSION, 2, SECOND)
 
 
 def test_news_of_the_end_may_overtake_the_last_frames():
     callers = ReplyRoutes()
-    assert callers.gone(7, 3)
-    assert not callers.heard(7, 3, FIRST)
-    assert not callers.heard(7, 2, FIRST)
+    assert callers.gone(SESSION, 3)
+    assert not callers.heard(SESSION, 3, FIRST)
+    assert not callers.heard(SESSION, 2, FIRST)
     assert len(callers) == 0
-    assert callers.heard(7, 4, SECOND)
-    assert callers.gone(7, 4)
-    assert callers.gone(7, 1)
-    assert not callers.heard(7, 4, SECOND)
+    assert callers.heard(SESSION, 4, SECOND)
+    assert callers.gone(SESSION, 4)
+    assert callers.gone(SESSION, 1)
+    assert not callers.heard(SESSION, 4, SECOND)
 
 
 def test_the_memory_of_ended_sessions_is_bounded():
@@ -41,4 +46,4 @@ def test_the_memory_of_ended_sessions_is_bounded():
         callers.heard(session_id, session_id, FIRST)
         callers.gone(session_id, session_id)
     assert not callers.heard(1, 1, FIRST)
-    assert callers.heard(0, 0, FIRST), "forgotten: as many frames fit into no mailbox"
+    assert callers.heard(0, 0, FIRST), "the oldest ended session is forgotten"

@@ -10,7 +10,7 @@ from cluster.services.messages.front_door import SendInvalidations
 from cluster.services.messages.replicator import Followed
 from cluster.services.replicator.followers import AT_ONCE, Followers
 
-ALL = b"\xff\xff"
+ALL_PARTITIONS = b"\xff\xff"
 
 
 class Session:
@@ -58,27 +58,28 @@ class Shell:
 
 
 def test_a_follower_that_does_not_read_is_dropped_and_delays_no_others():
-    shell, slow, quick = Shell(), Session(2), Session(100)
+    shell, slow, quick = Shell(), Session(room=2), Session(room=100)
     for session in (slow, quick):
-        shell.follow(Followed(session, ALL))
+        shell.follow(Followed(session, ALL_PARTITIONS))
     for _ in range(5):
         shell.write()
         shell.tick()
     assert [message.number for message in slow.told] == [1, 2]
-    assert slow.notices == [SendInvalidations(Changed(0, b""))]
+    assert slow.notices == [SendInvalidations(Changed(0, b""))], "number 0: no more will come"
     assert [message.number for message in quick.told] == [1, 2, 3, 4, 5]
-    shell.follow(Followed(slow, ALL))
-    assert len(shell.watched) == 2, "once is enough"
+    shell.follow(Followed(slow, ALL_PARTITIONS))
+    assert len(shell.watched) == 2, "each session is watched only once"
 
 
 def test_many_are_told_in_turns_so_that_requests_have_theirs():
-    shell, sessions = Shell(), [Session(100) for _ in range(250)]
+    shell, sessions = Shell(), [Session(room=100) for _ in range(250)]
     for session in sessions:
-        shell.follow(Followed(session, ALL))
+        shell.follow(Followed(session, ALL_PARTITIONS))
     shell.write()
     waited_s = 0.0
     for turn in range(1, 14):
-        waited_s += shell.timers["_Tell"][0]
+        delay_s, _ = shell.timers["_Tell"]
+        waited_s += delay_s
         shell.tick()
         assert sum(len(session.told) for session in sessions) == min(250, turn * AT_ONCE)
     assert waited_s >= 0.2, "more clients, longer pauses"
@@ -88,10 +89,10 @@ def test_many_are_told_in_turns_so_that_requests_have_theirs():
 
 
 def test_while_nobody_follows_there_is_neither_a_timer_nor_a_note():
-    shell, session = Shell(), Session(100)
+    shell, session = Shell(), Session(room=100)
     shell.write()
     assert (shell.table.changes, shell.timers) == (None, {})
-    shell.follow(Followed(session, ALL))
+    shell.follow(Followed(session, ALL_PARTITIONS))
     ((_, gone),) = shell.watched
     shell.followers.on_gone(gone)
     shell.tick()

@@ -50,7 +50,7 @@ class World:
         )
 
 
-class At:
+class FakeContext:
     def now(self):
         return 10.0
 
@@ -61,8 +61,17 @@ def output(**fields):
 
 
 def done(delivery_id, keys=(b"k",), failed=""):
+    """Return a delivery that has ended; `failed` is the text of its timeout, if it had one."""
     pending = PendingRequest(
-        DELIVER, 0, delivery_id, 1, 12.0, 10.0, list(keys), RequestStage.DELIVERING, 64
+        op=DELIVER,
+        session_id=0,
+        request_id=delivery_id,
+        level=1,
+        deadline=12.0,
+        started=10.0,
+        keys=list(keys),
+        stage=RequestStage.DELIVERING,
+        size_bytes=64,
     )
     pending.took_s = 0.5
     if failed:
@@ -74,13 +83,22 @@ def test_the_end_of_a_delivery_is_told_to_who_asked_for_it():
     world, asker = World(), RepairActor("/asker")
     for token in (7, 8):
         delivery = Deliver(asker, token, "n2", [b"k"], None, Origin.HINT, 2.0)
-        world.pushes.deliver(At(), delivery)
-    assert [each[0] for each in world.pusher.asked] == [100, 101]
-    assert world.pusher.asked[0][5:] == (12.0, None)
+        world.pushes.deliver(FakeContext(), delivery)
+    assert [delivery_id for delivery_id, *_ in world.pusher.asked] == [100, 101]
+    deadline, ring = world.pusher.asked[0][5:]
+    assert (deadline, ring) == (12.0, None)
     world.pushes.tell(output(delivered=[done(101, failed="n2 is slow"), done(100)]))
     assert asker.told == [
-        Delivered(8, False, 0.5, 1, 64, "n2 is slow", FailureCode.TIMEOUT),
-        Delivered(7, True, 0.5, 1, 64, ""),
+        Delivered(
+            token=8,
+            ok=False,
+            took_s=0.5,
+            keys=1,
+            bytes=64,
+            reason="n2 is slow",
+            code=FailureCode.TIMEOUT,
+        ),
+        Delivered(token=7, ok=True, took_s=0.5, keys=1, bytes=64, reason=""),
     ]
 
 

@@ -51,9 +51,11 @@ def vote(world, question, number=2):
     """Deliver the answer of a peer that has voted for no other ring."""
     about = (question.epoch, question.digest)
     if isinstance(question, RingPrepare):
-        answer = RingPromise(*about, 1, 9, True, question.ballot, b"", [])
+        answer = RingPromise(
+            *about, asker=1, boot=9, votes=True, promised=question.ballot, ballot=b"", ring=[]
+        )
     else:
-        answer = RingAccepted(*about, 9, question.ballot, b"")
+        answer = RingAccepted(*about, boot=9, ballot=question.ballot, against=b"")
     return world.deliver(VoteHeard(f"n{number}", 9, answer))
 
 
@@ -71,7 +73,7 @@ def test_a_ring_is_told_to_peers_before_anybody_here_goes_by_it(world):
         ("replicator", RingChanged),
     ]
     assert [type(message) for _, message in sent(told)] == [RingState, RingState]
-    assert reply.value == ChangeAnswer("", 2)
+    assert reply.value == ChangeAnswer(refused="", epoch=2)
 
 
 def test_a_silent_node_is_asked_again_even_while_other_messages_arrive(world):

@@ -74,6 +74,7 @@ class World:
 
 
 def met(number, epoch=0, digest=0):
+    """Return the news that the node of this number was met, with its ring; epoch 0: it has none."""
     return MemberMet(MemberEntry(f"n{number}", f"h{number}:1", 9, "", 1.0), epoch, digest)
 
 
@@ -106,7 +107,7 @@ def test_it_asks_at_every_start_for_what_it_may_have_known():
 
 def test_a_ring_that_is_told_before_it_knows_where_it_listens_is_asked_for_again():
     world = World(bound=False)
-    assert world.deliver(RingHeard("the replicator", wire(ring(7)))) == []
+    assert world.deliver(RingHeard("the replicator", wire(ring(epoch=7)))) == []
     assert ("replicator", Republish(world.ref("ring_keeper"))) in world.deliver(Bound("h1:1"))
 
 
@@ -118,8 +119,8 @@ def test_it_founds_once_all_expected_are_met_and_publishes_the_ring():
     world.reach(3)
     told = world.deliver(met(3))
     assert told[:-1] == published(ring())
-    founding = [("n1", 1), ("n2", 9), ("n3", 9)]
-    message = RingState(list(ring().as_wire()), founding)
+    boots_of_founders = [("n1", 1), ("n2", 9), ("n3", 9)]
+    message = RingState(list(ring().as_wire()), boots_of_founders)
     assert told[-1:] == [sent_to(3, message, ring())]
     assert world.status().view == ring()
     assert world.metric("ring_epoch") == 1
@@ -142,11 +143,11 @@ def test_it_never_founds_if_nobody_is_expected():
 def test_a_newer_ring_is_asked_for_and_taken_over():
     world = World()
     world.reach(2)
-    assert world.deliver(met(2, 4, 99)) == [sent_to(2, RingRequest(), None)]
-    (_, question), *told = world.deliver(RingHeard("n2", wire(ring(4))))
+    assert world.deliver(met(2, epoch=4, digest=99)) == [sent_to(2, RingRequest(), None)]
+    (_, question), *told = world.deliver(RingHeard("n2", wire(ring(epoch=4))))
     assert [type(each) for each in question.messages] == [RingPrepare], "is there a later ring?"
-    assert told == published(ring(4), confirmed=False)
-    assert world.deliver(RingHeard("n2", wire(ring(4)))) == [], "known by now"
+    assert told == published(ring(epoch=4), confirmed=False)
+    assert world.deliver(RingHeard("n2", wire(ring(epoch=4)))) == [], "known by now"
 
 
 def test_a_peer_that_is_behind_is_sent_the_current_ring():
@@ -168,6 +169,7 @@ def test_without_a_ring_there_is_nothing_to_tell():
 
 
 def test_two_rings_are_a_conflict_told_once_and_never_merged():
+    """Each of the two foreign rings is logged once, and all five messages are counted."""
     world = World(expected=1)
     world.reach(2)
     before = world.status().view

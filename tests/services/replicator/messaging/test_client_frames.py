@@ -87,13 +87,13 @@ def test_the_connection_learns_how_many_requests_will_get_no_reply():
     door.direct.serve.return_value = None
     door.coordinator.submit.return_value = 1
     door.send(READ, WRITE, DELETE)
-    assert door.unanswered == [3]
+    assert door.unanswered == [3], "both direct requests, and one that the coordinator reports"
     door.coordinator.output.answer.assert_not_called()
 
 
 def test_a_frame_of_a_connection_that_has_ended_is_not_executed():
     door = Door()
-    door.frames.on_gone(ClientGone(SESSION, 1))
+    door.frames.on_gone(ClientGone(SESSION, connection=1))
     door.send(WRITE, DELETE)
     assert door.cores.mock_calls == [call.coordinator.client_gone(SESSION)]
 
@@ -101,5 +101,5 @@ def test_a_frame_of_a_connection_that_has_ended_is_not_executed():
 def test_a_client_that_is_back_by_a_newer_connection_is_not_gone():
     door = Door()
     door.send(DELETE, connection=2)
-    door.frames.on_gone(ClientGone(SESSION, 1))
+    door.frames.on_gone(ClientGone(SESSION, connection=1))
     door.coordinator.client_gone.assert_not_called()

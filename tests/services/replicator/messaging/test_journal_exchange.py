@@ -1,3 +1,5 @@
+"""The replicator keeps the journal's question, `BeginTurn`, until a flush or an answer is due."""
+
 from types import SimpleNamespace
 
 from actors import TraceLog
@@ -12,6 +14,10 @@ from cluster.services.messages.ring_keeper import VoteCast
 from cluster.services.replicator.held_replies import HeldReplies
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 
+CEILING = 77
+VOTE = (7,)
+"""Stand-ins, which the exchange only passes on."""
+
 
 class Journal:
     """Plays the journal for an exchange, and notes all that the exchange does."""
@@ -21,7 +27,7 @@ class Journal:
         replicas = SimpleNamespace(
             saved_replicas=SavedReplicas,
             void_journal=lambda: VoidJournal.KEEP,
-            next_ceiling=lambda _: 77,
+            next_ceiling=lambda _: CEILING,
         )
         self.held = HeldReplies(self.ledger)
         self.time = BatchTime()
@@ -55,22 +61,22 @@ def context(message_id=0):
 
 def test_a_question_is_answered_once_with_all_of_its_batch():
     journal = Journal()
-    journal.exchange.keep_question(context(1), BeginTurn())
-    journal.exchange.save_vote(VoteCast((7,)))
+    journal.exchange.keep_question(context(message_id=1), BeginTurn())
+    journal.exchange.save_vote(VoteCast(VOTE))
     assert journal.mail == []
-    journal.end_batch(0.0)
-    journal.end_batch(0.0)
+    journal.end_batch(now=0.0)
+    journal.end_batch(now=0.0)
     ((answer, cause),) = journal.mail
     assert cause == 1
-    assert answer.start.state.vote == (7,)
+    assert answer.start.state.vote == VOTE
 
 
 def test_a_question_is_kept_until_its_flush_is_due():
     journal = Journal()
     journal.exchange.keep_question(context(), BeginTurn(due_at=2.0, answer_by=2.0))
-    assert journal.end_batch(1.0) == 2.0
+    assert journal.end_batch(now=1.0) == 2.0
     assert journal.mail == []
-    journal.end_batch(2.5)
+    journal.end_batch(now=2.5)
     ((answer, _),) = journal.mail
     assert (answer.start.flush, answer.start.at, answer.start.wall_ms) == (1, 2.5, 2500)
 
@@ -78,26 +84,26 @@ def test_a_question_is_kept_until_its_flush_is_due():
 def test_between_two_flushes_that_are_far_apart_the_answer_has_only_the_ceiling():
     journal = Journal()
     journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=2.0))
-    assert journal.end_batch(1.0) == 2.0
-    journal.end_batch(2.0)
+    assert journal.end_batch(now=1.0) == 2.0
+    journal.end_batch(now=2.0)
     ((answer, _),) = journal.mail
-    assert (answer.start, answer.ceiling, journal.ledger.flush) == (None, 77, 0)
+    assert (answer.start, answer.ceiling, journal.ledger.flush) == (None, CEILING, 0)
 
 
 def test_a_vote_that_is_cast_during_a_flush_begins_one_more_at_once():
     journal = Journal()
-    journal.exchange.save_vote(VoteCast((7,)))
+    journal.exchange.save_vote(VoteCast(VOTE))
     for _ in range(2):
         journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=9.0))
-        journal.end_batch(1.0)
-    assert [answer.start.state.vote for answer, _ in journal.mail] == [(7,)]
+        journal.end_batch(now=1.0)
+    assert [answer.start.state.vote for answer, _ in journal.mail] == [VOTE]
 
 
 def test_a_report_releases_only_the_replies_of_its_flush():
     journal = Journal()
-    journal.held.hold(1, {}, {1: ["first"]}, 0.0)
-    journal.held.hold(2, {}, {1: ["second"]}, 0.0)
+    journal.held.hold(flush=1, answers={}, replies={1: ["first"]}, now=0.0)
+    journal.held.hold(flush=2, answers={}, replies={1: ["second"]}, now=0.0)
     journal.exchange.keep_question(context(), BeginTurn())
-    journal.end_batch(0.0)
+    journal.end_batch(now=0.0)
     journal.exchange.on_saved(context(), ChangesSaved(flush=1))
     assert journal.events == ["saved", {1: ["first"]}]

@@ -1,3 +1,5 @@
+"""The replicator's messages to a peer leave together, unless some have to wait for the disk."""
+
 from itertools import count
 from types import SimpleNamespace
 from unittest.mock import Mock
@@ -44,7 +46,7 @@ def flush_request_and_answer(held):
 
 
 def test_answers_and_requests_for_a_peer_share_a_frame():
-    outbox, frames = flush_request_and_answer(None)
+    outbox, frames = flush_request_and_answer(held=None)
     outbox.flush(Mock())
     assert frames == [["answer", REQUEST]]
 

@@ -16,7 +16,11 @@ from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.peer_frames import PeerFrames
 from cluster.wire.client_messages import FrameHeader
 
+BOOT = 5
+CLOCK = 1234
+EPOCH = 3
 RING = 99
+"""The digest of this node's ring."""
 WRITE = ReplicaWrite(1, 1.0, [b"k"], [b"record"], [])
 ACK = ReplicaWriteReply(1, 5, [])
 
@@ -30,7 +34,7 @@ class Peers:
         self.dispatcher.serve.return_value = ACK
         self.parts.recovering.on_peer.return_value = ["page"]
         self.mail = PeerMail(None, TraceLog("n1", prefix=0))
-        self.mail.ring.header = FrameHeader(0, 3, RING)
+        self.mail.ring.header = FrameHeader(0, EPOCH, RING)
         self.frames = PeerFrames(
             SimpleNamespace(
                 refs=SimpleNamespace(ring_keeper=self.ring_keeper), trace=TraceLog("n1", prefix=0)
@@ -47,7 +51,7 @@ class Peers:
 
     def send(self, *messages, ring=RING):
         self.frames.serve(
-            self.ctx, PeerBatch("n2", 5, FrameHeader(1234, 3, ring), list(messages), 0)
+            self.ctx, PeerBatch("n2", BOOT, FrameHeader(CLOCK, EPOCH, ring), list(messages), 0)
         )
 
 
@@ -61,7 +65,7 @@ def test_each_message_reaches_its_part_after_the_header_and_with_its_ring(ring, 
     )
     peers.send(ACK, WRITE, missed, question, heard, ring=ring)
     assert [each for each in peers.parts.mock_calls if "other_ring" not in each[0]] == [
-        call.dispatcher.hear("n2", 5, 1234, same_ring),
+        call.dispatcher.hear("n2", BOOT, CLOCK, same_ring),
         call.dispatcher.coordinator.on_reply("n2", ACK),
         call.dispatcher.serve("n2", WRITE, same_ring=same_ring),
         call.outbox.answer_peer("n2", WRITE, ACK),
@@ -92,25 +96,25 @@ def test_the_ring_keeper_hears_of_another_ring_but_not_for_every_frame():
     peers.dispatcher.note_other_ring.side_effect = [True, False, True]
     for ring in (RING + 1, RING + 1, RING):
         peers.send(ring=ring)
-    peers.ring_keeper.tell.assert_called_once_with(FrameObserved("n2", 3, RING + 1))
+    peers.ring_keeper.tell.assert_called_once_with(FrameObserved("n2", EPOCH, RING + 1))
 
 
 def test_readiness_is_checked_once_a_new_peer_counts():
     peers = Peers()
-    peers.frames.peer_up(PeerUp("n2", 5, "link"))
+    peers.frames.peer_up(PeerUp("n2", BOOT, "link"))
     assert peers.mail.peers.up["n2"].link == "link"
-    assert peers.parts.mock_calls == [call.dispatcher.peer_up("n2", 5), call.readiness.check()]
+    assert peers.parts.mock_calls == [call.dispatcher.peer_up("n2", BOOT), call.readiness.check()]
 
 
 @pytest.mark.parametrize(
     ("notice", "lost", "left"),
-    [(PeerDown("n2", 5, "silent"), ["n2"], ["n3"]), (PeersReset(), ["n2", "n3"], [])],
+    [(PeerDown("n2", BOOT, "silent"), ["n2"], ["n3"]), (PeersReset(), ["n2", "n3"], [])],
     ids=["down", "reset"],
 )
 def test_a_lost_peer_gets_no_mail_and_is_not_waited_for(notice, lost, left):
     peers = Peers()
     for node in ("n2", "n3"):
-        peers.frames.peer_up(PeerUp(node, 5, "link"))
+        peers.frames.peer_up(PeerUp(node, BOOT, "link"))
     peers.frames.peers_down(notice)
     assert list(peers.mail.peers.up) == left
     assert peers.dispatcher.peer_down.call_args_list == [call(node) for node in lost]

@@ -1,3 +1,5 @@
+"""A node is ready once it has quorums, recovers no replica, and is not void in the ring."""
+
 from types import SimpleNamespace
 
 from cluster.services.replicator.messaging.readiness import Readiness
@@ -9,7 +11,7 @@ def test_a_node_reports_once_that_it_has_quorums_and_replicas():
     voting = SimpleNamespace()
     reports = []
     readiness = Readiness(coordinator, voting, lambda: reports.append("serving"))
-    for has_quorums, missing, void, expected in [
+    for has_quorums, recovering_bits, void, reports_so_far in [
         (True, 1, (), 0),
         (False, 0, (), 0),
         (True, 0, ("n1",), 0),
@@ -18,6 +20,6 @@ def test_a_node_reports_once_that_it_has_quorums_and_replicas():
     ]:
         coordinator.view = SimpleNamespace(void=void)
         coordinator.serving = has_quorums
-        voting.recovering_bits = missing
+        voting.recovering_bits = recovering_bits
         readiness.check()
-        assert len(reports) == expected
+        assert len(reports) == reports_so_far

@@ -1,3 +1,5 @@
+"""When the replicator sets its timers for the coordinator's tick and for sweeps of expiry."""
+
 from types import SimpleNamespace
 
 from cluster.services.replicator.messaging.timers import EXPIRE_INTERVAL_S, ReplicatorTimers
