@@ -144,7 +144,7 @@ def test_one_caller_takes_over_from_a_call_that_hangs(is_same_process):
 
     async def rates():
         calls.append(trio.current_time())
-        await trio.sleep(1 if len(calls) > 1 else 1e6)
+        await trio.sleep(1 if len(calls) > 1 else 1e6)  # the first call hangs
 
     async def check(town):
         async with town.client("a") as a, town.client("b") as b, town.client("c") as c:
@@ -285,7 +285,7 @@ async def test_functions_that_use_one_that_is_made_after_them(town):
     async with town.client("a") as cache:
         calls = []
 
-        def made(by):
+        def make_price(by):
             @cached(cache, ttl=60)
             async def price(item):
                 await trio.lowlevel.checkpoint()
@@ -297,11 +297,11 @@ async def test_functions_that_use_one_that_is_made_after_them(town):
 
             return price
 
-        prices = [made("net"), made("gross")]
+        prices = [make_price("net"), make_price("gross")]
         assert [await price(1) for price in prices * 2] == ["net:1", "gross:1"] * 2
         assert len(calls) == 2
         unknown = object()
-        price = made(unknown)
+        price = make_price(unknown)
         with logged() as lines:
             assert [await price(1), await price(1)] == [f"{unknown}:1"] * 2
         assert len(calls) == 4
@@ -324,7 +324,7 @@ async def test_keys_that_are_too_long_are_told_about_once(town):
     assert "search is called without its cache: InvalidKey. A key is empty, longer than" in line
 
 
-def in_threads(addresses):
+def check_blocking_client(addresses):
     calls = []
     with blocking.connect(*addresses, timeout=PATIENCE_S) as cache:
 
@@ -343,7 +343,7 @@ def in_threads(addresses):
             asyncio.run(never())
 
 
-async def in_a_loop(addresses):
+async def check_asyncio_client(addresses):
     calls = []
     async with on_asyncio.connect(*addresses, timeout=PATIENCE_S) as cache:
 
@@ -365,8 +365,8 @@ async def in_a_loop(addresses):
 
 def test_plain_functions_have_a_cache_for_threads_and_others_one_of_asyncio():
     async def check(town):
-        await trio.to_thread.run_sync(in_threads, town.addresses)
-        await trio.to_thread.run_sync(asyncio.run, in_a_loop(town.addresses))
+        await trio.to_thread.run_sync(check_blocking_client, town.addresses)
+        await trio.to_thread.run_sync(asyncio.run, check_asyncio_client(town.addresses))
 
     run_in("websocket", check, NODES, {})
 
@@ -392,7 +392,7 @@ def renewed_in_threads(addresses, slow):
         count = cached(cache, ttl=20, refresh=15, key=lambda: "n")(slow)
         assert count() == 1
         slow.may_end.clear()
-        slow.wall_ms += 6_000
+        slow.wall_ms += 6_000  # 14 s of the ttl are left, so a refresh is due
         cache.get("any")  # every answer contains the node's time
         assert [count(), count()] == [1, 1]
         slow.may_end.set()
@@ -410,7 +410,7 @@ async def renewed_in_a_loop(addresses, slow):
 
         assert await count() == 1
         slow.may_end.clear()
-        slow.wall_ms += 6_000
+        slow.wall_ms += 6_000  # 14 s of the ttl are left, so a refresh is due
         await cache.get("any")
         assert [await count(), await count()] == [1, 1]
         slow.may_end.set()
@@ -441,6 +441,6 @@ def test_cached_refuses_invalid_times_and_a_missing_client():
     for ttl, refresh in ((0, 0), ("1", 0), (None, 5), (60, 60), (60, -1)):
         with pytest.raises(InvalidValue):
             cached(None, ttl, refresh=refresh)
-    unconnected = cached(lambda: None, 60)(in_threads)
+    unconnected = cached(lambda: None, 60)(check_blocking_client)
     with pytest.raises(InvalidValue, match="connect first"):
         unconnected([])

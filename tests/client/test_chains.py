@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.core.messages.operations import FailureCode, Read, Refused, Write, chain_of
+from cluster.core.messages.operations import FailureCode, Read, Refused, Write, chain_of, client_of
 from cluster.errors import WrongValue
 from tests.client.kit.fake_cluster import everywhere, until
 
@@ -14,13 +14,15 @@ async def test_the_chain_of_the_last_request_is_the_one_that_nodes_note(town):
         await cache.set("key", 1)
         first = cache.last_chain
         [write] = town.requests(Write)
-        assert first == chain_of(first >> 32, write.request_id)
+        assert first == chain_of(client_of(first), write.request_id)
         await cache.get("key")
         last = cache.last_chain
         assert last > first
 
         def noted():
-            return last in [chain_of(first >> 32, read.request_id) for read in town.requests(Read)]
+            return last in [
+                chain_of(client_of(first), read.request_id) for read in town.requests(Read)
+            ]
 
         await until(noted)  # it may go to a second node, as the first one was late
 
@@ -29,10 +31,10 @@ async def test_the_chain_of_the_last_request_is_the_one_that_nodes_note(town):
 async def test_every_session_has_chains_of_its_own(town):
     async with town.connect() as one:
         await one.set("key", 1)
-        half = one.last_chain >> 32
-        assert half
+        session_part = client_of(one.last_chain)
+        assert session_part
         await one.delete("key")
-        assert one.last_chain >> 32 == half
+        assert client_of(one.last_chain) == session_part
 
 
 @everywhere()

@@ -22,6 +22,7 @@ def test_nodes_may_stand_in_a_list_or_in_one_text(said):
 
 
 def as_before_0_16(cache, default_timeout=300):
+    """Stand in for `BaseCache.__init__` of cachelib before 0.16, which converts no timedelta."""
     cache.default_timeout = default_timeout
 
 

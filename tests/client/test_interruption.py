@@ -24,7 +24,7 @@ class Stop:
         stop()
 
 
-def decode():
+def get_interrupted():
     signal.raise_signal(signal.SIGUSR1)
 
 
@@ -33,7 +33,7 @@ def test_an_exception_of_a_signal_handler_is_told_from_others(handler):
     before = signal.signal(signal.SIGUSR1, handler)
     try:
         with pytest.raises(TimeIsUpError) as interrupted:
-            decode()
+            get_interrupted()
         with pytest.raises(ValueError, match="invalid literal") as failed:
             int("x")
         assert is_of_signal_handler(interrupted.value)

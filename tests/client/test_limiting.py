@@ -16,14 +16,18 @@ async def test_so_many_are_allowed_whoever_asks_and_then_a_window_later(town):
     async with town.client("a") as one, town.client("b") as other:
         limits = [RateLimit(cache, "logins", 3, per=60) for cache in (one, other)]
         hits = [await limits[number % 2].hit("ada") for number in range(3)]
-        assert hits == [Hit(True, 2), Hit(True, 1), Hit(True, 0)]
+        assert hits == [
+            Hit(is_allowed=True, left=2),
+            Hit(is_allowed=True, left=1),
+            Hit(is_allowed=True, left=0),
+        ]
         assert (await limits[1].hit("grace")).is_allowed, "others have a count of their own"
         await trio.sleep(20)
         refused = await limits[0].hit("ada")
         assert not refused.is_allowed
         assert 39 < refused.retry_after_s < 41
         await trio.sleep(refused.retry_after_s + 1)
-        assert await limits[0].hit("ada", cost=2) == Hit(True, 1)
+        assert await limits[0].hit("ada", cost=2) == Hit(is_allowed=True, left=1)
 
 
 @in_time
@@ -34,7 +38,9 @@ async def test_limits_whose_names_begin_alike_count_apart(town):
             ("api::user", "7"), ("api", ":user:7"), ("api", "2001:db8::1"), ("api:2001", "db8::1"),
         ]  # fmt: skip
         for name, who in pairs:
-            assert await RateLimit(cache, name, 1, per=60).hit(who) == Hit(True, 0), (name, who)
+            assert await RateLimit(cache, name, 1, per=60).hit(who) == Hit(
+                is_allowed=True, left=0
+            ), (name, who)
         assert await cache.get("api:user:7:rate") == 1, "as the release before counts it"
 
 
@@ -47,7 +53,7 @@ async def test_everything_is_allowed_while_the_cluster_is_away(town):
         for node in town.nodes:
             town.stop(node)
         await trio.sleep(1)
-        assert await limit.hit() == Hit(True, 1)
+        assert await limit.hit() == Hit(is_allowed=True, left=1)
         with pytest.raises(Unavailable):
             await RateLimit(cache, "logins", 1, per=60, strict=True).hit()
 
@@ -84,4 +90,4 @@ async def test_the_numbers_may_be_members_of_an_enumeration(town):
     plan = enum.IntEnum("Plan", {"LIMIT": 5, "PER": 60, "COST": 2})
     async with town.client("a") as cache:
         limit = RateLimit(cache, "api", plan.LIMIT, per=plan.PER)
-        assert await limit.hit("ada", plan.COST) == Hit(True, 3)
+        assert await limit.hit("ada", plan.COST) == Hit(is_allowed=True, left=3)

@@ -15,6 +15,7 @@ READS = 10
 
 
 def silent_world(**options):
+    """Return a client that has written k0 to k49 to five nodes, whose replies are now held back."""
     world = World(cluster(*NAMES), [address_of("n1")], **options)
     for number in range(50):
         world.set(b"k%d" % number)
@@ -23,6 +24,7 @@ def silent_world(**options):
 
 
 def wait_for(world, operation):
+    """Let time pass until the operation is done; return the seconds."""
     began_at = world.now
     world.advance(60.0, until=lambda: operation.done)
     return world.now - began_at
@@ -91,6 +93,7 @@ def test_one_timeout_is_enough_where_too_few_owners_answer(direct):
         world.set(b"k%d" % number)
     address, pending = address_of("n1"), []
     node = world.nodes[address]
+    # n1 coordinates reads and gets no quorum: the test sends its refusals just before the timeout.
     node.script = lambda message: (
         pending.append(message) if type(message) is Read else NotImplemented
     )
@@ -129,7 +132,7 @@ def test_a_node_that_stands_still_alone_is_left_out():
     for number in range(50):
         write = world.set(b"k%d" % number, timeout=1.0)
         wait_for(world, write)
-    assert type(write.outcomes[0]) is bytes
+    assert type(write.outcomes[0]) is bytes, "the last write has a stamp, no error"
 
 
 def test_a_call_is_retried_at_a_node_that_has_no_ring_yet():

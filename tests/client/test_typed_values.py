@@ -22,12 +22,12 @@ from tests.cli.backups.test_json_lines import read
 
 CODEC = ValueCodec()
 BERLIN = ZoneInfo("Europe/Berlin")
-TWICE = dt.datetime(2020, 10, 25, 2, 30, tzinfo=BERLIN)
+AMBIGUOUS_TIME = dt.datetime(2020, 10, 25, 2, 30, tzinfo=BERLIN)
 STORED = [
-    (TWICE, "2020-10-25T02:30:00+02:00[Europe/Berlin]"),
-    (TWICE.replace(fold=1), "2020-10-25T02:30:00+01:00[Europe/Berlin][fold=1]"),
-    (TWICE.replace(month=3, day=29), "2020-03-29T02:30:00+01:00[Europe/Berlin]"),
-    (TWICE.replace(tzinfo=None, microsecond=7), "2020-10-25T02:30:00.000007"),
+    (AMBIGUOUS_TIME, "2020-10-25T02:30:00+02:00[Europe/Berlin]"),
+    (AMBIGUOUS_TIME.replace(fold=1), "2020-10-25T02:30:00+01:00[Europe/Berlin][fold=1]"),
+    (AMBIGUOUS_TIME.replace(month=3, day=29), "2020-03-29T02:30:00+01:00[Europe/Berlin]"),
+    (AMBIGUOUS_TIME.replace(tzinfo=None, microsecond=7), "2020-10-25T02:30:00.000007"),
     (dt.datetime.min.replace(tzinfo=dt.UTC), "0001-01-01T00:00:00+00:00"),
     (dt.date.max, "9999-12-31"),
     (dt.time(0), "00:00:00"),
@@ -45,7 +45,15 @@ STORED = [
 ]
 
 
+def assert_imports_as(line, stored):
+    """Check that a line of a backup gives the key `k` this body, without expiry."""
+    imported, bad_lines = read(line)
+    assert imported == [(b"k", stored, 0)]
+    assert bad_lines == {}
+
+
 def body(name, content):
+    """Return the stored form of a typed value: the byte for msgpack, then its type and content."""
     return b"\3" + msgpack.packb({(name,): content})
 
 
@@ -59,13 +67,14 @@ async def test_a_value_has_its_stored_form_and_is_shown_everywhere(value, conten
     back = CODEC.decode(record)
     assert (back, repr(back)) == (row, repr(row))
     assert content_of(record) == {"text": repr(row), "is_cut": False, "source": None}
-    assert json.loads(as_json(await checked(stored[1:]))) == {"field": [content]}
+    packed = stored[1:]  # without the byte that names the encoding
+    assert json.loads(as_json(await checked(packed))) == {"field": [content]}
     assert json.loads(json_text(row)) == {"field": [content]}
     line = line_of(b"k", record)
     assert json.loads(line)["value"] == {"field": [{f"${name}": content}]}
-    assert read(line) == ([(b"k", stored, 0)], {})
+    assert_imports_as(line, stored)
     with pytest.raises(TypeError):  # as release 0.2.0 reads it
-        msgpack.unpackb(stored[1:], strict_map_key=False)
+        msgpack.unpackb(packed, strict_map_key=False)
 
 
 @pytest.mark.parametrize(
@@ -81,7 +90,7 @@ async def test_a_value_has_its_stored_form_and_is_shown_everywhere(value, conten
 def test_nested_values_and_lookalikes_stay_as_they_are(value):
     record = record_of(stored := CODEC.encode(value), 0)
     assert CODEC.decode(record) == value
-    assert read(line_of(b"k", record)) == ([(b"k", stored, 0)], {})
+    assert_imports_as(line_of(b"k", record), stored)
     assert json.loads(json_text(value))
 
 
@@ -99,7 +108,7 @@ def test_a_damaged_value_is_an_error_and_is_kept_by_backups(name, content):
     record = record_of(body(name, content), 0)
     with pytest.raises(InvalidValue):
         CODEC.decode(record)
-    assert read(line_of(b"k", record)) == ([(b"k", body(name, content), 0)], {})
+    assert_imports_as(line_of(b"k", record), body(name, content))
 
 
 def test_a_subclass_is_refused():
@@ -118,7 +127,7 @@ def test_a_zone_that_this_machine_lacks_has_the_stored_offset_and_keeps_its_name
     assert CODEC.encode(copy.deepcopy(value)) == stored
     line = line_of(b"k", record_of(stored, 0))
     assert json.loads(line)["type"] == "python"
-    assert read(line) == ([(b"k", stored, 0)], {})
+    assert_imports_as(line, stored)
 
 
 def test_other_times_can_be_converted_to_a_zone_that_this_machine_lacks():

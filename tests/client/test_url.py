@@ -22,10 +22,12 @@ SECRET = "sesame"
 
 
 def located(*seeds, token=None, tls=None):
+    """Return the addresses and the access options that `connect` would use."""
     return locate(seeds, token=token, tls=tls, direct=None, mutual_auth=False)
 
 
 def options(*flags, **variables):
+    """Return the client options of a command with these flags and `HYPERCACHE_` variables."""
     environment = {f"HYPERCACHE_{name}": text for name, text in variables.items()}
     return client_options(vars(cli.parse_line(["status", *flags])), environment)
 

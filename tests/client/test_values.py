@@ -133,14 +133,14 @@ def test_a_batch_of_values_is_each_value_by_itself(values):
     assert outcome_of(codec.encode_all, values) == expected
 
 
-def through(codec, value, expiry_ms=0):
+def round_trip(codec, value, expiry_ms=0):
     return codec.decode(rec.check(rec.make(STAMP, codec.encode(value), expiry_ms), 10**6))
 
 
 @pytest.mark.slow
 @given(PLAIN, st.sampled_from([0, 10**12]))
 def test_values_come_back_as_they_were(value, expiry_ms):
-    back = through(ValueCodec(), value, expiry_ms)
+    back = round_trip(ValueCodec(), value, expiry_ms)
     assert back == value
     assert type(back) is type(value)
 
@@ -149,13 +149,13 @@ def test_values_come_back_as_they_were(value, expiry_ms):
 @given(PLAIN)
 def test_a_serializer_takes_the_place_of_msgpack(value):
     codec = ValueCodec(Pickler())
-    assert through(codec, value) == value
+    assert round_trip(codec, value) == value
     custom = type(value) not in (bytes, str)
     assert (codec.encode(value)[0] == rec.CUSTOM) is custom
 
 
 def test_a_serializer_carries_what_msgpack_does_not():
-    assert through(ValueCodec(Pickler()), (1, {2})) == (1, {2})
+    assert round_trip(ValueCodec(Pickler()), (1, {2})) == (1, {2})
 
 
 @pytest.mark.slow
@@ -193,11 +193,11 @@ def test_the_error_of_a_serializer_is_named(error, said):
     with pytest.raises(InvalidValue, match=f"the serializer cannot store .* list: {said}"):
         ValueCodec(SimpleNamespace(dumps=fail)).encode([1])
     with pytest.raises(InvalidValue, match=f"decoded by the serializer: {said}"):
-        through(ValueCodec(SimpleNamespace(dumps=json.dumps, loads=fail)), [1])
+        round_trip(ValueCodec(SimpleNamespace(dumps=json.dumps, loads=fail)), [1])
 
 
 def test_keys_of_mappings_may_be_numbers():
-    assert through(ValueCodec(), {1: "a", b"b": 2}) == {1: "a", b"b": 2}
+    assert round_trip(ValueCodec(), {1: "a", b"b": 2}) == {1: "a", b"b": 2}
 
 
 @pytest.mark.parametrize(
@@ -209,7 +209,7 @@ def test_a_value_that_would_not_round_trip_is_refused(value):
     codec = ValueCodec()
     with pytest.raises(InvalidValue, match=type(value).__name__):
         codec.encode(value)
-    assert through(codec, [1]) == [1], "a refusal leaves nothing in the encoder"
+    assert round_trip(codec, [1]) == [1], "a refusal leaves nothing in the encoder"
 
 
 def test_a_list_within_itself_is_refused():
@@ -221,6 +221,7 @@ def test_a_list_within_itself_is_refused():
 
 @pytest.mark.parametrize("body", [b"\x02\xff", b"\x03\xc1", b"\x03", b"\x03\x01\x01", b"\x04x"])
 def test_a_value_that_cannot_be_decoded_is_no_value(body):
+    """The first byte names the encoding: 2 is text, 3 is msgpack, 4 is a custom serializer."""
     with pytest.raises(InvalidValue, match=r"decoded|serializer"):
         ValueCodec().decode(rec.make(STAMP, body))
 
@@ -232,13 +233,15 @@ def test_lists_that_are_only_announced_take_no_memory():
     try:
         with pytest.raises(InvalidValue, match="it is nested too deep"):
             ValueCodec().decode(rec.make(STAMP, announced))
-        assert tracemalloc.get_traced_memory()[1] < 500_000  # less than one of these values
+        _, peak_bytes = tracemalloc.get_traced_memory()
+        assert peak_bytes < 500_000  # less than one of these values
     finally:
         tracemalloc.stop()
 
 
 @pytest.mark.parametrize("body", [b"\x03\xc1", b"\x03", b"\x02text", b"\x03\xc3", b"\x03\xa15"])
 def test_a_sum_that_is_no_integer_is_a_mistake_of_the_node(body):
+    """The bodies are invalid msgpack, empty msgpack, a text, True, and the string "5"."""
     assert amount_of(rec.make(STAMP, b"\x03\x05")) == 5
     with pytest.raises(ProtocolError, match="no integer"):
         amount_of(rec.make(STAMP, body))
@@ -355,6 +358,7 @@ def test_stamps_print_compare_and_come_back(one, other):
     assert Stamp.parse(str(a)) == a
     assert eval(repr(a), {"Stamp": Stamp}) == a
     assert (str(a) < str(b)) == (a < b)
+    # The properties give back both halves, apart from the top bits that tell the stamp's kind.
     notes = a[8] & 0xE0 if a[8] >> 5 in (0b001, 0b100, 0b101) else 0  # final, a lock, or no lock
     assert (notes << 56 | a.boot).to_bytes(8, "big") == a[8:]
     level = a[0] & 0x80  # the top bit is that of level LINEARIZABLE

@@ -25,6 +25,7 @@ VIEWS = {
 
 
 def router_of(view, connected, *, healthy=None, **options):
+    """Return a router and its links, with boot ids from 100 on. `healthy` None: no silent node."""
     router = Router(**options)
     if view is not None:
         router.set_ring(view)
@@ -40,6 +41,7 @@ def router_of(view, connected, *, healthy=None, **options):
 
 @st.composite
 def batches(draw):
+    """Draw a ring, the connected and the healthy nodes, the boots already tried, and key sizes."""
     view = draw(st.sampled_from([*VIEWS.values(), None]))
     names = [member.id for member in view.members] if view else ["x", "y"]
     connected = draw(st.lists(st.sampled_from(names), min_size=1, unique=True))
@@ -62,6 +64,7 @@ def test_every_key_goes_to_one_node_that_may_be_asked(batch, bytes_max, whole):
     if not usable:
         assert plan == []
         return
+    # A part whose `indices` are None has all keys.
     placed = [i for b in plan for i in (range(len(keys)) if b.indices is None else b.indices)]
     assert sorted(placed) == list(indices)
     good = [link for link in usable if not link.silent] or usable
@@ -105,7 +108,7 @@ def test_a_batch_goes_to_one_coordinator_where_all_own_everything_and_rotates():
         requests = world.asked(kind)
         assert sum(map(len, requests.values())) == 6
         assert all(len(m.keys) == 500 for messages in requests.values() for m in messages)
-    assert Counter(map(len, world.asked().values())) == {4: 3}
+    assert Counter(map(len, world.asked().values())) == {4: 3}, "each node gets 4 requests"
 
 
 def test_a_large_batch_is_cut_and_shared_out():
@@ -192,8 +195,8 @@ def test_a_frame_is_joined_until_it_is_large_enough():
         world.get(b"key%d" % number)
     waiting = sorted(link.waiting for link in world.core.statistics().links)
     assert sum(waiting) == 2 * JOINED_MAX
-    assert waiting[-1] >= JOINED_MAX
-    assert waiting[-2] > 0
+    assert waiting[-1] >= JOINED_MAX, "the fullest link has a whole frame"
+    assert waiting[-2] > 0, "the rest has gone to another link"
 
 
 def test_a_healthy_node_is_asked_before_a_silent_owner():

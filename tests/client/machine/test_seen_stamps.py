@@ -13,7 +13,7 @@ from cluster.core.messages.operations import Expire, FailureCode, Read, ReadRepl
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import above, ballot
 from cluster.core.storage.sealing import seal
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from cluster.errors import Unavailable
 from tests.client.kit.fakes import WALL_MS, address_of, stamp_at
 from tests.client.kit.world import World, cluster, key_of
@@ -24,6 +24,11 @@ KEY = b"k"
 OLD, NEW = rec.make(stamp_at(8), BODY), rec.make(stamp_at(9), BODY)
 SEARCH = [Level.ONE] * 3 + [Level.QUORUM]
 """The requests of a read to which no single owner gives an answer that will do."""
+
+
+def reading_at(after_ms):
+    """Return the reading of a hybrid clock so many milliseconds after `WALL_MS`."""
+    return (WALL_MS + after_ms) << COUNTER_BITS
 
 
 def is_stale(session, key, record):
@@ -62,6 +67,8 @@ def with_replicas(*replicas, seen=NEW):
 
 
 def hold(world, *replicas):
+    """Give each owner its replica of the key. A read at QUORUM finds the last of them."""
+
     def at_quorum(message):
         if type(message) is not Read or message.level is not Level.QUORUM:
             return NotImplemented
@@ -129,7 +136,7 @@ def test_a_frozen_owner_delays_many_reads_no_longer_than_a_hedge(frozen):
     reads = [world.get(key, level=Level.ONE) for key in keys]
     world.advance(2 * LATE_MIN_S)
     assert [read.outcomes for read in reads] == [[None]] * len(reads)
-    world.core.session.wrote([KEY], stamp_at(10), 0, deleted=False)
+    world.core.session.wrote([KEY], stamp_at(10), ttl_ms=0, deleted=False)
     assert at_one(world) == (None, [Level.ONE, Level.ONE, Level.QUORUM]), "it is known to be late"
 
 
@@ -160,7 +167,7 @@ def test_a_write_that_overtakes_a_read_does_not_make_its_answer_stale():
     world = with_replicas(NEW, NEW, NEW)
     world.hold_replies.update(world.nodes)
     read = world.get(KEY, level=Level.ONE)
-    world.core.session.wrote([KEY], stamp_at(10), 0, deleted=False)
+    world.core.session.wrote([KEY], stamp_at(10), ttl_ms=0, deleted=False)
     world.release()
     assert read.outcomes == [NEW]
 
@@ -176,8 +183,8 @@ def test_a_miss_says_nothing_about_a_write_that_has_overtaken_it():
 
 def test_a_register_that_one_owner_took_for_expired_lives_on_if_it_was_touched():
     """The value keeps the stamp of its write, and the marker has the ballot of an earlier touch."""
-    value = rec.make(ballot(WALL_MS - 900 << 16, 1), BODY, WALL_MS + 5000)
-    marker = rec.absent(ballot(WALL_MS - 800 << 16, 1), WALL_MS - 100)
+    value = rec.make(ballot(reading_at(-900), 1), BODY, WALL_MS + 5000)
+    marker = rec.absent(ballot(reading_at(-800), 1), WALL_MS - 100)
     world = with_replicas(value, value, value, seen=marker)
     assert at_one(world) == (value, SEARCH)
     assert at_one(world) == (value, [Level.ONE])
@@ -185,7 +192,7 @@ def test_a_register_that_one_owner_took_for_expired_lives_on_if_it_was_touched()
 
 @pytest.mark.parametrize("kind", ["seal", "value"])
 def test_no_older_value_of_a_register_follows_its_seal_or_its_value(kind):
-    older, stamp = rec.make(ballot(WALL_MS - 900 << 16, 1), BODY), ballot(WALL_MS - 800 << 16, 1)
+    older, stamp = rec.make(ballot(reading_at(-900), 1), BODY), ballot(reading_at(-800), 1)
     value = rec.make(stamp, BODY, WALL_MS - 100)
     world = with_replicas(
         older, older, older, seen=seal(stamp, WALL_MS) if kind == "seal" else value
@@ -207,13 +214,15 @@ def test_a_batch_at_one_asks_again_only_for_what_is_older():
             node.table.pop(b"b")
     read = world.get(*keys, level=Level.ONE)
     assert all(type(outcome) is bytes for outcome in read.outcomes)
-    again = [m.keys for messages in world.asked(Read).values() for m in messages]
-    assert sorted(again, key=len)[:-1] == [[b"b"]] * (len(again) - 1)
+    keys_by_request = [m.keys for messages in world.asked(Read).values() for m in messages]
+    *repeats, _whole_batch = sorted(keys_by_request, key=len)
+    assert repeats == [[b"b"]] * len(repeats)
 
 
 @pytest.mark.parametrize("kind", [TouchOperation, ExpireOperation])
 def test_another_end_at_one_is_for_what_the_session_has_written(kind):
-    def end(key):
+    def set_expiry(key):
+        """Return the key's stamp, or empty bytes if the key is absent."""
         operation = kind(Level.ONE, world.now + 2, [key], 1000)
         return world.submit(operation).outcomes[0]
 
@@ -222,28 +231,28 @@ def test_another_end_at_one_is_for_what_the_session_has_written(kind):
     at_n1, at_n2, at_n3 = (world.nodes[address_of(name)].table for name in NAMES)
     world.set(key)
     at_n3[key] = at_n2.pop(key)
-    assert end(key), "only n3 has it"
+    assert set_expiry(key), "only n3 has it"
     world.delete(key)
     at_n1[key] = at_n3[key] = at_n2[key]
     at_n2[key] = rec.make(stamp_at(1), BODY)
-    assert end(key) == b"", "n2 does not know of its end"
+    assert set_expiry(key) == b"", "n2 has missed the delete"
     world.set(key)
     for table in (at_n1, at_n2, at_n3):
         table.clear()
-    assert end(key) == b"", "a majority was asked"
+    assert set_expiry(key) == b"", "a majority was asked"
     levels = [m.level for asked in world.asked(Touch | Expire).values() for m in asked]
     assert levels.count(Level.QUORUM) == 1
 
 
 def with_right_clocks():
     """Return a session for which the clock readings are the time."""
-    session = SeenStamps(reached_ms=lambda: session.clock >> 16)
+    session = SeenStamps(reached_ms=lambda: session.clock >> COUNTER_BITS)
     return session
 
 
 def test_a_deleted_key_may_disappear():
     session = with_right_clocks()
-    session.wrote([b"k"], stamp_at(5), 0, deleted=True)
+    session.wrote([b"k"], stamp_at(5), ttl_ms=0, deleted=True)
     assert not is_stale(session, b"k", None)
     assert is_stale(session, b"k", rec.make(stamp_at(4), BODY))
     assert not is_stale(session, b"k", rec.tombstone(stamp_at(5)))
@@ -251,54 +260,57 @@ def test_a_deleted_key_may_disappear():
 
 def test_an_expiring_key_may_disappear_once_it_has_expired():
     session = with_right_clocks()
-    session.observe(WALL_MS << 16)
-    session.wrote([b"k"], stamp_at(WALL_MS << 16), 1000, deleted=False)
+    session.observe(reading_at(0))
+    session.wrote([b"k"], stamp_at(reading_at(0)), 1000, deleted=False)
     assert is_stale(session, b"k", None)
-    session.touched([b"k", b"absent"], [stamp_at(WALL_MS << 16), b""], 5000)
-    session.observe(WALL_MS + 1001 << 16)
+    session.touched([b"k", b"absent"], [stamp_at(reading_at(0)), b""], 5000)
+    session.observe(reading_at(1001))
     assert is_stale(session, b"k", None), "the touch let it live on"
-    session.observe(WALL_MS + 5000 << 16)
+    session.observe(reading_at(5000))
     assert not is_stale(session, b"k", None)
     assert not is_stale(session, b"absent", None)
 
 
 def test_an_expire_counts_for_what_may_disappear_whether_it_is_sooner_later_or_never():
     session = with_right_clocks()
-    session.observe(WALL_MS << 16)
-    stamp = stamp_at(WALL_MS << 16)
+    session.observe(reading_at(0))
+    stamp = stamp_at(reading_at(0))
     session.wrote([b"k"], stamp, 60_000, deleted=False)
     session.touched([b"k"], [above(stamp)], 1_000)
-    session.observe(WALL_MS + 1_001 << 16)
+    session.observe(reading_at(1_001))
     assert not is_stale(session, b"k", None)
     assert is_stale(session, b"k", rec.make(stamp, BODY))
-    session.touched([b"k"], [above(stamp, 2)], 0)
-    session.observe(WALL_MS + 90_000 << 16)
+    session.touched([b"k"], [above(stamp, 2)], ttl_ms=0)  # it never expires
+    session.observe(reading_at(90_000))
     assert is_stale(session, b"k", None)
 
 
 def test_a_miss_of_a_key_without_ttl_is_stale_even_after_a_touch():
     session = with_right_clocks()
-    session.observe(WALL_MS << 16)
-    session.wrote([b"k"], stamp_at(WALL_MS << 16), 0, deleted=False)
-    session.touched([b"k"], [stamp_at(WALL_MS << 16)], 1000)
-    session.observe(WALL_MS + 5000 << 16)
+    session.observe(reading_at(0))
+    session.wrote([b"k"], stamp_at(reading_at(0)), ttl_ms=0, deleted=False)
+    session.touched([b"k"], [stamp_at(reading_at(0))], 1000)
+    session.observe(reading_at(5000))
     assert is_stale(session, b"k", None)
 
 
 def test_a_read_of_an_expiring_key_is_remembered_with_its_expiry():
     session = with_right_clocks()
-    record = rec.make(stamp_at(WALL_MS << 16), BODY, WALL_MS + 10)
+    record = rec.make(stamp_at(reading_at(0)), BODY, WALL_MS + 10)
     session.read([b"k"], [record])
     assert is_stale(session, b"k", None)
     session.read([b"k"], [rec.prolonged(record, WALL_MS + 20)])
-    session.observe(WALL_MS + 15 << 16)
+    session.observe(reading_at(15))
     assert is_stale(session, b"k", None)
-    session.observe(WALL_MS + 20 << 16)
+    session.observe(reading_at(20))
     assert not is_stale(session, b"k", None)
     assert not is_stale(session, b"k", record), "an expiry is no newer version"
 
 
-@given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 50), st.sampled_from("wrd"))))
+EVENT_KINDS = st.sampled_from(["write", "read", "delete"])
+
+
+@given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 50), EVENT_KINDS)))
 def test_the_last_keys_are_remembered_with_their_highest_stamp(events):
     """The model keeps the highest stamp of each key until 8 other keys were noted after it."""
     session = SeenStamps(keys_remembered=8)
@@ -307,10 +319,10 @@ def test_the_last_keys_are_remembered_with_their_highest_stamp(events):
     noted = []
     for number, clock, kind in events:
         key, stamp = b"%d" % number, stamp_at(clock)
-        if kind == "r":
+        if kind == "read":
             session.read([key], [rec.make(stamp, BODY)])
         else:
-            session.wrote([key], stamp, 0, deleted=kind == "d")
+            session.wrote([key], stamp, ttl_ms=0, deleted=kind == "delete")
         if stamp >= highest.get(key, b""):
             highest[key] = stamp
             raised_at[key] = len(noted)

@@ -9,7 +9,7 @@ from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S
 from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S, SlowNodes
 from cluster.client.machine.links import Links
 from cluster.client.machine.output import Actions
-from cluster.client.machine.silence import FORGOTTEN, SilenceJudge
+from cluster.client.machine.silence import FORGOTTEN, SilenceJudge, SilenceVerdict
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import cluster
 
@@ -33,6 +33,7 @@ class Judged:
         self.closed[link.node_id] = reason
 
     def ask_first(self):
+        """Let the first node owe one answer since time 0."""
         self.first.unanswered_since = 0.0
         self.first.outstanding = 1
         self.silence.sent(self.first)
@@ -47,17 +48,19 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
     silence = judged.silence
     judged.ask_first()
     assert judged.actions.wake_at == silence.due_at == LATE_MIN_S
-    assert silence.judge(LATE_MIN_S, LATE_MIN_S) == (True, [judged.first], [])
+    verdict = silence.judge(LATE_MIN_S, planned_at=LATE_MIN_S)
+    assert verdict == SilenceVerdict(must_reroute=True, late=[judged.first], lagging=[])
     silence.probe_others(LATE_MIN_S)
     assert judged.actions.flushes == [judged.second.address]
-    assert silence.heard(judged.first, 0.1)
+    assert silence.heard(judged.first, 0.1), "it was late"
     assert silence.awaited() == []
-    assert not silence.heard(judged.first, 0.2)
+    assert not silence.heard(judged.first, 0.2), "it is no longer late"
 
 
 def test_a_busy_client_does_not_blame_the_node(judged):
     judged.ask_first()
-    assert judged.silence.judge(0.5, planned_at=LATE_MIN_S) == (False, [], [])
+    verdict = judged.silence.judge(0.5, planned_at=LATE_MIN_S)
+    assert verdict == SilenceVerdict(must_reroute=False, late=[], lagging=[])
 
 
 def test_only_a_node_that_owes_an_answer_is_given_up(judged):
@@ -73,7 +76,7 @@ def test_an_idle_node_owes_an_answer_to_its_probe_only_if_it_has_a_ring(judged):
     for address in judged.actions.flushes:
         judged.silence.probe_sent(judged.links.by_address[address], HEARTBEAT_S)
     assert judged.first.unanswered_since == HEARTBEAT_S
-    assert judged.second.unanswered_since == inf
+    assert judged.second.unanswered_since == inf, "it owes no answer"
 
 
 def test_after_a_pause_all_idle_connections_are_replaced_together(judged):

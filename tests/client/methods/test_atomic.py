@@ -6,6 +6,7 @@ import trio
 from cluster.client import Consistency, Stamp
 from cluster.core.messages.operations import (
     Atomic,
+    AtomicKind,
     Failure,
     FailureCode,
     Read,
@@ -82,7 +83,7 @@ async def test_counters(town):
         assert caught.value.results == {"n": 6}
 
 
-class Upper:
+class ReprSerializer:
     def dumps(self, value):
         return repr(value).encode()
 
@@ -92,7 +93,7 @@ class Upper:
 
 @everywhere()
 async def test_counters_do_not_need_the_serializer(town):
-    async with town.connect(serializer=Upper()) as cache:
+    async with town.connect(serializer=ReprSerializer()) as cache:
         assert await cache.incr("n", 3) == 3
         assert await cache.get("n") == 3
         await cache.set("pair", (1, 2))
@@ -128,14 +129,17 @@ async def test_no_increment_is_lost_and_no_update(town):
 @in_time
 async def test_an_update_that_others_always_overtake_ends(town):
     async with town.connect(timeout=1.0) as cache:
-        others = 0
+        overtakes = 0
 
         def script(message):
-            nonlocal others
-            if isinstance(message, Atomic) and message.kind == 2:
-                others += 1
+            """Change the key's stamp before each replace, then let the node answer as usual."""
+            nonlocal overtakes
+            if isinstance(message, Atomic) and message.kind == AtomicKind.REPLACE:
+                overtakes += 1
                 (node,) = [node for node in town.nodes if message in node.requests]
-                node.table[b"k"] = node.table[b"k"][:8] + b"%08d" % others + node.table[b"k"][16:]
+                node.table[b"k"] = (
+                    node.table[b"k"][:8] + b"%08d" % overtakes + node.table[b"k"][16:]
+                )
             return NotImplemented
 
         await cache.add("k", 0)
@@ -148,12 +152,13 @@ async def test_an_update_that_others_always_overtake_ends(town):
             await cache.update("k", lambda held: held + 1)
         assert why.value.executed is False
         assert 0.4 < trio.current_time() - started <= 1.1
-        assert 3 < others < 40, "there are pauses, and they grow"
+        assert 3 < overtakes < 40, "there are pauses, and they grow"
 
 
 @in_time
 async def test_an_update_of_unknown_outcome_is_not_repeated(town):
     async with town.connect(timeout=1.0) as cache:
+        # The nodes leave atomic requests unanswered, and answer the others as usual.
         for node in town.nodes:
             node.script = lambda message: None if isinstance(message, Atomic) else NotImplemented
         with pytest.raises(Timeout, match="unknown"):
@@ -188,6 +193,7 @@ async def test_bad_arguments_are_refused_before_anything_is_sent(town):
 @everywhere()
 async def test_a_conflict_of_levels_is_written_at_the_higher_one(town):
     def script(message):
+        """Refuse a write below LINEARIZABLE: its only key, or the second key of a batch."""
         if message.level == Level.LINEARIZABLE or type(message) is Read:
             return NotImplemented
         if len(message.keys) == 1:

@@ -32,16 +32,23 @@ class Row:
 
 
 def difference_of(value, serializer=None):
+    """Store and read a value; return how its copy differs, or "" if it is the same."""
     codec = ValueCodec(serializer)
     return difference(value, codec.decode(rec.make(bytes(16), codec.encode(value))))
 
 
 @pytest.mark.parametrize("serializer", [None, pickle])
 def test_usual_results_come_back_the_same(serializer):
-    twice = dt.datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
+    ambiguous_time = dt.datetime(2030, 10, 27, 2, 30, fold=1, tzinfo=ZoneInfo("Europe/Berlin"))
     value = {
         "plain": [None, True, 1, -0.0, float("nan"), "a", b"b", {1: {}}],
-        "typed": [twice, dt.time(9), decimal.Decimal("NaN"), uuid.UUID(int=7), set(range(99))],
+        "typed": [
+            ambiguous_time,
+            dt.time(9),
+            decimal.Decimal("NaN"),
+            uuid.UUID(int=7),
+            set(range(99)),
+        ],
     }
     assert difference_of(value, serializer) == ""
 

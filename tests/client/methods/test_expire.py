@@ -12,7 +12,7 @@ from tests.client.kit.fakes import address_of
 from tests.client.kit.world import World, cluster
 
 NAMES = ("n1", "n2", "n3")
-FIRST_RELEASE = 6
+FIRST_RELEASE_TAG_MAX = 6
 KEYS = [b"key %d" % number for number in range(20)]
 
 
@@ -21,7 +21,7 @@ def world_of(*old, **options):
     nodes = cluster(*NAMES)
     for node in nodes:
         if node.node_id in old:
-            node.request_tag_max = FIRST_RELEASE
+            node.request_tag_max = FIRST_RELEASE_TAG_MAX
     return World(nodes, [address_of("n1")], **options)
 
 
@@ -29,7 +29,7 @@ def expire(world, *keys, level=Level.QUORUM, ttl_ms=1_000, timeout=2.0):
     return world.submit(ExpireOperation(level, world.now + timeout, list(keys), ttl_ms))
 
 
-def asked(world):
+def nodes_asked_to_expire(world):
     return {name for name, requests in world.asked(Expire).items() if requests}
 
 
@@ -38,7 +38,7 @@ def test_the_tags_that_nodes_tell_are_those_of_their_requests():
     assert max(requests) == REQUEST_TAG_MAX
     assert CLIENT_MESSAGES[ExpireOperation.needs_tag] is Expire
     welcome = Welcome(1, "default", "n1", 1, 256, 1, 1, None)
-    assert welcome.request_tag_max == FIRST_RELEASE, "those that do not tell know as many"
+    assert welcome.request_tag_max == FIRST_RELEASE_TAG_MAX, "the default for old nodes"
 
 
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
@@ -52,7 +52,7 @@ def test_old_nodes_are_not_asked_and_the_caller_is_told(level, count):
     assert isinstance(error, Unavailable)
     assert str(error).startswith("expire")
     assert "n1, n2, n3 run an older release, which cannot do that: upgrade them" in str(error)
-    assert asked(world) == set()
+    assert nodes_asked_to_expire(world) == set()
     assert world.closed == []
     assert world.get(KEYS[0]).outcomes != [None]
 
@@ -64,7 +64,7 @@ def test_while_nodes_are_upgraded_the_new_ones_do_it(level):
     for key in KEYS:
         assert type(expire(world, key, level=level).outcomes[0]) is bytes
     assert all(type(outcome) is bytes for outcome in expire(world, *KEYS, level=level).outcomes)
-    assert asked(world) == {"n2"}
+    assert nodes_asked_to_expire(world) == {"n2"}
 
 
 def test_a_node_that_may_know_it_is_waited_for():
@@ -94,4 +94,4 @@ def test_an_unsent_expire_waits_for_the_only_node_that_supports_it():
     world.settle()
     assert first.done
     assert second.done
-    assert asked(world) == {"n2"}
+    assert nodes_asked_to_expire(world) == {"n2"}

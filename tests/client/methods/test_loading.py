@@ -14,28 +14,30 @@ CALLERS = 20
 
 
 class Source:
-    """A loader that counts its calls, and how many run at a time."""
+    """A loader that counts its calls, and how many run at a time. The first `fails` calls raise."""
 
     def __init__(self, takes_s=1.0, fails=0):
-        self.calls = self.now = self.most = 0
+        self.calls = self.running = self.most_running = 0
         self.takes_s = takes_s
         self.fails = fails
 
     async def load(self):
         self.calls += 1
-        self.now += 1
-        self.most = max(self.most, self.now)
+        self.running += 1
+        self.most_running = max(self.most_running, self.running)
         number = self.calls
         try:
             await trio.sleep(self.takes_s)
         finally:
-            self.now -= 1
+            self.running -= 1
         if number <= self.fails:
             raise ZeroDivisionError(f"loader {number}")
         return {"load": number}
 
 
 async def ask_all(caches, source, results, **options):
+    """Let `CALLERS` callers ask at once; add each value or error text to `results`."""
+
     async def ask(cache):
         try:
             results.append(await cache.get_or_load("report", source.load, **options))
@@ -163,7 +165,7 @@ async def test_an_invalidation_during_a_load_costs_one_more_load(town):
         source = Source()
         async with trio.open_nursery() as nursery:
             nursery.start_soon(ask_all, clients, source, [])
-            await until(lambda: source.now)
+            await until(lambda: source.running)
             await clients[0].delete("report")
         assert source.calls == 2
         assert await clients[0].get("report") == {"load": 2}
@@ -213,7 +215,7 @@ async def test_callers_waiting_for_a_failing_loader_share_its_failures(town):
         source, results = Source(0.1, fails=1000), []
         await ask_all([cache], source, results, ttl=60)
         assert len(results) == CALLERS
-        assert source.calls <= CALLERS // 2, "two, and more for who came late on a busy machine"
+        assert source.calls <= CALLERS // 2, "two, and more for late callers on a busy machine"
 
 
 @in_time
@@ -226,14 +228,14 @@ async def test_when_the_process_of_a_loader_dies_another_one_loads(town):
             returned.append(await one.get_or_load("report", doomed.load, ttl=60))
 
         nursery.start_soon(load)
-        await until(lambda: doomed.now == 1)
+        await until(lambda: doomed.running == 1)
         town.network.kill("a")
         killed_at = trio.current_time()
         assert await other.get_or_load("report", source.load, ttl=60) == {"load": 1}
         assert 4 < trio.current_time() - killed_at < 8
         await other.set("report", "newer")
         await until(lambda: returned)
-        assert await other.get("report") == "newer", "who lost the lease stores nothing"
+        assert await other.get("report") == "newer", "a loader without its lease stores nothing"
 
 
 @in_time
@@ -249,7 +251,7 @@ async def test_the_old_value_is_served_while_one_loads_anew(town):
         results = []
         await ask_all([one, other], source, results, **how)
         assert results.count({"load": 1}) == CALLERS - 1
-        assert results[-1] == {"load": 2}, "who loads waits, and nobody else"
+        assert results[-1] == {"load": 2}, "only the caller that loads waits"
         assert await other.get_or_load("report", source.load, **how) == {"load": 2}
         await trio.sleep(41)
         assert await other.get("report") is None
@@ -261,7 +263,7 @@ async def test_waiting_is_bounded(town):
     async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:
         source = Source(100.0)
         nursery.start_soon(one.get_or_load, "report", source.load)
-        await until(lambda: source.now == 1)
+        await until(lambda: source.running == 1)
         started = trio.current_time()
         for cache in (one, other):
             with pytest.raises(Contended, match="the value was being loaded by another caller"):
@@ -283,11 +285,11 @@ async def test_a_caller_that_leaves_hands_on(town):
             results.append(await cache.get_or_load("report", source.load))
 
         nursery.start_soon(leave)
-        await until(lambda: source.now == 1)
+        await until(lambda: source.running == 1)
         nursery.start_soon(stay)
         await until(lambda: results)
         assert results == [{"load": 2}]
-        assert source.most == 1
+        assert source.most_running == 1
         assert trio.current_time() < 2
 
 

@@ -43,6 +43,7 @@ def callers_of(cache):
 
 
 async def ask_at_once(cache, source, **options):
+    """Let `CALLERS` callers ask, with a loader that waits for all of them; return their values."""
     results, callers = [], callers_of(cache)
     source.are_all_here = lambda: len(callers) >= CALLERS
 
@@ -266,12 +267,12 @@ async def test_a_value_that_is_there_is_served_if_its_refresh_fails(town):
         how = {"ttl": 10, "stale": 60}
         await cache.get_or_load("report", Source("old").load, **how)
         await trio.sleep(11)
-        quick = Source(0, 0.1, ZeroDivisionError())
+        quick = Source(0, takes_s=0.1, fails=ZeroDivisionError())
         assert await cache.get_or_load("report", quick.load, **how) == "old"
         with pytest.raises(ZeroDivisionError):
             await cache.get_or_load("report", quick.load, strict=True, **how)
         await trio.sleep(2)
-        failing = Source(0, 3.0, ZeroDivisionError())
+        failing = Source(0, takes_s=3.0, fails=ZeroDivisionError())
         assert await cache.get_or_load("report", failing.load, **how) == "old"
         await until(lambda: cache.statistics().loads.failed_refreshes == 3)
         await trio.sleep(2)
@@ -284,6 +285,7 @@ async def test_a_stale_value_will_do_where_no_lease_is_to_be_had(town):
         how = {"ttl": 10, "stale": 60}
         await cache.get_or_load("report", Source("old").load, **how)
         await trio.sleep(11)
+        # First the request for the lease gets no answer, then it is refused.
         for node in town.nodes:
             node.script = lambda m: None if isinstance(m, Atomic) else NotImplemented
         before = trio.current_time()

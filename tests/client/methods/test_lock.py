@@ -42,6 +42,9 @@ from tests.client.kit.fake_cluster import (
     wall_ms_now,
 )
 
+STAMP = b"\x80" * 16
+"""The stamp of every write to the fake keys in this file."""
+
 
 @everywhere()
 async def test_one_holder_at_a_time_and_rising_tokens(town):
@@ -97,11 +100,10 @@ async def test_a_lock_held_past_the_timeout_raises_contended(town):
 
 
 class Interrupter:
-    """Raises an exception at a certain line of some files, as a signal handler may.
+    """A trace function that raises at the `at`-th executed line of some files, as a signal may.
 
     It skips the lines at which a `with` block ends: Python handles no signal between the last step
-    of
-    the block and the call of `__exit__`.
+    of the block and the call of `__exit__`.
     """
 
     def __init__(self, at, files):
@@ -140,13 +142,14 @@ class Alone:
         return self.time + timeout_s
 
     async def decide(self, _key, kind, *, body=b"", condition=b"", **_options):
+        """Return (stamp, None) if the operation is done, else (b"", the held record or None)."""
         if kind == AtomicKind.ADD and self.held is None:
             self.held = body
-            return b"\x80" * 16, None
-        if kind == AtomicKind.DELETE and condition in (self.held, b"\0" + b"\x80" * 16):
+            return STAMP, None
+        if kind == AtomicKind.DELETE and condition in (self.held, b"\0" + STAMP):
             self.held = None
-            return b"\x80" * 16, None
-        return b"", rec.make(b"\x80" * 16, self.held) if self.held else None
+            return STAMP, None
+        return b"", rec.make(STAMP, self.held) if self.held else None
 
     async def sleep(self, seconds):
         self.time += seconds
@@ -169,7 +172,7 @@ def block_of(driver):
     """Return the block of a lock, as `Cache.lock` does."""
 
     def new():
-        lease = Lease(driver.decide, driver, b"job:lock", 60.0, 1.0)
+        lease = Lease(driver.decide, driver, b"job:lock", ttl_s=60.0, call_timeout_s=1.0)
         line = LockLine(driver.decide, Mock(), driver, b"job:lock:next:lock")
         return hold("job", lease, line, lambda: Waiting(driver, 1.0), driver)
 
@@ -226,7 +229,7 @@ def test_wherever_a_signal_handler_raises_the_lock_is_free_and_the_exception_its
             break
         finally:
             sys.settrace(None)
-    assert at > 5
+    assert at > 5, "several lines were interrupted before a run got through"
 
 
 @in_time
@@ -239,7 +242,7 @@ async def test_it_is_renewed_while_the_block_runs(town):
                 async with other.lock("job", ttl=3, timeout=2):
                     raise AssertionError("two holders")
             assert why.value.executed is False
-        assert 55 <= len(renewals) <= 65
+        assert 55 <= len(renewals) <= 65, "one for each third of the ttl"
         async with other.lock("job", ttl=3, timeout=2) as later:
             assert later.token > lock.token
 
@@ -428,6 +431,7 @@ async def test_a_caller_cancelled_while_acquiring_leaves_the_lock_free(town):
         held = []
 
         def script(message):
+            """Execute an ADD but send no answer; answer other requests as usual."""
             if isinstance(message, Atomic) and message.kind == AtomicKind.ADD:
                 held.append(town.nodes[0].answer(message))
                 return None
@@ -448,6 +452,7 @@ async def test_an_attempt_whose_answer_was_lost_is_found_again(town):
         lost = []
 
         def script(message):
+            """Execute the first ADD but send no answer; answer other requests as usual."""
             if isinstance(message, Atomic) and message.kind == AtomicKind.ADD and not lost:
                 lost.append(town.nodes[0].answer(message))
                 return None
@@ -467,13 +472,13 @@ class Slow:
     def __init__(self, *delays_s):
         self.rng, self.now = random.Random(1), trio.current_time
         self.delays_s, self.ends_at, self.kinds = list(delays_s), 0.0, []
-        self.lease = Lease(self.decide, self, b"job", 2.0, 5.0)
+        self.lease = Lease(self.decide, self, b"job", ttl_s=2.0, call_timeout_s=5.0)
 
     async def decide(self, _key, kind, *, ttl, **_options):
         self.kinds.append(kind)
         self.ends_at = trio.current_time() + ttl
         await trio.sleep(self.delays_s.pop(0))
-        return b"\x80" * 16, None
+        return STAMP, None
 
 
 @virtual()
@@ -495,6 +500,7 @@ async def test_acquiring_times_out_if_replies_take_longer_than_the_lease():
 
 @in_time
 async def test_it_survives_a_while_without_answers(town):
+    """The block would raise `LockLost` if the lock did not survive."""
     async with town.client("a", timeout=1) as cache, cache.lock("job", ttl=10):
         await trio.sleep(1)
         for node in town.nodes:
@@ -512,7 +518,7 @@ async def test_without_a_node_it_is_unavailable(town):
             town.stop(node)
         with pytest.raises(Unavailable):
             async with cache.lock("job", timeout=5):
-                raise AssertionError("held by nobody's leave")
+                raise AssertionError("the lock was granted without a node")
 
 
 @everywhere()

@@ -16,6 +16,7 @@ from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Re
 from cluster.core.replicator.paxos.acceptor import STRIDE
 from cluster.core.storage.clock import ballot
 from cluster.core.storage.record import lease_body
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import Contended, LockLost, Overloaded
 from tests.chaos.kit.playing import play
 from tests.client.kit.fake_cluster import (
@@ -31,6 +32,13 @@ from tests.client.kit.fakes import WALL_MS
 
 LOCK = b"job:lock"
 PLACE = b"job:lock:next:lock"
+"""The key that holds the number of the first waiter."""
+OTHER_HOLDER = "0123456789abcdef"
+"""The value of a lock that another client holds."""
+RESERVATION = "0" * 16
+"""The value of a released lock that is kept for the first waiter."""
+EARLIEST_WAITER = "0" * 15 + "1"
+"""A waiter's number that is lower than those of real waiters."""
 
 
 def in_time_with(*cases):
@@ -60,6 +68,7 @@ async def seconds_to_take(cache, **options):
 
 @asynccontextmanager
 async def meanwhile(function, *arguments):
+    """Run a function beside the block: start it 50 ms earlier, and cancel it at the end."""
     async with trio.open_nursery() as nursery:
         nursery.start_soon(function, *arguments)
         await trio.sleep(0.05)
@@ -68,6 +77,7 @@ async def meanwhile(function, *arguments):
 
 
 def on_atomic(town, script):
+    """Let `script(node, message)` answer each `Atomic`. None: silence; NotImplemented: as usual."""
     for node in town.nodes:
         node.script = lambda m, node=node: (
             script(node, m) if isinstance(m, Atomic) else NotImplemented
@@ -78,18 +88,18 @@ def refusal(message, code=FailureCode.OVERLOADED):
     return Refused(message.request_id, code, "refused", 50)
 
 
-def kinds(town):
+def requests_by_kind(town):
     return Counter(AtomicKind(each.kind).name for each in town.requests(Atomic))
 
 
 @pytest.mark.parametrize(("passed_ms", "writes"), [(0, 1), (1, 0)])
 def test_a_later_waiter_has_a_higher_number_even_if_the_clock_stands_still(passed_ms, writes):
     """Found by seed 6900005 of the swarm, in which all wall clocks are set back by a minute."""
-    clock = WALL_MS << 16
-    written = (WALL_MS - 5) << 16
+    clock = WALL_MS << COUNTER_BITS
+    written = (WALL_MS - 5) << COUNTER_BITS
     earlier = lock_line.waiter_number(clock, ballot(written, 1), tie=4095)
     held = ballot(written + writes * STRIDE, 1)
-    later = lock_line.waiter_number(clock + (passed_ms << 16), held, tie=0)
+    later = lock_line.waiter_number(clock + (passed_ms << COUNTER_BITS), held, tie=0)
     assert earlier < later
 
 
@@ -147,6 +157,7 @@ async def test_every_kind_of_client_lets_a_waiter_go_first(town):
         async with town.connect() as cache, trio.open_nursery() as nursery:
             async with cache.lock("job", ttl=600) as lock:
                 nursery.start_soon(take, cache, "waiter")
+                # The waiter marks the lease by writing it again, which changes its stamp.
                 await until(lambda: not town.nodes[0].table[LOCK].startswith(lock.token))
             await take(cache, "holder")
     assert order == ["waiter", "holder"]
@@ -176,6 +187,7 @@ async def test_many_waiters_get_it_in_the_order_in_which_they_came(town):
 
 
 async def hold_for(cache, block_s, waits):
+    """Hold the lock for a while; note the seconds of waiting in `waits`, by the time of asking."""
     asked_at = trio.current_time()
     async with cache.lock("job"):
         waits[asked_at] = trio.current_time() - asked_at
@@ -208,34 +220,34 @@ async def test_a_lock_with_a_line_is_hardly_unused(town, block_s):
         for _ in range(5):
             nursery.start_soon(hold_for, cache, block_s, waits)
             await trio.sleep(0.01)
-    assert max(waits.values()) < 4 * block_s * 1.15
+    assert max(waits.values()) < 4 * block_s * 1.15, "the last one waits for 4 blocks and 15 % more"
 
 
 @in_time
 async def test_a_holder_that_has_stood_behind_others_hands_over_with_one_request(town):
     async with town.client("a") as cache:
-        await cache.add(LOCK, "0123456789abcdef", ttl=1)
-        await cache.add(PLACE, "0" * 15 + "1", ttl=1)
+        await cache.add(LOCK, OTHER_HOLDER, ttl=1)
+        await cache.add(PLACE, EARLIEST_WAITER, ttl=1)
         async with cache.lock("job"):
             await trio.sleep(0.1)
-            before = kinds(town)
-        assert kinds(town) - before == {"REPLACE": 1}
+            before = requests_by_kind(town)
+        assert requests_by_kind(town) - before == {"REPLACE": 1}
         assert not town.requests(Read)
-        assert await cache.get(LOCK) == "0" * 16
+        assert await cache.get(LOCK) == RESERVATION
 
 
 @in_time_with((False, 55), (True, 110))
 async def test_the_first_waiter_asks_ever_more_rarely(town, has_met_others, requests_max):
     async with town.client("a") as cache:
-        await cache.add(LOCK, "0123456789abcdef", ttl=60)
+        await cache.add(LOCK, OTHER_HOLDER, ttl=60)
         if has_met_others:
-            await cache.add(PLACE, "0" * 15 + "1", ttl=0.3)
+            await cache.add(PLACE, EARLIEST_WAITER, ttl=0.3)
         async with meanwhile(seconds_to_take, cache):
             await trio.sleep(5)
-            at_first = kinds(town).total()
+            at_first = requests_by_kind(town).total()
             await trio.sleep(5)
     assert at_first <= requests_max
-    assert kinds(town).total() - at_first <= 22
+    assert requests_by_kind(town).total() - at_first <= 22
 
 
 @in_time
@@ -244,7 +256,7 @@ async def test_a_lock_without_waiters_costs_one_request_for_each_step(town):
         for _ in range(5):
             async with cache.lock("job", ttl=3):
                 await trio.sleep(1.5)
-    assert kinds(town) == {"ADD": 5, "REPLACE": 5, "DELETE": 5}
+    assert requests_by_kind(town) == {"ADD": 5, "REPLACE": 5, "DELETE": 5}
     assert {key for each in town.requests(Atomic) for key in each.keys} == {LOCK}
     assert not town.requests(Read)
 
@@ -275,14 +287,14 @@ async def test_a_waiter_that_gives_up_leaves_nothing_behind(town, cancelled):
             else:
                 with pytest.raises(Contended):
                     await seconds_to_take(other, timeout=1)
-            assert kinds(town)["UPDATE"] == 1
+            assert requests_by_kind(town)["UPDATE"] == 1, "the waiter has marked the lease"
         assert await other.get_many([LOCK, PLACE]) == {}
 
 
 @in_time
 async def test_a_reservation_without_a_waiter_is_taken_at_once(town):
     async with town.client("a") as cache:
-        await cache.add(LOCK, "0" * 16, ttl=60)
+        await cache.add(LOCK, RESERVATION, ttl=60)
         assert await seconds_to_take(cache, timeout=0.05) < 0.05
 
 
@@ -290,7 +302,7 @@ async def test_a_reservation_without_a_waiter_is_taken_at_once(town):
 async def test_a_mark_changes_neither_value_nor_expiry(town):
     """Holders of release 0.3.0 renew and release their locks by the value."""
     async with town.client("a") as old, town.client("b") as new:
-        await old.add(LOCK, "0123456789abcdef", ttl=5)
+        await old.add(LOCK, OTHER_HOLDER, ttl=5)
         before = await old.get_entry(LOCK)
         async with meanwhile(seconds_to_take, new):
             await trio.sleep(2)
@@ -329,8 +341,8 @@ async def test_a_lock_is_deleted_if_its_reservation_is_refused(town, code):
 async def test_a_waiter_further_back_finds_out_that_it_has_the_lock(town):
     """Its attempt had no answer, and an earlier waiter has the first place."""
     async with town.client("a", timeout=0.5) as cache:
-        await cache.add(PLACE, "0" * 15 + "1", ttl=60)
-        await cache.add(LOCK, "0123456789abcdef", ttl=0.05)
+        await cache.add(PLACE, EARLIEST_WAITER, ttl=60)
+        await cache.add(LOCK, OTHER_HOLDER, ttl=0.05)
 
         def lose_one_grant(node, message):
             reply = node.answer(message)
@@ -381,7 +393,7 @@ async def test_slow_nodes_get_a_release_once(town):
         async with cache.lock("job", ttl=30):
             pass
         await trio.sleep(5)
-    assert kinds(town) == {"ADD": 1, "DELETE": 1}
+    assert requests_by_kind(town) == {"ADD": 1, "DELETE": 1}
 
 
 @in_time
@@ -391,7 +403,7 @@ async def test_slow_nodes_get_the_release_of_a_short_lock_once_and_with_enough_t
         async with cache.lock("job", ttl=5):
             pass
         await trio.sleep(5)
-    assert kinds(town) == {"ADD": 1, "DELETE": 1}
+    assert requests_by_kind(town) == {"ADD": 1, "DELETE": 1}
 
 
 @pytest.mark.slow
@@ -410,9 +422,9 @@ async def test_releases_that_are_refused_are_repeated_within_the_retry_budget(to
             for number in range(50):
                 nursery.start_soon(hold, f"job{number}")
         await trio.sleep(0.1)
-        in_blocks = kinds(town)["DELETE"]
+        in_blocks = requests_by_kind(town)["DELETE"]
         await trio.sleep(8)
-    assert kinds(town)["DELETE"] - in_blocks <= 8 * RETRY_FLOOR_PER_S + 2
+    assert requests_by_kind(town)["DELETE"] - in_blocks <= 8 * RETRY_FLOOR_PER_S + 2
 
 
 @in_time

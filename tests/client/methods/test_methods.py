@@ -39,7 +39,13 @@ async def test_values_go_and_come(town):
         assert await cache.get(b"user:1") == {"name": "Ada"}
         entry = await cache.get_entry("user:1")
         assert entry == Entry(
-            {"name": "Ada"}, stamp, WALL_MS / 1000 + 60, Consistency.QUORUM, 2, 2, 1
+            {"name": "Ada"},
+            stamp,
+            WALL_MS / 1000 + 60,
+            Consistency.QUORUM,
+            asked=2,
+            answered=2,
+            epoch=1,
         )
         assert await cache.touch("user:1", 120)
         assert (await cache.get_entry("user:1")).expires_at == WALL_MS / 1000 + 120
@@ -188,6 +194,7 @@ async def test_of_a_batch_all_is_stored_but_what_is_too_large(town):
 
 @in_both(worlds=WORLDS)
 async def test_control_asks_any_node_or_a_certain_one(town):
+    """A fake node answers with the topic and the arguments that it was sent."""
     async with town.connect() as cache:
         assert await cache.control("ring", key="k") == ["ring", {"key": "k"}]
         await until(lambda: len([x for x in cache.statistics().links if x.state == "up"]) == 3)

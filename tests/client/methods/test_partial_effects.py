@@ -31,13 +31,13 @@ def short_pages(monkeypatch):
 )
 @virtual()
 async def test_clear_has_the_effect_of_its_deletes(monkeypatch, deleted, cause, raised, effect):
-    room = deleted
+    deletes_left = deleted
 
     async def delete_many(_, keys, **__):
-        nonlocal room
-        results = dict.fromkeys(keys[:room])
-        errors = dict.fromkeys(keys[room:], cause("refused"))
-        room -= len(results)
+        nonlocal deletes_left
+        results = dict.fromkeys(keys[:deletes_left])
+        errors = dict.fromkeys(keys[deletes_left:], cause("refused"))
+        deletes_left -= len(results)
         if errors:
             raise BatchError("some have failed", results, errors)
 
@@ -61,6 +61,7 @@ async def test_clear_is_partial_if_the_cluster_ends_after_a_page(monkeypatch):
 
         await cache.set_many(ITEMS)
         monkeypatch.setattr(type(cache), "delete_many", delete_and_end)
+        # The first call deletes a page before the node ends; the second finds no node.
         for effect in (Effect.PARTIAL, Effect.NONE):
             with pytest.raises(Unavailable, match="keys may be left") as caught:
                 await cache.clear("")

@@ -24,15 +24,15 @@ HOW = {"ttl": 10, "stale": 3600}
 @in_time
 async def test_many_values_near_their_end_are_renewed_a_few_at_a_time(town):
     async with town.client("a") as cache:
-        now, most, loaded = 0, 0, []
+        running, most_running, loaded = 0, 0, []
 
         def loader(number):
             async def load():
-                nonlocal now, most
-                now += 1
-                most = max(most, now)
+                nonlocal running, most_running
+                running += 1
+                most_running = max(most_running, running)
                 await trio.sleep(2)
-                now -= 1
+                running -= 1
                 loaded.append(number)
                 return -number
 
@@ -43,14 +43,14 @@ async def test_many_values_near_their_end_are_renewed_a_few_at_a_time(town):
         asked_at = trio.current_time()
         found = [
             await cache._loads.get(
-                Loading(f"k{number}", loader(number), 10, 3600, refresh_wait_s=0.0)
+                Loading(f"k{number}", loader(number), ttl_s=10, stale_s=3600, refresh_wait_s=0.0)
             )
             for number in range(VALUES)
         ]
         assert found == list(range(VALUES))
         assert trio.current_time() - asked_at < VALUES * 0.1, "nobody waited for a loader"
         await trio.sleep(2.5 * VALUES / AT_ONCE)
-        assert most == AT_ONCE
+        assert most_running == AT_ONCE
         assert sorted(loaded) == list(range(VALUES)), "each was renewed, and once"
         assert await cache.get_many(["k1", "k299"]) == {"k1": -1, "k299": -299}
 
@@ -65,11 +65,12 @@ async def nothing(*_):
 
 def test_a_duplicate_refresh_or_one_over_the_limit_is_skipped():
     refreshes = Refreshes(lambda *_: None, lambda: 0.0, nothing)
+    # The negative numbers start and never end, so all later refreshes have to wait.
     assert all(refreshes.ask(flight_of(-number)) for number in range(1, AT_ONCE + 1))
     assert refreshes.ask(flight_of(0))
-    assert not refreshes.ask(flight_of(0))
+    assert not refreshes.ask(flight_of(0)), "a duplicate"
     assert all(refreshes.ask(flight_of(number)) for number in range(1, WAITING_MAX))
-    assert not refreshes.ask(flight_of(WAITING_MAX))
+    assert not refreshes.ask(flight_of(WAITING_MAX)), "one over the limit"
 
 
 @in_time

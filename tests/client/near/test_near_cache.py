@@ -24,7 +24,7 @@ from tests.client.kit.fake_cluster import PATIENCE_S, in_both, in_time, mute
 from tests.client.kit.remote import WORLDS
 from tests.client.kit.threaded_nodes import nodes_beside
 
-LONG = 3600
+LONG_LEASE_S = 3600
 
 
 def misses(cache):
@@ -44,7 +44,7 @@ async def test_repeated_reads_are_served_from_the_near_cache(town):
     async with town.connect() as other:
         await other.set("user:1", {"name": "Ada"})
         await other.set_many({"text": "t", "number": 7})
-    async with town.connect(near=LONG) as cache:
+    async with town.connect(near=LONG_LEASE_S) as cache:
         user = await cache.get("user:1")
         user["name"] = "changed by its caller"
         assert await cache.get(b"user:1") == {"name": "Ada"}
@@ -59,15 +59,16 @@ async def test_repeated_reads_are_served_from_the_near_cache(town):
             assert list((await cache.get_many(wanted)).items()) == list(found.items())
         assert misses(cache) == 4
         near = cache.statistics().near
-        assert (near.hits, near.misses, near.entries) == (4 + 2 + 4 + 4, 4, 4)
-        assert 0 <= near.age_mean_s <= near.age_max_s < LONG
+        single_hits, batch_hits = 4, 2 + 4 + 4
+        assert (near.hits, near.misses, near.entries) == (single_hits + batch_hits, 4, 4)
+        assert 0 <= near.age_mean_s <= near.age_max_s < LONG_LEASE_S
         assert near.bytes > 4 * 100
 
 
 @in_both()
 async def test_one_key_named_twice_has_one_answer(town):
     """Its lease may end between the two look-ups."""
-    async with town.connect(near=LONG) as cache, town.connect() as other:
+    async with town.connect(near=LONG_LEASE_S) as cache, town.connect() as other:
         await cache.set("k", 1)
         await other.delete("k")
         entry = cache._near._store.entries[b"k"]
@@ -77,8 +78,8 @@ async def test_one_key_named_twice_has_one_answer(town):
 
 @in_time
 async def test_another_ring_ends_what_nobody_tells_of_any_more(town):
-    """This also holds if the client sends no request meanwhile."""
-    async with town.connect(near=LONG) as cache:
+    """A ring change drops entries whose node sends no more invalidations, even without requests."""
+    async with town.connect(near=LONG_LEASE_S) as cache:
         await cache.set("k", 1)
         ring = town.nodes[0].ring
         for node in town.nodes:
@@ -92,7 +93,7 @@ async def test_another_ring_ends_what_nobody_tells_of_any_more(town):
 
 @in_both(worlds=WORLDS)
 async def test_own_writes_are_there_at_once(town):
-    async with town.connect(near=LONG) as cache:
+    async with town.connect(near=LONG_LEASE_S) as cache:
         await cache.set("k", [1], ttl=60)
         assert await cache.get("k") == [1]
         await cache.set_many({"k": [2], "l": "2"})
@@ -126,10 +127,10 @@ async def test_own_writes_are_there_at_once(town):
 
 @in_both(worlds=WORLDS)
 async def test_some_reads_always_ask(town):
-    async with town.connect(near=LONG) as cache, town.connect() as other:
+    async with town.connect(near=LONG_LEASE_S) as cache, town.connect() as other:
         await cache.set("k", 1)
         await other.set("k", 2)
-        assert await cache.get("k") == 1, "it may be older than that"
+        assert await cache.get("k") == 1, "the near cache still has the old value"
         assert await cache.get("k", consistency=Consistency.ALL) == 1
         assert await cache.get("k", consistency=Consistency.LINEARIZABLE) == 2
         assert await cache.get("k") == 2, "this session has seen it"
@@ -149,7 +150,7 @@ async def test_some_reads_always_ask(town):
 
 @in_both(worlds=WORLDS)
 async def test_after_a_write_that_failed_the_nodes_are_asked(town):
-    async with town.connect(near=LONG) as cache:
+    async with town.connect(near=LONG_LEASE_S) as cache:
         await cache.set("k", 1)
         for node in town.nodes:
             node.script = lambda message: None if isinstance(message, Write) else NotImplemented
@@ -168,7 +169,7 @@ async def test_a_loaded_value_is_served_and_a_lock_is_not(town):
         loads.append(1)
         return {"made": len(loads)}
 
-    async with town.connect(near=LONG) as cache:
+    async with town.connect(near=LONG_LEASE_S) as cache:
         for _ in range(3):
             assert await cache.get_or_load("report", load, ttl=60, stale=10) == {"made": 1}
         kinds = [message.kind for message in town.requests(Atomic)]
@@ -231,14 +232,14 @@ async def test_one_caller_renews_what_is_in_use_before_its_lease_ends(town):
 
 @in_both(worlds=WORLDS)
 async def test_it_is_bounded_in_entries_and_in_bytes(town):
-    async with town.connect(near=Near(lease=LONG, entries=10)) as cache:
+    async with town.connect(near=Near(lease=LONG_LEASE_S, entries=10)) as cache:
         for number in range(30):
             await cache.set(f"k{number}", number)
             await cache.get("k0")
         near = cache.statistics().near
         assert (near.entries, near.ended_for_room) == (10, 20)
         assert reads(town) == 0, "what is used stays"
-    async with town.connect(near=Near(lease=LONG, bytes=100_000)) as cache:
+    async with town.connect(near=Near(lease=LONG_LEASE_S, bytes=100_000)) as cache:
         await cache.set("large", b"v" * 100_000)
         for number in range(30):
             await cache.set(f"k{number}", b"v" * 9_000)
@@ -249,7 +250,7 @@ async def test_it_is_bounded_in_entries_and_in_bytes(town):
 
 @in_both(worlds=WORLDS)
 async def test_a_closed_client_serves_nothing(town):
-    async with town.connect(near=LONG) as cache:
+    async with town.connect(near=LONG_LEASE_S) as cache:
         await cache.set("k", 1)
     with pytest.raises(Unavailable, match="closed"):
         await cache.get("k")
@@ -280,16 +281,18 @@ async def test_invalid_near_cache_options_are_refused(town):
     ids=["trio", "asyncio"],
 )
 def test_hits_let_other_tasks_have_their_turn(run, connect, sleep, turns):
+    """In 640 hits the client yields `turns` times: at each on trio, at every 64th on asyncio."""
+
     async def main():
-        async with connect(*town.addresses, near=LONG, timeout=PATIENCE_S) as cache:
+        async with connect(*town.addresses, near=LONG_LEASE_S, timeout=PATIENCE_S) as cache:
             await cache.set("k", 1)
             await sleep(0.1)
             waits = [0]
-            rest = cache._driver.sleep
+            driver_sleep = cache._driver.sleep
 
             def counted(seconds):
                 waits[0] += 1
-                return rest(seconds)
+                return driver_sleep(seconds)
 
             cache._driver.sleep = counted
             for _ in range(640):
@@ -313,12 +316,12 @@ def test_a_lease_ends_while_the_machine_sleeps(world, monkeypatch):
 
     async def main(connect):
         nonlocal slept_s
-        async with connect(*town.addresses, near=LONG, timeout=PATIENCE_S) as cache:
+        async with connect(*town.addresses, near=LONG_LEASE_S, timeout=PATIENCE_S) as cache:
             await cache.set("k", 1)
             await cache.get("k")
             other.set("k", 2)
             assert await cache.get("k") == 1
-            slept_s += LONG
+            slept_s += LONG_LEASE_S
             assert await cache.get("k") == 2
 
     with nodes_beside() as town, connect(*town.addresses, timeout=PATIENCE_S) as other:
@@ -327,11 +330,11 @@ def test_a_lease_ends_while_the_machine_sleeps(world, monkeypatch):
         elif world == "asyncio":
             asyncio.run(main(connect_asyncio))
         else:
-            with connect(*town.addresses, near=LONG, timeout=PATIENCE_S) as cache:
+            with connect(*town.addresses, near=LONG_LEASE_S, timeout=PATIENCE_S) as cache:
                 cache.set("k", 1)
                 other.set("k", 2)
                 assert cache.get("k") == 1
-                slept_s += LONG
+                slept_s += LONG_LEASE_S
                 assert cache.get("k") == 2
 
 
@@ -419,7 +422,10 @@ def test_threads_that_begin_together_all_follow_what_they_ask_for(monkeypatch):
             super().__init__(*told)
 
     monkeypatch.setattr(near_cache, "Feed", SlowFeed)
-    with nodes_beside() as town, connect(*town.addresses, near=LONG, timeout=PATIENCE_S) as cache:
+    with (
+        nodes_beside() as town,
+        connect(*town.addresses, near=LONG_LEASE_S, timeout=PATIENCE_S) as cache,
+    ):
         threads = [threading.Thread(target=cache.get, args=(f"k{me}",)) for me in range(4)]
         for thread in threads:
             thread.start()
@@ -430,7 +436,10 @@ def test_threads_that_begin_together_all_follow_what_they_ask_for(monkeypatch):
 
 def test_nothing_is_served_that_was_read_in_a_session_that_was_interrupted():
     """Its connections are closed, and with them the source of invalidations."""
-    with nodes_beside() as town, connect(*town.addresses, near=LONG, timeout=PATIENCE_S) as cache:
+    with (
+        nodes_beside() as town,
+        connect(*town.addresses, near=LONG_LEASE_S, timeout=PATIENCE_S) as cache,
+    ):
         cache.set("k", 1)
         assert cache.get("k") == 1
         with connect(*town.addresses, timeout=PATIENCE_S) as other:
@@ -441,7 +450,10 @@ def test_nothing_is_served_that_was_read_in_a_session_that_was_interrupted():
 
 
 def test_a_signal_handler_in_the_middle_of_a_change_spoils_nothing():
-    with nodes_beside() as town, connect(*town.addresses, near=LONG, timeout=PATIENCE_S) as cache:
+    with (
+        nodes_beside() as town,
+        connect(*town.addresses, near=LONG_LEASE_S, timeout=PATIENCE_S) as cache,
+    ):
         near = cache._session._near
 
         def interrupted(_store):
@@ -458,7 +470,7 @@ def test_a_signal_handler_in_the_middle_of_a_change_spoils_nothing():
 
 @in_both()
 async def test_a_silent_cluster_is_bridged_for_a_lease(town):
-    async with town.connect(near=LONG) as cache:
+    async with town.connect(near=LONG_LEASE_S) as cache:
         await cache.set("k", 1)
         for node in town.nodes:
             node.script = mute

@@ -31,6 +31,8 @@ from tests.client.near.model import KEYS, STEPS, Town, random_steps
 RING = ring_of("n1", "n2", "n3")
 CHOICES = st.floats(0, 1, exclude_max=True)
 SEEDS = 1000
+OLDEST, NEWEST = 0.0, 0.99
+"""Choices for `Town.step`: which pending operation takes effect, is answered, or fails."""
 
 
 @pytest.mark.slow
@@ -44,12 +46,13 @@ def test_nothing_is_older_than_its_lease_or_than_what_was_seen(steps):
 @pytest.mark.parametrize("was_seen", [False, True])
 @pytest.mark.parametrize("second", ["get", "get one"])
 def test_a_value_that_a_miss_has_overtaken_is_not_kept(second, was_seen):
+    """The first read finds the value, the second finds it evicted and is answered first."""
     town, key = Town(), KEYS[0]
     before = ["other", "get one", "answer"] if was_seen else ["other"]
     for step in [*before, "get", "effect", "evict", second]:
         town.step(step, key, 0.0)
-    town.step("answer", key, 0.9)
-    town.step("answer", key, 0.0)
+    town.step("answer", key, NEWEST)
+    town.step("answer", key, OLDEST)
     assert town.near.get(key) is MISSED
 
 
@@ -58,6 +61,7 @@ def test_absent_keys_keep_no_value_of_their_batch_out():
     read = ReadOperation(Level.QUORUM, 0.0, keys)
     town.start(read, keys[0])
     read.outcomes = [None, rec.make(stamp_at(1), b"\x02v")] * 1000
+    # Resume the read, which ends now that it has its outcomes.
     with pytest.raises(StopIteration):
         town.pending[0].run.send(None)
     assert {town.near.get(key) for key in keys[1::2]} == {"v"}
@@ -88,13 +92,15 @@ def test_a_near_cache_with_room_for_one_entry_still_serves_reads():
 
 
 def served_after(*steps, **options):
-    """Take these steps and return how many reads were served.
+    """Take these steps and return how many reads the near cache has served.
 
-    A step is a kind and the number of a key. A third item selects the last of the possibilities.
+    A step is a kind and the index of a key. "get" and "set" begin an operation. "effect" and
+    "answer" advance the oldest pending one, or with "last" the newest. "other" is a write of
+    another client, and "hit" asks the near cache.
     """
     town = Town(**options)
     for kind, key, *last in steps:
-        town.step(kind, KEYS[key], 0.99 if last else 0.0)
+        town.step(kind, KEYS[key], NEWEST if last else OLDEST)
     return town.served
 
 
@@ -123,6 +129,8 @@ def test_a_text_that_takes_more_than_its_bytes_is_not_kept_decoded():
 
 
 class CountsFromTheAnswer(NearCache):
+    """A planted bug: the lease begins with the answer, not with the request."""
+
     def _change(self, what, *arguments):
         if len(arguments) == 2:
             operation, asked = arguments
@@ -131,12 +139,16 @@ class CountsFromTheAnswer(NearCache):
 
 
 class KeepsWhatComesLast(NearStore):
+    """A planted bug: the last answer replaces the entry, even if its record is older."""
+
     def keep(self, key, record, asked, **options):
         self.end([key])
         super().keep(key, record, asked, **{**options, "is_newest": True})
 
 
 class NeverEnds(NearStore):
+    """A planted bug: an entry stays although the session has seen a newer stamp."""
+
     def saw(self, key, stamp):
         pass
 
@@ -191,13 +203,14 @@ class Telling:
         elif kind == "tell":
             for _, number, changes in self.changes.take():
                 if self.rng.random() < 0.3:
-                    return
+                    return  # the invalidation is lost
                 self.feed.heard(self.link, Changed(number, changes))
                 for held, entry in self.store.entries.items():
                     assert entry.stamp == self.newest.get(held, b"")[:STAMP_BYTES]
 
 
-def tell(seeds=200, **options):
+def check_invalidations(seeds=200, **options):
+    """Take random steps with each seed; `Telling.step` asserts that no outdated entry stays."""
     for seed in range(seeds):
         telling = Telling(seed, **options)
         for _ in range(50):
@@ -205,17 +218,17 @@ def tell(seeds=200, **options):
 
 
 def test_once_a_node_was_heard_nothing_is_held_that_is_older():
-    tell()
+    check_invalidations()
 
 
 def test_the_same_where_partitions_are_given_up(monkeypatch):
     monkeypatch.setattr(near_feed, "IN_VAIN_MAX", 1)
-    tell()
+    check_invalidations()
 
 
 def test_a_gap_in_the_numbers_that_is_ignored_is_found():
     with pytest.raises(AssertionError):
-        tell(on_missed=lambda *_: None)
+        check_invalidations(on_missed=lambda *_: None)
 
 
 def test_a_value_read_during_a_failing_write_is_not_cached():
@@ -224,7 +237,7 @@ def test_a_value_read_during_a_failing_write_is_not_cached():
     """
     town = Town()
     for kind in ("set", "get", "effect", "fail", "answer"):
-        town.step(kind, KEYS[0], 0.99 if kind == "effect" else 0.0)
+        town.step(kind, KEYS[0], NEWEST if kind == "effect" else OLDEST)
     assert not town.pending
     town.step("hit", KEYS[0], 0.0)
     assert town.served == 0

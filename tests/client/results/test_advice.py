@@ -69,6 +69,8 @@ async def runs_of(call):
 
 
 def returning(cache, result, annotation=Any):
+    """Return a cached function with this result and return annotation; it counts in `RUNS`."""
+
     async def function():
         RUNS.append(1)
         return result
@@ -78,6 +80,8 @@ def returning(cache, result, annotation=Any):
 
 
 def check_advice(refused, advice, *advised):
+    """Check that `refused` is not cached and logs the advice, and that each of `advised` is."""
+
     @in_time
     async def check(town):
         async with town.client("a") as cache:
@@ -136,7 +140,7 @@ def test_deeply_nested_objects_are_kept_in_a_list():
 async def test_an_endpoint_that_names_its_model_in_response_model_is_shared_at_once(town):
     fastapi = pytest.importorskip("fastapi")
 
-    def process(cache, annotations, **options):
+    def app_of_new_process(cache, annotations, **options):
         async def visitor(name: str):
             RUNS.append(name)
             return {"name": name, "password": "sesame"}
@@ -147,6 +151,7 @@ async def test_an_endpoint_that_names_its_model_in_response_model_is_shared_at_o
         return app
 
     async def runs_in_two_processes(cache, name, annotations, **options):
+        """Ask two new apps; return how often the endpoint ran, and whether anything was logged."""
         RUNS.clear()
         scope = {"type": "http", "method": "GET", "path": "/", "headers": []}
         sent = []
@@ -156,7 +161,7 @@ async def test_an_endpoint_that_names_its_model_in_response_model_is_shared_at_o
 
         with logged() as lines:
             for _ in range(2):
-                app = process(cache, annotations, **options)
+                app = app_of_new_process(cache, annotations, **options)
                 await app(scope | {"query_string": f"name={name}".encode()}, None, send)
         assert sent == 2 * [None, f'{{"name":"{name}"}}'.encode()]
         return len(RUNS), bool(lines)
@@ -244,6 +249,7 @@ async def echo(_value):
 
 
 def used_query():
+    """Return a query whose cached property has been computed."""
     query = Query(1)
     assert query.double
     return query

@@ -52,7 +52,7 @@ class Basket:
     rows: list[tuple[str, int]]
 
 
-def first(user):
+def result_of_first_run(user):
     return [Basket(user, [("run", 1)])]
 
 
@@ -74,10 +74,10 @@ async def test_all_callers_get_objects_of_their_own_from_one_run(town):
         source = Source(1.0)
         functions = [cached(cache, 60, key=str)(source.baskets) for cache in (one, other)]
         results = await all_at_once(functions * 3)
-        assert results == [first(7)] * 6
+        assert results == [result_of_first_run(7)] * 6
         assert len({id(result[0].rows) for result in results}) == 6
         results[0][0].rows.clear()
-        assert await functions[0](7) == first(7)
+        assert await functions[0](7) == result_of_first_run(7)
         assert source.runs == 1
 
 
@@ -100,10 +100,11 @@ async def test_the_near_cache_serves_a_copy_of_a_model_until_it_is_invalidated(t
         await baskets(7)
         (await baskets(7)).clear()
         reads = len(town.requests(Read))
-        assert await baskets(7) == first(7)
+        assert await baskets(7) == result_of_first_run(7)
         assert len(town.requests(Read)) == reads
         await baskets.invalidate(7)
         assert await baskets(7) == [Basket(7, [("run", 2)])]
+        # A cached value that does not fit the return annotation is loaded again.
         await cache.set("8", 0)
         assert await cache.get("8") == 0
         assert await baskets(8) == [Basket(8, [("run", 3)])]
@@ -115,7 +116,7 @@ async def test_a_model_is_refreshed_in_the_background(town):
         baskets = cached(cache, 60, refresh=50, key=str)(Source(1.0).baskets)
         await baskets(7)
         await trio.sleep(11)
-        assert await baskets(7) == first(7)
+        assert await baskets(7) == result_of_first_run(7)
         await trio.sleep(2)
         assert await baskets(7) == [Basket(7, [("run", 2)])]
 
@@ -148,6 +149,8 @@ async def test_an_invalidation_that_may_have_failed_raises(town):
 
 
 def hidden(method):
+    """Wrap a method in another decorator, behind which `invalidate` gets no `self`."""
+
     @functools.wraps(method)
     def call(*args):
         return method(*args)
@@ -182,7 +185,7 @@ def test_methods_are_invalidated_through_their_objects():
         for invalidate in invalidations:
             assert [a.price(1), b.price(1), a.price(1)] == [("a", 1), ("b", 1), ("a", 1)]
             invalidate()
-        assert runs == ["a", "b", "a", "a"]
+        assert runs == ["a", "b", "a", "a"], "only a's result is ever invalidated"
         assert a.price.key_of(a, 1) not in cache
         with pytest.raises(TypeError, match="pass that as the first argument"):
             a.wrapped.invalidate(1)
@@ -214,7 +217,7 @@ def test_frameworks_can_see_whether_invalidate_has_to_be_awaited():
 
     assert inspect.iscoroutinefunction(cached(None, 60, key=str)(source.baskets).invalidate)
     assert inspect.iscoroutinefunction(Shop().baskets.invalidate)
-    assert not inspect.iscoroutinefunction(cached(None, 60)(first).invalidate)
+    assert not inspect.iscoroutinefunction(cached(None, 60)(result_of_first_run).invalidate)
 
 
 @in_time
@@ -246,9 +249,9 @@ def test_models_and_invalidation_on_asyncio():
             @cached(cache, 60, key=str)
             async def baskets(user) -> list[Basket]:
                 runs.append(user)
-                return first(user)
+                return result_of_first_run(user)
 
-            assert await baskets(7) == await baskets(7) == first(7)
+            assert await baskets(7) == await baskets(7) == result_of_first_run(7)
             await baskets.invalidate(7)
             await baskets(7)
 

@@ -204,7 +204,7 @@ def test_a_hit_in_another_process_is_the_same_as_the_miss(annotation, result):
 def drawn_key(rng, depth):
     if not depth or rng.random() < 0.4:
         return rng.choice([None, True, -1, 2**64, 0.5, "a", b"a", *State, *Rank, TEA])
-    return rng.choice([Line, lambda *items: items])(*(drawn_key(rng, depth - 1) for _ in "ab"))
+    return rng.choice([Line, lambda *items: items])(*(drawn_key(rng, depth - 1) for _ in range(2)))
 
 
 def drawn_result(rng, depth):
@@ -217,7 +217,7 @@ def drawn_result(rng, depth):
 
 def test_any_nesting_comes_back():
     rng = random.Random(1)
-    writer, reader = (codec_for(Box[Line | Price | Rank] | Any) for _ in "ab")
+    writer, reader = (codec_for(Box[Line | Price | Rank] | Any) for _ in range(2))
     for _ in range(300):
         result = drawn_result(rng, rng.randrange(4))
         copy = read(reader, write(writer, result))
@@ -256,6 +256,7 @@ def test_plain_results_are_stored_as_by_set(result):
 
 
 def test_the_stored_form_stays_readable():
+    """`body` pins the stored bytes of a result. A plain `get` refuses them with a reason."""
     body = (
         b"\x03\x81\x91\xadcached result\x93\xd9\x20f462ce08405303562e9b258d6cb09ca0"
         b"\x92\xa4list\xa5tuple\xc4\x07\x92\x00\x93\x01\x07\xa1a"
@@ -361,6 +362,7 @@ def test_the_annotation_is_found_behind_wrappers():
 
 
 def module_of(source):
+    """Execute the source as a new module `shop`, as another process or release would."""
     module = ModuleType("shop")
     imports = "import attrs, dataclasses, enum, pydantic, typing\n"
     with pytest.MonkeyPatch.context() as patched:
@@ -421,7 +423,7 @@ def test_a_result_whose_class_has_changed_is_not_used(before, after):
     ],
 )
 def test_a_hit_completes_its_class_as_the_miss_does(source):
-    writer, reader = (module_of(source).Item for _ in "ab")
+    writer, reader = (module_of(source).Item for _ in range(2))
     hit = read(codec_for(reader), write(codec_for(writer), writer()))
     assert reader.__pydantic_complete__
     assert pydantic.TypeAdapter(Any).dump_json(hit) == b'{"a":1}'
@@ -576,6 +578,7 @@ def test_no_result_goes_around_a_serializer():
     ids=range(7),
 )
 def test_malformed_data_is_refused_and_imports_nothing(content):
+    """`content` is the type names and the packed result. One of them names the module `this`."""
     parts = content and [Expected(object).fingerprint(), *content]
     body = b"\x03\x81" + msgpack.packb(["cached result"]) + msgpack.packb(parts)
     with pytest.raises(InvalidValue):

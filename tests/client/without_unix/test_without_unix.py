@@ -45,6 +45,8 @@ def test_select_reports_events_as_poll_does_and_outlives_a_closed_socket():
 
 
 def test_select_is_called_as_windows_needs_it(monkeypatch):
+    """Windows refuses three empty lists, and reports a failed connect in the third list."""
+
     def refusing(reading, writing, failing, _timeout_s):
         assert reading or writing or failing
         return [], [], failing
