@@ -117,7 +117,7 @@ async def test_a_subsystem_that_lets_others_run_its_handler_is_found(monkeypatch
 
 @virtual()
 async def test_a_reader_hears_of_its_batch_once_that_is_served():
-    """It times requests on the direct path by that."""
+    """`on_taken` runs after the read is counted: the reader times direct requests by it."""
     async with ports(1) as (cluster, _):
         node = cluster["n1"].node
         coordinator = node.system.cell("replicator").current._behaviour._coordinator

@@ -21,12 +21,15 @@ ACK = ["(reader) ReplicaWriteReply", "replicator PeerBatch"]
 
 
 class Traces:
+    """The trace files of a cluster, as `python -m actors --handlers` shows them."""
+
     def __init__(self, folder, capsys):
         self.folder = folder
         self.capsys = capsys
 
     @contextlib.asynccontextmanager
     async def of(self, cluster):
+        """Write the traces of all nodes to files during the block."""
         async with trio.open_nursery() as nursery:
             for name in cluster.names:
                 trace = cluster[name].node.system.trace
@@ -42,7 +45,7 @@ class Traces:
         return list(map(json.loads, lines))
 
     def ways(self, chain):
-        """By node, the actors and their messages."""
+        """Return, by node, the handlers that a chain has passed, each as "actor message"."""
         ways = {}
         for row in self.rows("--chain", f"{chain:x}"):
             if row["took_s"] is not None:
@@ -58,6 +61,7 @@ def traces(tmp_path, capsys):
 
 @contextlib.asynccontextmanager
 async def without_n3(cluster):
+    """Cut n3 off during the block and for 6 s more; then give it time to catch up."""
     faults = cluster.network.faults.partition("n3", ["n1", "n2", "client-1"])
     yield
     await trio.sleep(6)

@@ -7,6 +7,7 @@ import trio
 
 from actors import introspection
 from actors.testing import virtual
+from actors.tracing import TraceRecord
 from tests.cluster.kit.memory_cluster import ALL, QUIET, memory_cluster
 
 QUIET_S = 600
@@ -15,6 +16,7 @@ FLAT = ("rounds", "resends", "write_backs", "read_repairs", "replica_writes", "r
 
 
 async def counted(cluster):
+    """Return, for each node, its frames to peers without heartbeats, and its `FLAT` counters."""
     stats = [(await cluster.ask(name, "stats"))["replicator"] for name in cluster.names]
     frames = [
         cluster[name].counter("hypercache_dist_frames_total", kind="peer", direction="out")
@@ -45,9 +47,10 @@ async def idle_work(nodes, keys):
         await trio.sleep(30)
         work = Counter()
 
-        def count(record):
-            work["timers"] += record[2] == "timer"
-            work["frames"] += record[2] == "handle" and record[8] == "Outgoing"
+        def count(fields):
+            record = TraceRecord(*fields)
+            work["timers"] += record.kind == "timer"
+            work["frames"] += record.kind == "handle" and record.type == "Outgoing"
 
         for name in cluster.names:
             cluster[name].node.system.trace.attach(count)

@@ -56,6 +56,7 @@ ALLOWED_TO_KEEP = {
 
 @cache
 def allowed_for(actor):
+    """Return the names of the classes and methods that `ALLOWED` lets this actor share."""
     rows = [row for row in ALLOWED.values() if any(fnmatch(actor, each) for each in row[0].split())]
     return {name for _, *names in rows for name in " ".join(names).split()}
 

@@ -67,6 +67,7 @@ class Look:
     resident_bytes: int
 
     def of(self, *ends):
+        """Return the gauges whose names have one of these endings."""
         return {name: value for name, value in self.gauges.items() if name.endswith(ends)}
 
     def without(self, *ends):
@@ -75,7 +76,8 @@ class Look:
 
 def resident_bytes():
     gc.collect()
-    return int(Path("/proc/self/statm").read_text().split()[1]) * 4096
+    resident_pages = int(Path("/proc/self/statm").read_text().split()[1])
+    return resident_pages * 4096
 
 
 async def look(cluster):
@@ -176,6 +178,7 @@ async def harm(cluster, cycle):
 
 
 async def play(cluster, churn, cycle):
+    """Run one cycle: churn under faults, delete what is left, and rest."""
     began_s = trio.current_time()
     async with cluster.client(timeout=2.0) as cache:
         async with trio.open_nursery() as nursery:

@@ -39,6 +39,7 @@ async def check_ttl(cache):
 
 
 async def check_refresh(cache, name):
+    """Check that a cached result is fresh for 3 s, and is then refreshed once."""
     runs = []
 
     @cached(cache, ttl=300, refresh=297, key=lambda: name)

@@ -16,7 +16,7 @@ def crashes(life):
     return {each.path: each.crashes for each in introspection.actors(tree) if each.crashes}
 
 
-async def settled(cluster):
+async def assert_all_nodes_serve(cluster):
     """Wait until all nodes reach each other, and check that every level works through every
     node.
     """
@@ -40,7 +40,7 @@ async def test_the_crash_of_an_actor_leaves_data_and_service_intact(actor):
         life.crash(actor)
         await trio.sleep(1)
         assert crashes(life) == {f"/n1/{actor}": 1}
-        await settled(cluster)
+        await assert_all_nodes_serve(cluster)
         assert life.node.boot == boot
         assert life.failure is None
         assert not life.ended.is_set()
@@ -57,7 +57,7 @@ async def test_the_same_crash_in_all_nodes_at_once(actor):
         for name in cluster.names:
             cluster[name].crash(actor)
         await trio.sleep(1)
-        await settled(cluster)
+        await assert_all_nodes_serve(cluster)
         assert await cache.get("key", consistency=ALL) == "before"
 
 

@@ -8,7 +8,7 @@ from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 
 
-async def persist(cache, key, value):
+async def set_with_retries(cache, key, value):
     """Write again while no node is reachable, since such a write had no effect."""
     while True:
         try:
@@ -23,7 +23,7 @@ async def test_a_cluster_goes_on_while_frames_are_damaged():
     async with memory_cluster(3, seed=2) as cluster, cluster.client("n1") as cache:
         cluster.network.faults.corrupt(cluster.names, cluster.names, 0.2)
         for number in range(60):
-            await persist(cache, f"key-{number % 7}", number)
+            await set_with_retries(cache, f"key-{number % 7}", number)
         counters = cluster.network.faults.counters
         assert counters["corrupted"] > 10
         assert cluster.logged("connection of", "ended: ")
@@ -33,5 +33,5 @@ async def test_a_cluster_goes_on_while_frames_are_damaged():
         await trio.sleep(5)
         for name in cluster.names:
             await cluster.wait_reachable(name, *cluster.names)
-        for number in range(53, 60):
+        for number in range(53, 60):  # the last write of each of the 7 keys
             assert await cache.get(f"key-{number % 7}", consistency=ALL) == number

@@ -19,6 +19,7 @@ def short_memory(monkeypatch):
 
 
 async def why_later(cluster, cache):
+    """Return the explanation of the last call, once later calls have displaced its records."""
     chain = cache.last_chain
     await trio.sleep(2)
     for _ in range(40):
@@ -37,11 +38,11 @@ async def test_a_slow_disk_and_a_large_value_are_named_later(direct):
     ):
         await trio.sleep(1)
         await cache.get("first")
-        for value, begin in ((1, "waited"), (bytes(500_000), "carried 0.5 MB and waited")):
-            mend = cluster.break_disk("n3", 0.02, 0)
-            await cache.set(begin, value, consistency="ALL")
+        for value, words in ((1, "waited"), (bytes(500_000), "carried 0.5 MB and waited")):
+            mend = cluster.break_disk("n3", delay_s=0.02, failure=0)
+            await cache.set(words, value, consistency="ALL")
             mend()
-            assert re.match(rf"{begin} \d+ ms for the disk of n3", await why_later(cluster, cache))
+            assert re.match(rf"{words} \d+ ms for the disk of n3", await why_later(cluster, cache))
 
 
 @pytest.mark.slow
@@ -62,13 +63,14 @@ def test_a_late_tick_is_a_stall_of_the_calls_that_were_open(is_tick_first):
     log = CallLog(1)
     before = Call("get", 0.5, 1.0, outcome="ok")
     during = Call("get", 1.0, 3.0, outcome="ok")
-    log.ticked(0.1, 0.1)
-    log.ticked(0.0, 0.9)  # asked for at once
+    log.ticked(due_at=0.1, now=0.1)
+    log.ticked(due_at=0.0, now=0.9)  # asked for at once
     log.end(before)
-    steps = [lambda: log.ticked(1.5, 3.0), lambda: log.end(during)]
+    steps = [lambda: log.ticked(due_at=1.5, now=3.0), lambda: log.end(during)]
     for step in steps if is_tick_first else reversed(steps):
         step()
     assert before.kept_steps() == []
+    # A step is: time, kind, type, node (none), chain (none), seconds.
     assert during.kept_steps() == [(3.0, "note", "Stall", "", 0, 1.5)]
 
 
@@ -85,7 +87,7 @@ def test_a_late_tick_is_a_stall_of_the_calls_that_were_open(is_tick_first):
 async def test_errors_name_the_owners_that_are_silent_or_away(method, level, silent):
     async with memory_cluster(**QUIET) as cluster, cluster.client(direct=False) as cache:
         await trio.sleep(1)
-        names = ", ".join(["n[23]"] * 2 if silent[1:] else silent)
+        names = ", ".join(["n[23]"] * 2 if len(silent) > 1 else silent)
         cluster.network.faults.drop(silent, ("n1", "n2", "n3", "client-1"), 1.0)
         with pytest.raises(Timeout) as failure:
             await getattr(cache, method)("key", consistency=level, timeout=0.5)
@@ -108,7 +110,7 @@ async def test_a_printed_chain_is_found_even_if_it_looks_hexadecimal():
         trace = cluster["n2"].node.system.trace
         trace.add("call", "client-1", "get", chain=4_294_967_297, took=0.5, outcome="ok")
         found = await cluster.ask("n1", "sequence", chain="4294967297")
-        assert found["chain"] == "100000001"
+        assert found["chain"] == "100000001", "the same number in hexadecimal"
         assert found["why"].startswith("waited 500 ms")
         unknown = await cluster.ask("n1", "sequence", chain="77")
         assert (unknown["chain"], unknown["why"]) == ("77", "")

@@ -41,12 +41,14 @@ class Traces:
             nursery.cancel_scope.cancel()
 
     def show(self, *arguments):
+        """Return what the command prints, and keep its standard error in `warnings`."""
         self.capsys.readouterr()
         assert main([*map(str, sorted(self.folder.iterdir())), *arguments]) == 0
         out, self.warnings = self.capsys.readouterr()
         return out
 
     def failed(self):
+        """Return the rows of the failed calls, by chain."""
         rows = map(json.loads, self.show("--failed", "1000", "--json").splitlines())
         return {int(row["chain_id"], 16): row for row in rows}
 
@@ -66,6 +68,7 @@ def traces(tmp_path, capsys):
 
 
 async def errors_of(cache, count, value=1, pause_s=0.1):
+    """Write `count` keys, one after the other; return the errors of those that failed."""
     errors = []
     for number in range(count):
         try:

@@ -7,7 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.errors import Timeout, Unavailable
-from tests.cluster.kit.memory_cluster import ALL, LEVELS, ONE, QUORUM, generator, memory_cluster
+from tests.cluster.kit.memory_cluster import ALL, ONE, QUORUM, generator, memory_cluster
 
 REFUSED = (Unavailable, Timeout)
 
@@ -98,19 +98,19 @@ async def test_a_lossy_way_between_client_and_node_leads_to_an_answer_or_a_timeo
     async with memory_cluster(3) as cluster, cluster.client(host="client") as cache:
         cluster.network.faults.drop("client", cluster.names, 0.1)
         cluster.network.faults.drop(cluster.names, "client", 0.1)
-        acknowledged = {}
+        possible_values = {}
         for number in range(40):
             key, value = f"key-{number % 10}", f"value-{number}"
             try:
                 await cache.set(key, value, timeout=1)
-                acknowledged[key] = [value]
+                possible_values[key] = [value]
             except Timeout:
-                acknowledged.setdefault(key, []).append(value)
+                possible_values.setdefault(key, []).append(value)
             except Unavailable:  # nothing was done: after a timeout, while too few nodes are heard
                 continue
         cluster.network.faults.clear()
         async with cluster.client() as other:
-            for key, values in acknowledged.items():
+            for key, values in possible_values.items():
                 assert await other.get(key) in values
 
 
@@ -172,7 +172,9 @@ async def test_a_client_in_flight_survives_the_death_of_a_node():
                 nursery.start_soon(writer, name)
             await trio.sleep(0.15)
             cluster.kill("n2")
-        assert sum(len(each) == 1 for each in outcomes.values()) > 120
+        assert sum(len(each) == 1 for each in outcomes.values()) > 120, (
+            "most writes are acknowledged"
+        )
         for key, allowed in outcomes.items():
             assert await cache.get(key) in allowed
 
@@ -198,7 +200,7 @@ async def test_a_client_learns_nodes_beyond_its_seed():
         await cache.set("key", "value", consistency=ALL)
         await trio.sleep(1)
         cluster.kill("n1")
-        for level in LEVELS[:2]:
+        for level in (ONE, QUORUM):
             assert await cache.get("key", consistency=level) == "value"
 
 

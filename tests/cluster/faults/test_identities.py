@@ -15,8 +15,8 @@ from cluster.wire import credentials
 from tests.cluster.kit.memory_cluster import QUIET, QUORUM, memory_cluster
 
 SECRET = "0123456789abcdef" * 4
-OTHER = "f" * 32
-ALL = '["read", "write", "admin"]'
+OTHER_SECRET = "f" * 32
+ALL_SCOPES = '["read", "write", "admin"]'
 
 
 @pytest.fixture
@@ -24,6 +24,7 @@ def identities(tmp_path):
     """Return a function that writes a file of identities and returns its path."""
 
     def write(name="auth.toml", secret=SECRET, more="", **tokens):
+        """Each keyword is a token and its id, with its TOML lines; `more` ends the file."""
         (tmp_path / f"{name}.secret").write_text(secret)
         rows = [
             f'[[token]]\nid = "{token}"\nsha256 = "{digest_of(token).hex()}"\n{rest}\n'
@@ -119,7 +120,7 @@ async def test_one_caller_s_mistake_fails_no_other(identities):
 @virtual()
 async def test_a_node_without_the_secret_joins_nothing(identities):
     path = identities(web=scopes("read", "write"))
-    stranger = identities("other.toml", secret=OTHER, web=scopes("read", "write"))
+    stranger = identities("other.toml", secret=OTHER_SECRET, web=scopes("read", "write"))
     async with memory_cluster(3, auth_file=path) as cluster:
         for name, options in (("n4", {}), ("n5", {"auth_file": stranger})):
             await cluster.start(name, seeds=("n1",), **options)
@@ -227,6 +228,7 @@ async def test_a_client_whose_token_is_replaced_goes_on(identities, new_id, end)
     tokens = ["first"]
 
     def rules(**ids):
+        """Write the file of identities; each keyword is a token, with its id and TOML lines."""
         rows = [
             f'[[token]]\nid = "{name}"\nsha256 = "{digest_of(token).hex()}"\n{rest}\n'
             for token, (name, rest) in ids.items()
@@ -275,7 +277,7 @@ async def test_a_client_whose_only_token_has_expired_raises_unauthorized(identit
 
 
 class Vouches:
-    """A verifier that does not return when a token expires."""
+    """A verifier that accepts the tokens in `known`, and gives them no expiry."""
 
     def __init__(self):
         self.known, self.asked = {"ada"}, 0
@@ -335,7 +337,7 @@ async def test_a_token_that_its_provider_revokes_is_good_for_minutes_at_most(
 async def test_the_secret_of_the_nodes_changes_while_they_serve(identities):
     """No request fails, whichever nodes have already read the new file."""
     path = identities(web=scopes("read", "write"))
-    steps = [f"{SECRET}\n{OTHER}", f"{OTHER}\n{SECRET}", OTHER]
+    steps = [f"{SECRET}\n{OTHER_SECRET}", f"{OTHER_SECRET}\n{SECRET}", OTHER_SECRET]
     async with (
         memory_cluster(3, auth_file=path) as cluster,
         cluster.client(token="web") as cache,
@@ -366,7 +368,7 @@ async def test_the_secret_of_the_nodes_changes_while_they_serve(identities):
 @virtual()
 async def test_a_running_cluster_gets_identities_node_by_node(identities):
     """Old nodes and clients continue beside new ones, as long as the file allows it."""
-    change = f"required = false\n[anonymous]\nscopes = {ALL}\n"
+    change = f"required = false\n[anonymous]\nscopes = {ALL_SCOPES}\n"
     path = identities(web=scopes("read", "write"), more=change)
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await cache.set("k", 1)

@@ -6,6 +6,7 @@ import trio
 from actors.testing import virtual
 from cluster.core.membership.peer_directory import MemberEntry
 from cluster.core.messages.transfer import WarmBits
+from cluster.core.values import COUNTER_BITS
 from cluster.errors import NodeFailed
 from cluster.net.handshake import dial_handshake
 from cluster.services.messages.replicator import ClientBatch
@@ -62,7 +63,7 @@ async def test_bad_members_and_a_bad_ring_from_a_peer_are_refused():
         hello = Hello(1, 1, "default", "peer", "n9", 77, 256, 3, "evil:7946")
         async with transport.dial("n1:7946", timeout_s=1) as connection:
             await dial_handshake(connection, hello, codec)
-            wall_boot = (1_700_000_000_000 + 20_000) << 16
+            wall_boot = (1_700_000_000_000 + 20_000) << COUNTER_BITS
             bad = [
                 MemberEntry("n2", "not an address", 1 << 63, "zone with space", 1.0),
                 MemberEntry("n2", "nowhere:1", wall_boot, "", 1.0),
@@ -113,6 +114,7 @@ async def test_a_peer_that_comes_back_is_noticed_behind_a_full_mailbox():
         system.suspend("replicator")
         await trio.sleep(0.1)
         nobody, header = system.ref("ring_keeper"), FrameHeader(0, 0, 0)
+        # Fill the mailbox with empty batches, until it refuses one.
         while system.ref("replicator").tell(ClientBatch(99, nobody, header, [], 100, 1)):
             pass
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=3)
@@ -140,10 +142,11 @@ async def test_a_client_whose_clock_is_ahead_does_not_keep_a_node_from_writing()
         async with cluster.only("n1") as cache:
             for turn in range(20):
                 ahead = cluster["n1"].node.environment.wall_ms() + turn * 25
-                header = FrameHeader(ahead << 16, 0, 0)
+                header = FrameHeader(ahead << COUNTER_BITS, 0, 0)
                 replicator.tell(ClientBatch(99, nobody, header, [], 100, 1))
                 await cache.set("key", turn, consistency=ALL, timeout=0.1)
         for name in cluster.names:
             counted = (await cluster.ask(name, "stats"))["replicator"]
+            # In the last 9 turns, the client's clock is more than 250 ms ahead.
             assert counted["clock_refused"] == (9 if name == "n1" else 0), "of the client alone"
             assert counted["replica_refused_skewed"] == 0

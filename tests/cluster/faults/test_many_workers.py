@@ -19,13 +19,15 @@ AFTER_ERROR_S = 0.1
 
 
 class Workers:
+    """Clients that each increment random keys in a loop, and the counts of their outcomes."""
+
     def __init__(self, caches):
         self.caches = caches
         self.rng = random.Random(1)
         self.outcomes = Counter()
 
     async def run(self, count, seconds):
-        """Return the outcomes a second, in the last two thirds of the time."""
+        """Run `count` workers; return each outcome's rate in the last two thirds of the time."""
         until = trio.current_time() + seconds
         async with trio.open_nursery() as nursery:
             for cache in self.caches[:count]:

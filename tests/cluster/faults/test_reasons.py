@@ -35,7 +35,7 @@ def test_only_the_messages_of_errors_about_the_cluster_are_reasons(kind):
 
 
 def failures_in(*traces):
-    """Return the outcome and the reason of each failed call; checks those of requests, too."""
+    """Return (outcome, reason) of each failed call, and check that no reason reveals a secret."""
     reasons = {}
     for record in (each for trace in traces for each in trace.where(type="Reason")):
         assert "secret" not in record.outcome
@@ -49,7 +49,7 @@ def traces_of(cluster):
     return [cluster[name].node.system.trace for name in cluster.names]
 
 
-def quote(value):
+def raise_with_value(value):
     raise KeyError(value)
 
 
@@ -71,7 +71,7 @@ async def test_reasons_of_a_python_client(direct):
             with pytest.raises(errors.WrongValue):
                 await cache.incr(key, NUMBER)
         with pytest.raises(KeyError):
-            await cache.update(KEY, quote)
+            await cache.update(KEY, raise_with_value)
         with pytest.raises(errors.InvalidValue):
             await cache.update(KEY, lambda _: object())
         async with cache.lock(f"{KEY}-lock"):

@@ -12,7 +12,7 @@ QUICK_S = 0.15
 """A timeout that is longer than any write here takes, and shorter than the first resend."""
 
 
-async def found(cluster, skews_ms, **options):
+async def start_with_skews(cluster, skews_ms, **options):
     for name, skew_ms in skews_ms.items():
         seeds = () if name == "n1" else ("n1",)
         await cluster.start(
@@ -40,7 +40,7 @@ async def write_by_all(cluster, turns=3):
 @pytest.mark.parametrize("skew_ms", [5_000, -5_000, HOUR_MS, -HOUR_MS])
 async def test_two_that_agree_decide_and_the_third_writes_like_them(skew_ms):
     async with empty_cluster() as cluster:
-        await found(cluster, {"n1": skew_ms, "n2": 0, "n3": 30})
+        await start_with_skews(cluster, {"n1": skew_ms, "n2": 0, "n3": 30})
         await write_by_all(cluster)
         offset_s = cluster["n1"].counter("hypercache_dist_clock_offset_seconds")
         assert offset_s == pytest.approx(skew_ms / 1000, abs=0.1)
@@ -60,7 +60,7 @@ async def test_two_that_agree_decide_and_the_third_writes_like_them(skew_ms):
 @virtual()
 async def test_a_clock_that_jumps_forth_and_back_is_noticed_at_once():
     async with empty_cluster() as cluster:
-        await found(cluster, {"n1": 0, "n2": 0, "n3": 0})
+        await start_with_skews(cluster, {"n1": 0, "n2": 0, "n3": 0})
         world = cluster["n2"].node.environment
         for skew_ms in (5_000, 0, -5_000, HOUR_MS, 0):
             world.skew_ms = skew_ms
@@ -76,7 +76,7 @@ async def test_a_clock_that_jumps_forth_and_back_is_noticed_at_once():
 @virtual()
 async def test_a_cluster_whose_clocks_are_all_set_right_follows_them():
     async with empty_cluster() as cluster:
-        await found(cluster, {"n1": -20_000, "n2": -20_000, "n3": -20_000})
+        await start_with_skews(cluster, {"n1": -20_000, "n2": -20_000, "n3": -20_000})
         for name in cluster.names:
             cluster[name].node.environment.skew_ms = 0
             await write_by_all(cluster, turns=1)
@@ -92,7 +92,9 @@ async def test_a_cluster_whose_clocks_are_all_set_right_follows_them():
 @pytest.mark.parametrize("skews_ms", [(5_000, 0), (0, 5_000, 10_000), (HOUR_MS, 0, -5_000)])
 async def test_where_nobody_can_tell_who_is_right_all_go_by_the_lowest(skews_ms):
     async with empty_cluster() as cluster:
-        await found(cluster, {f"n{at}": skew_ms for at, skew_ms in enumerate(skews_ms, 1)})
+        await start_with_skews(
+            cluster, {f"n{at}": skew_ms for at, skew_ms in enumerate(skews_ms, 1)}
+        )
         await trio.sleep(5)  # by then, answers from before the lowest clock was known have expired
         await write_by_all(cluster)
 
@@ -101,7 +103,7 @@ async def test_where_nobody_can_tell_who_is_right_all_go_by_the_lowest(skews_ms)
 @virtual()
 async def test_of_two_nodes_both_go_on_writing_after_one_was_set_back():
     async with empty_cluster() as cluster:
-        await found(cluster, {"n1": 0, "n2": 0})
+        await start_with_skews(cluster, {"n1": 0, "n2": 0})
         cluster["n2"].node.environment.skew_ms = -HOUR_MS
         await write_by_all(cluster, turns=1)
         await trio.sleep(MEMORY_S + 10)  # no node can tell any more which clock is right
@@ -122,7 +124,9 @@ async def test_of_two_nodes_both_go_on_writing_after_one_was_set_back():
 async def test_nodes_whose_clocks_are_all_set_back_go_on_writing(count, membership):
     """This happens if all nodes run on one machine."""
     async with empty_cluster() as cluster:
-        await found(cluster, {f"n{at}": 0 for at in range(1, count + 1)}, membership=membership)
+        await start_with_skews(
+            cluster, {f"n{at}": 0 for at in range(1, count + 1)}, membership=membership
+        )
         for sleep_s in (0, MEMORY_S + 10):
             await trio.sleep(sleep_s)
             await write_by_all(cluster, turns=1)
@@ -140,7 +144,7 @@ async def test_nodes_whose_clocks_are_all_set_back_go_on_writing(count, membersh
 @pytest.mark.parametrize("count", [2, 3])
 async def test_a_node_that_starts_after_all_clocks_were_set_back_recovers_its_replicas(count):
     async with empty_cluster() as cluster:
-        await found(cluster, {f"n{at}": 0 for at in range(1, count + 1)})
+        await start_with_skews(cluster, {f"n{at}": 0 for at in range(1, count + 1)})
         await write_by_all(cluster, turns=1)
         for name in cluster.names:
             cluster[name].node.environment.skew_ms = -HOUR_MS

@@ -30,6 +30,7 @@ async def wait_seen(cluster, of, state, within_s):
 
 
 async def incarnation(cluster, name, of):
+    """Return the boot id and refutation count of the node `of`, as the node `name` knows them."""
     members = (await cluster.ask(name, "members"))["members"]
     return next(each["incarnation"] for each in members if each["id"] == of)
 
@@ -93,6 +94,7 @@ async def test_a_split_of_five_minutes_heals_and_the_minority_took_no_write():
         with trio.fail_after(10):
             for name in cluster.names:
                 await cluster.wait_reachable(name, *cluster.names)
+        # An incarnation is a boot id and a refutation count.
         assert (await incarnation(cluster, "n1", "n5"))[1] > 0, "it has refuted"
         await cache.set("key", "last", consistency=ALL)
 

@@ -29,6 +29,7 @@ async def test_a_chain_of_seeds_is_enough_for_one_ring():
 async def test_seeds_may_be_up_later_than_those_who_ask_for_them():
     async with empty_cluster() as cluster:
         everyone = ("n1", "n2", "n3")
+        # The hosts exist, but nothing listens on them yet.
         for name in everyone:
             cluster.network.transport(name)
             cluster.network.kill(name)
@@ -212,7 +213,7 @@ async def test_a_node_that_nobody_can_dial_back_is_told_so():
 
 
 async def conflict_of(cluster, name):
-    """Return why a node is not ready, and which other ring contradicts its own."""
+    """Return why a node is not ready, and which ring contradicts its own; each "" if none."""
     reason = await cluster[name].node.control.readiness(1.0)
     return reason, (await cluster.ask(name, "ring")).get("conflict", "")
 
@@ -360,7 +361,7 @@ async def test_a_link_that_flaps_is_told_of_a_few_times_and_how_it_ended():
             await trio.sleep(9)
         await trio.sleep(130)
         told = [line for line in cluster.log[before:] if line.startswith("n1 ")]
-        assert len(told) < 40, "of 20 times"
+        assert len(told) < 40, "fewer than two lines for each of the 20 cuts"
         states = [line for line in told if line.partition("n3 ")[2].startswith(("can", "is "))]
         assert "n3 is alive" in states[-1] or "n3 can be reached" in states[-1]
 
@@ -409,7 +410,9 @@ async def test_wall_clocks_that_differ_within_the_limit_do_not_matter():
 async def test_a_coordinator_that_could_not_be_dialled_for_long_is_reached_again(monkeypatch):
     async with memory_cluster(3, membership="static") as cluster:
         host = type(cluster.network.transport("other"))
-        walled, refusal, wall = {"n4"}, host.refusal, ("firewall", ConnectionLost)
+        walled = {"n4"}  # hosts that refuse incoming connections
+        refusal = host.refusal
+        wall = ("firewall", ConnectionLost)
         monkeypatch.setattr(
             host, "refusal", lambda at, port: wall if at.host in walled else refusal(at, port)
         )

@@ -19,6 +19,7 @@ def warnings_of(cluster, name):
 
 
 async def obey(cluster, warning):
+    """Run the command with which a warning ends, and check that it succeeds."""
     command = warning.rpartition(": hypercache ")[2]
     ran = await SimulatedShell(cluster, host=f"shell-{warning[:2]}").run(*shlex.split(command))
     assert ran.code == 0, ran.err

@@ -21,7 +21,7 @@ async def call(cache, number):
         await trio.sleep(0.02)
 
 
-async def connected(cache, addresses):
+async def wait_connected(cache, addresses):
     with trio.fail_after(30):
         while True:
             links = cache.statistics().links
@@ -43,7 +43,7 @@ async def test_a_client_follows_nodes_that_move():
                 seeds = tuple(life.host for life in cluster.lives.values())
                 await cluster.start(name, host=f"{name}-new", seeds=seeds, bootstrap_expect=3)
                 await cluster.serving(name)
-                await connected(cache, {life.address for life in cluster.lives.values()})
+                await wait_connected(cache, {life.address for life in cluster.lives.values()})
             nursery.cancel_scope.cancel()
         assert {life.host for life in cluster.lives.values()} == {"n1-new", "n2-new", "n3-new"}
 
@@ -59,5 +59,5 @@ async def test_an_idle_client_follows_them_too():
             await cluster.start(name, host=f"{name}-new", seeds=seeds, bootstrap_expect=3)
             await cluster.serving(name)
             await trio.sleep(30)
-        await connected(cache, {life.address for life in cluster.lives.values()})
+        await wait_connected(cache, {life.address for life in cluster.lives.values()})
         assert await cache.get("key") == "before"

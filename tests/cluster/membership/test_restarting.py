@@ -31,13 +31,17 @@ async def until_unsafe_reason(cluster, name, part):
             await trio.sleep(0.05)
 
 
+async def until_safe_to_restart(cluster, name):
+    await until_unsafe_reason(cluster, name, part="")
+
+
 @pytest.mark.slow
 @virtual()
 async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_replicas():
     async with memory_cluster(3) as cluster, cluster.client(timeout=2.0) as cache:
         await cache.set_many({f"key-{number}": b"x" * 1000 for number in range(500)})
         for name in cluster.names:
-            await until_unsafe_reason(cluster, name, "")
+            await until_safe_to_restart(cluster, name)
         await cluster.stop("n3")
         assert await unsafe_reason(cluster, "n1") == "n3 cannot be reached"
         await cluster.start("n3", seeds=("n1", "n2"), bootstrap_expect=3)
@@ -46,9 +50,9 @@ async def test_each_of_three_may_end_until_one_does_and_again_when_it_has_its_re
             seen.add(await unsafe_reason(cluster, "n1"))
             await trio.sleep(0.005)
         assert "replicas are being recovered at n3" in seen
-        assert "" not in seen, "it is no help before it is ready"
+        assert "" not in seen, "n1 is never safe to restart before n3 is ready"
         for name in cluster.names:
-            await until_unsafe_reason(cluster, name, "")
+            await until_safe_to_restart(cluster, name)
 
 
 @pytest.mark.slow
@@ -60,7 +64,7 @@ async def test_hints_keep_a_node_until_they_are_delivered():
         await cache.set_many({f"key-{number}": number for number in range(100)})
         await until_unsafe_reason(cluster, "n1", "it keeps hints for n5")
         await cluster.start("n5", seeds=("n1", "n2"), bootstrap_expect=5)
-        await until_unsafe_reason(cluster, "n1", "")
+        await until_safe_to_restart(cluster, "n1")
         assert (await cluster.ask("n1", "hints"))["total"] == 0
 
 
@@ -76,7 +80,7 @@ async def test_small_clusters_say_what_a_restart_costs():
         assert caught.value.detail == FailureDetail.LASTING
 
 
-async def drained(cluster, name, **arguments):
+async def refusal_of_drain(cluster, name, **arguments):
     """Ask a node to stop; return why it refuses, or an empty text if it stops."""
     try:
         answer = await cluster.ask(name, "drain", **arguments)
@@ -93,38 +97,38 @@ async def drained(cluster, name, **arguments):
 @virtual()
 async def test_a_node_ends_on_request_unless_it_is_needed():
     async with memory_cluster(3) as cluster:
-        await until_unsafe_reason(cluster, "n1", "")
-        assert await drained(cluster, "n1") == ""
-        assert await drained(cluster, "n1") == "", "asked again, it says the same again"
+        await until_safe_to_restart(cluster, "n1")
+        assert await refusal_of_drain(cluster, "n1") == ""
+        assert await refusal_of_drain(cluster, "n1") == "", "asked again, it says the same again"
         assert (await cluster.ask("n1", "status"))["ending"]
-        assert await drained(cluster, "n2") == "n2 is needed: n1 is shutting down, too"
+        assert await refusal_of_drain(cluster, "n2") == "n2 is needed: n1 is shutting down, too"
         await cluster.stop("n1")
-        assert await drained(cluster, "n2") == "n2 is needed: n1 cannot be reached"
+        assert await refusal_of_drain(cluster, "n2") == "n2 is needed: n1 cannot be reached"
         with pytest.raises(InvalidValue, match="force is true or false"):
             await cluster.ask("n2", "drain", force="yes")
-        assert await drained(cluster, "n2", force=True) == ""
+        assert await refusal_of_drain(cluster, "n2", force=True) == ""
 
 
 @pytest.mark.slow
 @virtual()
 async def test_a_node_stays_while_the_others_cannot_reach_each_other():
     async with memory_cluster(3) as cluster:
-        await until_unsafe_reason(cluster, "n1", "")
+        await until_safe_to_restart(cluster, "n1")
         cuts = cluster.network.faults.partition("n2", "n3")
         await cluster.wait_reachable("n2", "n1")
-        assert await drained(cluster, "n1") == "n1 is needed: n2 cannot reach n3"
+        assert await refusal_of_drain(cluster, "n1") == "n1 is needed: n2 cannot reach n3"
         for cut in cuts:
             cut.stop()
         await cluster.wait_reachable("n2", "n1", "n3")
         await cluster.wait_reachable("n3", "n1", "n2")
-        assert await drained(cluster, "n1") == ""
+        assert await refusal_of_drain(cluster, "n1") == ""
 
 
 @pytest.mark.slow
 @virtual()
 async def test_of_nodes_that_are_asked_at_the_same_moment_one_ends_at_most():
     async with memory_cluster(3) as cluster:
-        await until_unsafe_reason(cluster, "n1", "")
+        await until_safe_to_restart(cluster, "n1")
         rng, ended = generator(7), 0
         for _ in range(30):  # in about half of these rounds one ends
             async with trio.open_nursery() as nursery:
@@ -139,7 +143,7 @@ async def test_of_nodes_that_are_asked_at_the_same_moment_one_ends_at_most():
                 others = tuple(cluster.names)
                 await cluster.start(name, seeds=others, bootstrap_expect=3)
                 for each in cluster.names:
-                    await until_unsafe_reason(cluster, each, "")
+                    await until_safe_to_restart(cluster, each)
             if ended == 5:
                 break
         assert ended == 5, "and they do not stand in each other's way for ever"
@@ -153,7 +157,7 @@ async def drained_or_refused(cluster, name):
 @virtual()
 async def test_a_cancelled_drain_request_leaves_the_node_running():
     async with memory_cluster(3) as cluster:
-        await until_unsafe_reason(cluster, "n1", "")
+        await until_safe_to_restart(cluster, "n1")
         cluster.network.faults.delay("n1", ["n2", "n3"], 0.1, 0.1)
         with trio.move_on_after(0.05) as scope:
             await cluster.ask("n1", "drain")

@@ -30,6 +30,7 @@ class Registry:
 
 @pytest.fixture
 def answer(monkeypatch):
+    """Return a function that sets what the seed source does: a function of the node's address."""
     return lambda seeds: monkeypatch.setattr(Registry, "seeds", staticmethod(seeds))
 
 
@@ -42,6 +43,7 @@ async def test_nodes_meet_once_they_are_named_and_stay_when_they_no_longer_are(a
         assert not cluster["n2"].node.serving.is_set(), "it has made a cluster of its own"
         assert cluster.logged("n2", "--seed-source names no other node")
         registered = []
+        # Each node registers its address, and gets all that are registered.
         answer(lambda own: registered.append(own) or registered)
         await cluster.serving()
         assert set(registered) == {f"n1:{PORT}", f"n2:{PORT}"}
@@ -86,8 +88,8 @@ def test_an_address_that_is_no_longer_named_is_no_longer_dialled():
 
 
 async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
-    called, over, log, peers = threading.Event(), threading.Event(), [], Probe()
-    answer(lambda _: called.set() or over.wait(60))
+    called, may_return, log, peers = threading.Event(), threading.Event(), [], Probe()
+    answer(lambda _: called.set() or may_return.wait(60))
 
     async def own():
         return "n1:1"
@@ -104,7 +106,7 @@ async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
         assert "Registry.seeds did not return within 10 s" in log[0][1]
         mock_clock.jump(2)
         assert await peers.wait_count(1) == [SeedsFound(("n2:1",))]
-    over.set()
+    may_return.set()
 
 
 @virtual()

@@ -171,6 +171,7 @@ async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
         write = Write(1 << 40, Level.QUORUM, coordinator.time.now + 1, [b"k"], [b"\1w"], 0)
         replicator.tell(ClientBatch(7, node.system.ref("resp"), FrameHeader(0, 0, 0), [write], 2))
         await replicator.ask(WaitIdle())
+        # The write was held back once, and nothing is held back any longer.
         assert (coordinator.counters.writes_held, coordinator.output._held) == (held + 1, {})
 
 

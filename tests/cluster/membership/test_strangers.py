@@ -51,11 +51,13 @@ async def stop_all(cluster):
 
 
 async def mark(cluster, value):
+    """Write a value by which `whose` recognizes this cluster."""
     async with cluster.client_at(f"writer-{value}") as cache:
         await cache.set("whose", value, consistency=ALL)
 
 
 async def whose(cluster):
+    """Return the value that `mark` has written to the cluster."""
     async with cluster.client_at(f"reader-{trio.current_time()}") as cache:
         return await cache.get("whose")
 
@@ -65,6 +67,7 @@ def front_door_of(life):
 
 
 async def addresses_told(cluster, name):
+    """Return the hosts that a node names in its ring and in its list of members."""
     ring = front_door_of(cluster[name]).ring.view.members
     members = (await cluster.ask(name, "members"))["members"]
     told = [each.address for each in ring] + [each["address"] for each in members]
@@ -229,19 +232,19 @@ async def test_moved_nodes_ask_a_load_balancer_until_it_leads_to_the_others(firs
     async with empty_cluster() as cluster:
         network = cluster.network
         open_directly = network.open
-        behind = "n1"
+        balancer_target = "n1"
 
         def open_balanced(dialler, address, dial):
-            open_directly(dialler, address.replace("balancer", behind), dial)
+            open_directly(dialler, address.replace("balancer", balancer_target), dial)
 
         network.open = open_balanced
         await start_all(cluster, NAMES, seeds=("balancer",), **DISK)
-        behind = first
+        balancer_target = first
         for name, host in (("n2", "x2"), ("n3", "x3")):
             await cluster.stop(name)
             await cluster.start(name, host=host, seeds=("balancer",), **DISK)
         await trio.sleep(REDIAL_S)
-        behind = "n1"
+        balancer_target = "n1"
         await trio.sleep(3 * REDIAL_S)
         for name in NAMES:
             assert await cluster.reachable(name) == list(NAMES)

@@ -17,6 +17,7 @@ def repaired(cluster, name, what="keys", **labels):
 
 
 def sum_of(cluster, what, **labels):
+    """Return a counter of repair, summed over all nodes."""
     return sum(repaired(cluster, name, what, **labels) for name in cluster.names)
 
 
@@ -46,7 +47,7 @@ async def test_a_partitioned_node_catches_up_within_the_interval_without_reads()
         async with cluster.only("n3") as one:
             assert await one.get(keys[25], consistency=ONE) == "new"
             assert await one.get(keys[5], consistency=ONE) is None
-        assert sum_of(cluster, "divergent_keys") == 50
+        assert sum_of(cluster, "divergent_keys") == 50, "40 writes and 10 deletes"
 
 
 @pytest.mark.slow
@@ -60,6 +61,7 @@ async def test_a_clean_cluster_moves_nothing_but_the_count_of_clean_comparisons(
         await trio.sleep(300)
         assert sum_of(cluster, "sessions") == sum_of(cluster, "keys") == 0
         compared = sum_of(cluster, "clean") - clean
+        # Three pairs compare. A gap is at least 0.75 of the interval, less a random tenth: 0.675.
         assert 300 / INTERVAL_S * 3 <= compared <= 300 / (INTERVAL_S * 0.675) * 3 + 3
         assert cluster.frames_but_heartbeats - before == 3 * compared
 
@@ -179,7 +181,7 @@ async def lose_each_replica_in_turn(cluster, keys, within_s):
 )
 @virtual()
 async def test_a_change_after_a_rest_is_repaired_within_the_interval_at_any_node(odd, monkeypatch):
-    """Also at a node that begins no comparisons in time; and not by those that go in turn."""
+    """n5 has the `odd` options. The routine comparison with the oldest peer is turned off."""
     monkeypatch.setattr(schedule, "_oldest", lambda *_: None)
     keys, options = [f"key-{n}" for n in range(20)], {"bootstrap_expect": 5, "membership": "static"}
     async with empty_cluster() as cluster:

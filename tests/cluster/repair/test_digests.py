@@ -43,7 +43,7 @@ def replicator(cluster, name):
     return cluster[name].node.system.ref("replicator")
 
 
-async def settled(cluster):
+async def report_equal_replicas(cluster):
     """Report to each node, twice, that its replicas equal those of all others, and then wait."""
     for wait_s in (70, 50):
         for name in cluster.names:
@@ -92,12 +92,12 @@ async def test_peers_are_answered_and_own_questions_too():
         asker = cluster["n1"].node.system.cell("hint_queue").current._behaviour
         hashed = hash_of(b"key")
         shift = 64 - partitions(cluster).bit_length() + 1
-        leaf = hashed >> shift - 8
+        leaf = hashed >> (shift - 8)  # a partition has 2**8 leaves
         for question in (
-            DigestRequest(1, 0, []),
-            DigestRequest(2, 3, [leaf]),
+            DigestRequest(1, level=0, items=[]),
+            DigestRequest(2, level=3, items=[leaf]),
             RecordsRequest(3, [leaf], [hashed]),
-            DigestRequest(4, 9, [1]),
+            DigestRequest(4, level=9, items=[1]),  # refused: the levels are 0 to 3
         ):
             asker._peers.send("n2", Outgoing(asker._ring.header, [question]))
         await trio.sleep(1)
@@ -105,13 +105,15 @@ async def test_peers_are_answered_and_own_questions_too():
         assert (held["digests_answered"], held["digests_refused"]) == (2, 1)
         assert held["digest_records_answered"] == 1
         own = replicator(cluster, "n2")
-        answer = await own.ask(DigestQuestion("n1", DigestRequest(1, 3, [leaf])), timeout_s=1)
+        answer = await own.ask(
+            DigestQuestion("n1", DigestRequest(1, level=3, items=[leaf])), timeout_s=1
+        )
         assert [each for each, _ in answer.pairs] == [hashed]
         found = await own.ask(
             DigestQuestion("n1", RecordsRequest(1, [leaf], [hashed])), timeout_s=1
         )
         assert found.keys == [b"key"]
-        other = DigestQuestion("n1", DigestRequest(1, 3, [leaf]), ring=7)
+        other = DigestQuestion("n1", DigestRequest(1, level=3, items=[leaf]), ring=7)
         assert (await own.ask(other, timeout_s=1)).refused == FailureCode.NOT_OWNER
         with pytest.raises(AskFailed, match="the ring has changed"):
             await own.ask(MergeRecords([], [], ring=7), timeout_s=1)
@@ -138,7 +140,7 @@ async def test_after_a_burst_digests_are_as_if_there_had_been_none():
         ring = (await cluster.ask("n2", "status"))["ring"]
         header = FrameHeader(0, ring["epoch"], int(ring["digest"], 16))
         for _ in range(3):
-            peer.tell(PeerBatch("n1", boot, header, [DigestRequest(1, 0, [])], 1000))
+            peer.tell(PeerBatch("n1", boot, header, [DigestRequest(1, level=0, items=[])], 1000))
         first, *others = await roots(cluster)
         assert others == [first, first]
         held = await counters(cluster, "n2")
@@ -165,7 +167,7 @@ async def test_more_questions_than_may_wait_are_refused():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:
         ring = (await cluster.ask("n2", "status"))["ring"]
         header = FrameHeader(0, ring["epoch"], int(ring["digest"], 16))
-        questions = [DigestRequest(number, 0, []) for number in range(WAITING_MAX + 50)]
+        questions = [DigestRequest(number, level=0, items=[]) for number in range(WAITING_MAX + 50)]
         boot = cluster["n1"].node.boot
         replicator(cluster, "n2").tell(PeerBatch("n1", boot, header, questions, 1000))
         await trio.sleep(1)
@@ -181,7 +183,7 @@ async def test_deletes_and_expired_records_end_once_all_are_known_to_have_them()
         await cache.set_many({f"gone-{n}": n for n in range(30)}, consistency=ALL, ttl=5)
         await cache.delete_many([f"key-{n}" for n in range(50)], consistency=ALL)
         await trio.sleep(60)
-        await settled(cluster)
+        await report_equal_replicas(cluster)
         for name in cluster.names:
             held = await counters(cluster, name)
             assert (held["gone_purged"], held["tombstones_purged"]) == (30, 0)
@@ -189,7 +191,7 @@ async def test_deletes_and_expired_records_end_once_all_are_known_to_have_them()
         await trio.sleep(11 * 60)
         for name in cluster.names:
             assert (await counters(cluster, name))["records_tombstones"] == 50, "age is no proof"
-        await settled(cluster)
+        await report_equal_replicas(cluster)
         for name in cluster.names:
             held = await counters(cluster, name)
             assert (held["tombstones_purged"], held["records"]) == (50, 10)
@@ -205,9 +207,10 @@ async def test_deletes_and_expired_records_end_once_all_are_known_to_have_them()
 async def test_a_question_is_judged_and_charged_once():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:
         parts = cluster["n1"].node.system.cell("replicator").current._behaviour._parts
-        desk = parts.digests._responder
-        before = desk.work
-        question = DigestQuestion("n2", DigestRequest(1, 1, [3, 4, 5]))
+        responder = parts.digests._responder
+        before = responder.work
+        question = DigestQuestion("n2", DigestRequest(1, level=1, items=[3, 4, 5]))
         answer = await replicator(cluster, "n1").ask(question, timeout_s=1)
         assert answer.items == [3, 4, 5]
-        assert desk.work - before == QUESTION_WORK + 3 + 3 * 16
+        # The question itself, a check of each of the 3 items, and 16 for the answer to each.
+        assert responder.work - before == QUESTION_WORK + 3 + 3 * 16

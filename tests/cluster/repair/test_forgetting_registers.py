@@ -21,7 +21,7 @@ async def held(cluster):
     return [(each["records"], each["registers_given_up"]) for each in stats]
 
 
-async def expire_registers(cache):
+async def add_expiring_registers(cache):
     for key in KEYS:
         assert await cache.add(key, 1, ttl=5)
 
@@ -30,7 +30,7 @@ async def expire_registers(cache):
 @virtual()
 async def test_expired_registers_are_given_up_and_then_forgotten():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
-        await expire_registers(cache)
+        await add_expiring_registers(cache)
         seen = set()
         for _ in range(40):
             await trio.sleep(10)
@@ -81,7 +81,7 @@ async def test_readers_do_not_keep_what_is_over(level, are_registers):
     async with memory_cluster(3) as cluster, cluster.client() as cache:
         await set_apart(cluster)
         if are_registers:
-            await expire_registers(cache)
+            await add_expiring_registers(cache)
         else:
             await cache.set_many(dict.fromkeys(KEYS, 1), ttl=5)
         await trio.sleep(5)
@@ -98,7 +98,7 @@ async def test_readers_do_not_keep_what_is_over(level, are_registers):
 @virtual()
 async def test_an_owner_that_was_started_again_recovers_what_was_given_up_and_forgets_it():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
-        await expire_registers(cache)
+        await add_expiring_registers(cache)
         for _ in range(400):
             if (0, len(KEYS)) in await held(cluster):
                 break
@@ -106,7 +106,8 @@ async def test_an_owner_that_was_started_again_recovers_what_was_given_up_and_fo
         cluster.kill("n2")
         await cluster.start("n2", seeds=("n1", "n3"))
         await trio.sleep(5)
-        assert (await held(cluster))[1][1] > 0
+        _, retired_at_n2 = (await held(cluster))[cluster.names.index("n2")]
+        assert retired_at_n2 > 0
         await trio.sleep(400)
         assert await held(cluster) == [(0, 0)] * 3
 
@@ -122,14 +123,14 @@ async def test_ordinary_writes_are_done_at_every_moment_until_a_register_is_forg
         for key in keys:
             assert await caches[0].add(key, 0, ttl=5)
         await trio.sleep(5)
-        given_up = 0
+        seconds_with_retired = 0
         for second, key in enumerate(keys, 1):
             await trio.sleep(1)
-            given_up += any(count for _, count in await held(cluster))
+            seconds_with_retired += any(count for _, count in await held(cluster))
             await caches[second % 3].set(key, second, consistency=QUORUM)
             for cache in caches:
                 assert await cache.get(key, consistency=QUORUM) == second
-        assert given_up > 60
+        assert seconds_with_retired > 60
         await trio.sleep(300)
         for cache in caches:
             found = await cache.get_many(keys, consistency=QUORUM)

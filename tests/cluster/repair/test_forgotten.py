@@ -10,7 +10,7 @@ FORGOTTEN_S = 100
 """Seconds until expired records are purged, once replicas were compared."""
 
 
-async def left(cluster):
+async def record_counts(cluster):
     """Return the number of records at each node."""
     return [(await cluster.ask(name, "stats"))["replicator"]["records"] for name in cluster.names]
 
@@ -27,7 +27,7 @@ async def test_a_key_that_expired_by_another_clients_ttl_is_a_miss():
         await cache.set("k", "v")
         await other.set("k", "w", ttl=1)
         await trio.sleep(FORGOTTEN_S)
-        assert await left(cluster) == [0, 0, 0]
+        assert await record_counts(cluster) == [0, 0, 0]
         assert await cache.get("k", consistency=ONE) is None
         assert await cache.get_many(["k", "x"], consistency=ONE) == {}
 
@@ -44,7 +44,7 @@ async def test_an_evicted_key_is_a_miss():
             await trio.sleep(0.2)
         await trio.sleep(FORGOTTEN_S)
         found = await cache.get_many(keys, consistency=ONE)
-        assert await left(cluster) == [len(found)] * 3, "what was evicted was forgotten"
+        assert await record_counts(cluster) == [len(found)] * 3, "what was evicted was forgotten"
         assert 0 < len(found) < 950
 
 

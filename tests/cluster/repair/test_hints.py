@@ -28,7 +28,7 @@ async def write(cache, key, value):
             await trio.sleep(0.1)
 
 
-async def totals(cluster):
+async def hint_counts(cluster):
     return [(await cluster.ask(each, "hints"))["total"] for each in cluster.names]
 
 
@@ -36,7 +36,7 @@ async def drained(cluster, timeout_s=DRAINED_S):
     """Wait until no node keeps hints; return the seconds."""
     began = trio.current_time()
     with trio.fail_after(timeout_s):
-        while any(await totals(cluster)):  # noqa: ASYNC110 - of several nodes
+        while any(await hint_counts(cluster)):  # noqa: ASYNC110 - of several nodes
             await trio.sleep(0.1)
     return trio.current_time() - began
 
@@ -81,6 +81,7 @@ async def missed_by(cluster, cache, node, keys, value):
 
 
 async def let_back(cluster, faults, node="n3"):
+    """End the faults, and wait until the node is reachable and no hints are left."""
     for each in faults:
         each.stop()
     others = [each for each in cluster.names if each != node]
@@ -107,7 +108,7 @@ async def test_owners_keep_the_hints_of_a_coordinator_that_owns_no_replica():
         for key in keys[:10]:
             await far.set(key, "value")
         await trio.sleep(5.0)
-        assert await totals(cluster) == [0] * 5
+        assert await hint_counts(cluster) == [0] * 5
         assert counted(cluster, "hints_replayed_total", node="n3") >= 10
         for key in keys[:10]:
             held = {each for each in (await cluster.held(key)).values() if each is not None}
@@ -136,20 +137,20 @@ async def test_a_hint_queue_that_crashes_marks_what_it_held_and_goes_on():
     async with memory_cluster(3) as cluster, cluster.client("n1", "n2") as cache:
         keys = [f"key-{number}" for number in range(20)]
         faults = await missed_by(cluster, cache, "n3", keys, "lost")
-        held = sum(await totals(cluster))
+        held = sum(await hint_counts(cluster))
         assert held == len(keys)
         for name in ("n1", "n2"):
             cluster[name].crash("hint_queue")
         await trio.sleep(1.0)
-        assert await totals(cluster) == [0, 0, 0]
+        assert await hint_counts(cluster) == [0, 0, 0]
         assert counted(cluster, "hints_dropped_total", reason="crashed") == held
         assert counted(cluster, "hint_partitions_marked_total") > 0
         await write(cache, "key-0", "kept")
         await trio.sleep(3.0)
-        assert sum(await totals(cluster)) == 1
+        assert sum(await hint_counts(cluster)) == 1
         await let_back(cluster, faults)
         assert len(set((await cluster.held("key-0")).values())) == 1
-        assert (await cluster.held("key-1"))["n3"] is None  # that is for others to find
+        assert (await cluster.held("key-1"))["n3"] is None  # left to anti-entropy
 
 
 @pytest.mark.slow
@@ -158,9 +159,9 @@ async def test_hints_beyond_the_limit_are_counted_and_the_cluster_goes_on():
     async with memory_cluster(3, hint_count_max=3) as cluster, cluster.client("n1", "n2") as cache:
         keys = [f"key-{number}" for number in range(20)]
         faults = await missed_by(cluster, cache, "n3", keys, "new")
-        assert all(each <= 3 for each in await totals(cluster))
+        assert all(each <= 3 for each in await hint_counts(cluster))
         assert counted(cluster, "hints_dropped_total", reason="count") == 20 - sum(
-            await totals(cluster)
+            await hint_counts(cluster)
         )
         await let_back(cluster, faults)
         assert [await cache.get(key, consistency=ALL) for key in keys] == ["new"] * 20
@@ -171,9 +172,9 @@ async def test_hints_beyond_the_limit_are_counted_and_the_cluster_goes_on():
 async def test_hints_are_let_go_of_after_their_time():
     async with memory_cluster(3, hint_ttl_s=60.0) as cluster, cluster.client("n1", "n2") as cache:
         await missed_by(cluster, cache, "n3", ["key"], "new")
-        assert sum(await totals(cluster)) == 1
+        assert sum(await hint_counts(cluster)) == 1
         await trio.sleep(61.0)
-        assert sum(await totals(cluster)) == 0
+        assert sum(await hint_counts(cluster)) == 0
         assert counted(cluster, "hints_dropped_total", reason="expired") == 1
 
 
@@ -183,7 +184,7 @@ async def test_without_hints_a_read_brings_back_what_was_missed():
     alone = memory_cluster(3, no_hints=True, no_anti_entropy=True)
     async with alone as cluster, cluster.client("n1", "n2") as cache:
         faults = await missed_by(cluster, cache, "n3", ["key"], "new")
-        assert await totals(cluster) == [0, 0, 0]
+        assert await hint_counts(cluster) == [0, 0, 0]
         assert await cluster.ask("n1", "hints_drained")
         await let_back(cluster, faults)
         await trio.sleep(5.0)

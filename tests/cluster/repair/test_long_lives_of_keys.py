@@ -30,22 +30,24 @@ class Keys:
         held, end = self.left.get(key, (None, 0.0))
         now = trio.current_time()
         if abs(end - now) < 2.0:
-            return  # its expiry is unknown
+            return  # too near its expiry to know whether it still exists
         try:
             await self.operate(key, value, held if end > now else None)
         except ClusterError:
             await self.delete(key)
 
     async def operate(self, key, value, held):
-        kind, level = self.rng.choice("sagdg"), self.rng.choice((QUORUM, LINEARIZABLE))
-        if kind == "g":
+        """Do a random set, add, get or delete; `held` is the value expected now, None if absent."""
+        kind = self.rng.choice(("set", "add", "get", "delete", "get"))
+        level = self.rng.choice((QUORUM, LINEARIZABLE))
+        if kind == "get":
             assert await self.cache.get(key, consistency=level) == held
-        elif kind == "d":
+        elif kind == "delete":
             await self.cache.delete(key, consistency=level)
             self.left.pop(key, None)
         else:
             ttl = self.rng.choice((5, 20, 10_000))
-            if kind == "s":
+            if kind == "set":
                 await self.cache.set(key, value, ttl=ttl, consistency=level)
             else:
                 is_added = await self.cache.add(key, value, ttl=ttl) is not None

@@ -12,7 +12,7 @@ LOSSES = "hypercache_dist_possible_data_loss_total"
 KEYS = [f"key-{number}" for number in range(300)]
 
 
-async def back(cluster, name, **options):
+async def start_again(cluster, name, **options):
     """Start a node again, which joins the others instead of bootstrapping a ring."""
     return await cluster.start(name, seeds=("n1", "n2", "n3"), bootstrap_expect=3, **options)
 
@@ -47,7 +47,7 @@ async def test_a_node_that_is_ready_again_holds_every_replica_and_counts():
         await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n2")
-        await back(cluster, "n3")
+        await start_again(cluster, "n3")
         await cluster.serving("n3")
         assert await has_all_replicas(cluster, "n3")
         cluster.kill("n2")
@@ -64,7 +64,7 @@ async def test_a_restarted_node_is_ready_at_once_though_nobody_writes():
         await cache.set("key", "value", consistency=ALL)
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n2")
-        await back(cluster, "n3", **size)
+        await start_again(cluster, "n3", **size)
         began = trio.current_time()
         await cluster.serving("n3")
         assert trio.current_time() - began < 1
@@ -78,7 +78,7 @@ async def test_a_restarted_node_pulls_each_key_about_once_from_two_replicas():
         await cache.set_many(many, consistency=ALL)
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n2")
-        await back(cluster, "n3")
+        await start_again(cluster, "n3")
         await cluster.serving("n3")
         pulled = cluster["n3"].counter("hypercache_dist_transfer_keys_total")
         assert len(many) <= pulled <= 1.3 * len(many)
@@ -96,7 +96,7 @@ async def test_an_owner_that_missed_a_write_and_one_that_forgot_it_are_no_quorum
                 fault.stop()
             apart = cluster.network.faults.partition("n1", ["n2", "n3"])
             await trio.sleep(6)
-            await back(cluster, "n3")
+            await start_again(cluster, "n3")
             await cluster.wait_reachable("n3", "n2", "n3")
             async with cluster.only("n3") as other:
                 with pytest.raises(Unavailable, match="replicas are being recovered at n3"):
@@ -118,12 +118,12 @@ async def test_after_a_majority_forgot_what_is_left_counts_and_a_loss_is_told():
         cluster.kill("n2")
         cluster.kill("n3")
         await trio.sleep(1)
-        await back(cluster, "n2")
+        await start_again(cluster, "n2")
         await trio.sleep(5)
         assert not cluster["n2"].node.serving.is_set(), "n3 may hold what it needs"
         with pytest.raises(Unavailable):
             await cache.get("key-1", consistency=QUORUM, timeout=2)
-        await back(cluster, "n3")
+        await start_again(cluster, "n3")
         await cluster.serving()
         assert await cache.get_many(KEYS, consistency=QUORUM) == dict.fromkeys(KEYS, "value")
         lost = {name: cluster[name].counter(LOSSES) for name in cluster.names}
@@ -139,7 +139,7 @@ async def test_a_write_waits_for_a_node_that_is_recovering_and_counts_it_once_it
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n2")
-        await back(cluster, "n3")
+        await start_again(cluster, "n3")
         with trio.fail_after(PATIENCE_S):
             while True:
                 try:
@@ -158,7 +158,7 @@ async def test_a_rebalancer_that_crashes_starts_over_and_finishes():
         await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n2")
-        life = await back(cluster, "n3")
+        life = await start_again(cluster, "n3")
         await trio.sleep(0.01)
         life.crash("rebalancer")
         await cluster.serving("n3")

@@ -165,7 +165,7 @@ async def _lock_once(cache, timeout_s):
 @virtual()
 async def test_the_lock_of_a_client_that_is_cut_off_goes_to_another():
     async with memory_cluster(3) as cluster, cluster.client() as other:
-        told_at = []
+        lost_at = []
 
         async def hold(cache):
             try:
@@ -173,15 +173,15 @@ async def test_the_lock_of_a_client_that_is_cut_off_goes_to_another():
                     cluster.network.faults.partition("cut", [each.host for each in hosts])
                     await trio.sleep_forever()
             except LockLost:
-                told_at.append(trio.current_time())
+                lost_at.append(trio.current_time())
 
         hosts = list(cluster.lives.values())
         async with cluster.client(host="cut") as cut, trio.open_nursery() as nursery:
             nursery.start_soon(hold, cut)
             await trio.sleep(1)
             async with other.lock("job", ttl=5):
-                assert told_at
-                assert told_at[0] <= trio.current_time()
+                assert lost_at
+                assert lost_at[0] <= trio.current_time()
 
 
 @pytest.mark.slow

@@ -49,6 +49,7 @@ CALLS = {
 
 
 def records(cluster, **wanted):
+    """Return the trace records of all nodes that have the wanted fields."""
     return [each for name in NODES for each in cluster[name].node.system.trace.where(**wanted)]
 
 
@@ -75,6 +76,8 @@ async def test_every_call_has_the_time_that_its_caller_saw(direct, fault):
         calls = [each for each in records(cluster, kind="call") if each.chain_id in seen]
         assert len(seen) == len(CALLS)
         assert {e.chain_id: (e.type, e.took, e.outcome == "ok") for e in calls} == seen
+        # Each attempt has a note at the node that it went to; an attempt's `outcome` names that
+        # node.
         noted = {
             (e.actor.split("/")[1], e.chain_id)
             for e in records(cluster, kind="note")
@@ -172,7 +175,7 @@ async def test_waits_for_the_disk_and_for_a_key_are_noted():
         cluster.client() as cache,
     ):
         for name in NODES:
-            cluster.break_disk(name, 0.1, 0)
+            cluster.break_disk(name, delay_s=0.1, failure=0)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(cache.incr, "a")
             await trio.sleep(0.01)
@@ -198,6 +201,7 @@ async def test_an_http_request_is_one_call():
         async with httpx2.AsyncClient(transport=httpx2.ASGITransport(app)) as http:
 
             async def traced(method, path, **options):
+                """Send a request and check its traced time; return its outcome and attempts."""
                 began = trio.current_time()
                 answer = await http.request(method, f"http://127.0.0.1/v1/{path}", **options)
                 *steps, call = node.trace.chain(int(answer.headers["x-hypercache-chain"], 16))

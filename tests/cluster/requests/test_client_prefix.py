@@ -44,6 +44,7 @@ async def test_every_method_stays_behind_the_prefix(near):
     assert public - calls.keys() == {"keys", "lock", "control", "last_chain", "statistics", "watch"}
 
     async def results(cache):
+        """Call every method; return the results without their stamps, and two listings."""
         got = {name: await getattr(cache, name)(*given) for name, given in calls.items()}
         got["watch"] = (await anext(cache.watch("k"))).value
         got["get_entry"] = got["get_entry"].value
@@ -113,7 +114,7 @@ async def test_errors_have_the_keys_of_the_caller_and_the_prefix_counts_as_lengt
             with pytest.raises(InvalidKey):
                 await refused
         with pytest.raises(InvalidKey, match="with the client's prefix"):
-            shop.lock(longest[: -len(":lock") + 1])
+            shop.lock(longest[: -len(":lock") + 1])  # one byte too long with its suffix
         for prefix in (None, 5, "p" * 513):
             with pytest.raises(ConfigError, match="a prefix"):
                 await cluster.client(prefix=prefix).__aenter__()
@@ -159,4 +160,4 @@ async def test_every_time_may_be_a_timedelta():
         assert hit.retry_after_s == pytest.approx(60, abs=1)
         async with cache.lock("l", MINUTE, timeout=MINUTE):
             left = [await cache.ttl(key) async for key in cache.keys(timeout=MINUTE)]
-        assert left == [pytest.approx(60, abs=1)] * 15
+        assert left == [pytest.approx(60, abs=1)] * 15, "12 values, a result, a limit, a lock"

@@ -10,7 +10,7 @@ from tests.cluster.kit.memory_cluster import ALL, memory_cluster
 NAMES = ("n1", "n2", "n3")
 
 
-async def figures(cluster, name):
+async def total_of(cluster, name):
     """Return the sum of a counter over all nodes."""
     return sum([(await cluster.ask(each, "stats"))["replicator"][name] for each in NAMES])
 
@@ -24,7 +24,7 @@ async def replicas(cluster, key):
 async def test_owners_are_asked_and_nobody_coordinates():
     async with memory_cluster(3) as cluster, cluster.client(direct=True) as cache:
         await cache.set("first", 0)  # so that it has heard the clock of a node
-        before = await figures(cluster, "requests")
+        before = await total_of(cluster, "requests")
         for number in range(20):
             stamp = await cache.set(f"k{number}", number, ttl=60)
             entry = await cache.get_entry(f"k{number}")
@@ -32,9 +32,9 @@ async def test_owners_are_asked_and_nobody_coordinates():
             assert 59 < entry.expires_at - stamp.wall_ms / 1000 < 61
         await cache.delete("k0")
         assert await cache.get("k0", consistency=ALL) is None
-        assert await figures(cluster, "requests") == before
-        assert await figures(cluster, "direct_writes") == 3 * 21
-        assert await figures(cluster, "direct_reads") == 2 * 20 + 3
+        assert await total_of(cluster, "requests") == before
+        assert await total_of(cluster, "direct_writes") == 3 * 21, "20 sets and a delete"
+        assert await total_of(cluster, "direct_reads") == 2 * 20 + 3, "20 at QUORUM, one at ALL"
         assert (cache.statistics().direct, cache.statistics().handed_over) == (42, 0)
 
 
@@ -60,11 +60,11 @@ async def test_reads_have_a_level_of_their_own_and_ask_one_owner():
     ):
         await cache.set("first", 0)
         await cache.set("k", 1, ttl=60)
-        assert await figures(cluster, "direct_writes") == 3
+        assert await total_of(cluster, "direct_writes") == 3
         entry = await cache.get_entry("k")
         assert (entry.value, entry.level, entry.asked) == (1, Consistency.ONE, 1)
         assert await cache.get_many(["k", "absent"]) == {"k": await cache.get("k")}
-        assert await figures(cluster, "direct_reads_at_one") == 3
+        assert await total_of(cluster, "direct_reads_at_one") == 3
         assert (await cache.get_entry("k", consistency=ALL)).asked == 3
         assert (await anext(cache.watch("k"))).level == Consistency.QUORUM
 
@@ -117,10 +117,10 @@ async def test_a_node_that_says_nothing_is_given_no_write_that_would_wait_for_it
                 await cache.get(f"key-{number % 1000}", timeout=30)
             else:
                 await cache.set_many({f"key-{each}": number for each in range(50)}, timeout=30)
-            if began > begins:
+            if began > measured_from:
                 longest_s = max(longest_s, trio.current_time() - began)
 
-        begins = trio.current_time() + 3  # until the others know that it is away
+        measured_from = trio.current_time() + 3  # until the others know that it is away
         async with trio.open_nursery() as nursery:
             for number in range(1500):
                 nursery.start_soon(call, number)

@@ -10,8 +10,8 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 
 @virtual()
 async def test_a_client_that_asks_for_much_at_once_gets_everything(monkeypatch):
-    few = attrs.evolve(front_door.SESSION_MAILBOX, weight_max=200_000)
-    monkeypatch.setattr(front_door, "SESSION_MAILBOX", few)
+    small_mailbox = attrs.evolve(front_door.SESSION_MAILBOX, weight_max=200_000)
+    monkeypatch.setattr(front_door, "SESSION_MAILBOX", small_mailbox)
     value, found = bytes(150_000), {}
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         for number in range(5):

@@ -18,6 +18,7 @@ NO_REPAIR = {"no_hints": True, "no_anti_entropy": True}
 
 @pytest.fixture
 def short_pages(monkeypatch):
+    """Let every page of a listing have at most 7 keys."""
     page = KeyListing.page
     monkeypatch.setattr(KeyListing, "page", lambda *given, **more: page(*given[:2], 7, **more))
 
@@ -33,6 +34,7 @@ def names(prefix, count):
 async def without(cluster, node, method, *arguments):
     """Call a method of a client while a node is cut off."""
     others = [name for name in cluster.names if name != node]
+    # The client's host is named after the method.
     faults = cluster.network.faults.partition(node, [*others, method])
     async with cluster.client(*others, host=method, timeout=10) as cache:
         await getattr(cache, method)(*arguments)

@@ -45,8 +45,8 @@ async def test_another_clients_writes_invalidate_the_near_cache_at_once():
         del expected[KEYS[10]]
         assert await reader.get_many([*KEYS, "absent"]) == expected
         near = reader.statistics().near
-        assert near.ended_by_push == 13
-        assert near.misses == 31 + 13
+        assert near.ended_by_push == 13, "11 sets, a delete and an increment"
+        assert near.misses == 31 + 13, "each key at first, and the changed ones again"
         await reader.set(KEYS[20], "mine")
         await trio.sleep(SOON_S)
         assert await reader.get(KEYS[20]) == "mine"

@@ -21,7 +21,7 @@ SMALL = {"value_max_bytes": 30_000, "frame_max_bytes": 1 << 16}
 """Options by which two values of the largest size just fit a frame."""
 
 
-def unharmed(cluster):
+def assert_no_crashes(cluster):
     """Check that no actor of any node has crashed."""
     for name in cluster.names:
         tree = cluster[name].node.system.introspect()
@@ -42,7 +42,7 @@ async def test_values_of_the_largest_size_in_batches_far_beyond_a_frame(codec):
             assert await cache.get_many(items) == items
             await cache.delete_many(items, consistency=ALL)
             assert await cache.get_many(items) == {}
-        unharmed(cluster)
+        assert_no_crashes(cluster)
 
 
 @pytest.mark.slow
@@ -62,7 +62,7 @@ async def test_touching_many_large_values():
                     nursery.start_soon(touch, *request)
         await trio.sleep(200)
         assert await cache.get_many(items, consistency=ALL) == items
-        unharmed(cluster)
+        assert_no_crashes(cluster)
 
 
 @pytest.mark.slow
@@ -82,7 +82,7 @@ async def test_writing_back_many_large_values():
             assert await cache.get_many(items, consistency=ALL) == items
         async with cluster.only("n3", timeout=20) as cache:
             assert await cache.get_many(items, consistency=ONE) == items
-        unharmed(cluster)
+        assert_no_crashes(cluster)
 
 
 @pytest.mark.slow
@@ -100,7 +100,7 @@ async def test_writing_many_large_values_again_above_a_higher_stamp():
             await cache.set_many(items, consistency=ALL)
             assert await cache.get_many(items, consistency=ALL) == items
             assert (await cluster.ask("n2", "stats"))["replicator"]["restamps"] >= before
-        unharmed(cluster)
+        assert_no_crashes(cluster)
 
 
 class RawClient:
@@ -128,7 +128,8 @@ class RawClient:
         return [answers[message.request_id] for message in messages]
 
 
-async def raw(cluster, name, check, codec="msgpack"):
+async def with_raw_client(cluster, name, check, codec="msgpack"):
+    """Connect a `RawClient` to a node, and call `check` with it."""
     transport = cluster.network.transport("raw")
     codec = Codec(codec)
     async with transport.dial(cluster[name].address, timeout_s=1) as connection:
@@ -157,8 +158,8 @@ async def test_a_frame_full_of_the_smallest_keys_does_not_outgrow_the_frames_bet
                 assert isinstance(answer, ReadReply)
                 assert not answer.failures
 
-        await raw(cluster, "n1", check)
-        unharmed(cluster)
+        await with_raw_client(cluster, "n1", check)
+        assert_no_crashes(cluster)
 
 
 @virtual()
@@ -177,10 +178,10 @@ async def test_requests_whose_answers_would_outgrow_a_frame_fail_alone(codec):
                 answers.append(await client.ask(reads))
             assert isinstance(await client.ask(Read(99, Level.ALL, deadline, [b"key"])), ReadReply)
 
-        await raw(cluster, "n1", check, codec)
+        await with_raw_client(cluster, "n1", check, codec)
         assert all(isinstance(each, WriteReply | ReadReply | Refused) for each in answers)
         assert await cache.get("key", consistency=ALL) == "value"
-        unharmed(cluster)
+        assert_no_crashes(cluster)
 
 
 @virtual()
@@ -194,8 +195,8 @@ async def test_a_value_that_no_node_takes_is_refused_by_the_node_too():
             assert isinstance(answer, Refused)
             assert "30001 bytes, the limit is 30000" in answer.message
 
-        await raw(cluster, "n1", check)
-        unharmed(cluster)
+        await with_raw_client(cluster, "n1", check)
+        assert_no_crashes(cluster)
 
 
 @pytest.mark.slow
@@ -217,7 +218,7 @@ async def test_a_reader_that_takes_nothing_is_cut_off_and_nobody_else_suffers():
             assert cluster["n1"].counter("hypercache_dist_connections", kind="client") == 1
         with pytest.raises(Timeout):
             await cache.get("big", timeout=0.000_001)
-        unharmed(cluster)
+        assert_no_crashes(cluster)
 
 
 LARGE = {f"key-{number}": bytes([number]) * 12_000 for number in range(6)}

@@ -13,7 +13,9 @@ from cluster.core.telemetry.spans import SpanKind
 from tests.cluster.kit.memory_cluster import QUIET, empty_cluster
 
 CONTEXT = bytes(range(1, 25))
-TRACE_ID, CALLER = CONTEXT[:16], CONTEXT[16:]
+"""A span's context: the id of its trace, then its own id."""
+TRACE_ID_BYTES = 16
+TRACE_ID, CALLER = CONTEXT[:TRACE_ID_BYTES], CONTEXT[TRACE_ID_BYTES:]
 
 
 @asynccontextmanager
@@ -31,7 +33,7 @@ def of_trace(spans):
     """Return the spans of the caller's trace, by name."""
     found = defaultdict(list)
     for each in spans:
-        if each.context[:16] == TRACE_ID:
+        if each.context[:TRACE_ID_BYTES] == TRACE_ID:
             found[each.name].append(each)
     return found
 
@@ -52,9 +54,11 @@ async def test_a_set_is_one_tree_over_three_nodes():
     }
     (request,), calls, writes = found["Set"], found["ReplicaFanout"], found["ReplicaWrite"]
     assert (request.parent, request.kind) == (CALLER, SpanKind.SERVER)
-    assert {(each.parent, each.kind) for each in calls} == {(request.context[16:], SpanKind.CLIENT)}
+    assert {(each.parent, each.kind) for each in calls} == {
+        (request.context[TRACE_ID_BYTES:], SpanKind.CLIENT)
+    }
     assert {each.kind for each in writes} == {SpanKind.SERVER}
-    assert {each.parent for each in writes} == {each.context[16:] for each in calls}
+    assert {each.parent for each in writes} == {each.context[TRACE_ID_BYTES:] for each in calls}
     assert len({each.context for each in spans}) == 5
     for call in calls:
         assert request.started <= call.started <= call.ended <= request.ended
@@ -126,7 +130,7 @@ async def test_a_share_of_untraced_requests_begins_a_trace():
     requests = [each for each in spans if each.name == "Set"]
     assert 30 < len(requests) < 70
     assert {each.parent for each in requests} == {b""}
-    assert len({each.context[:16] for each in requests}) == len(requests)
+    assert len({each.context[:TRACE_ID_BYTES] for each in requests}) == len(requests)
 
 
 @pytest.mark.slow

@@ -23,6 +23,7 @@ from tests.cluster.requests.test_near_feed import KEYS, LONG, figure
 
 
 async def shown(states, within_s=0.1):
+    """Return the next value of a watch, None if the key is absent; or raise `trio.TooSlowError`."""
     with trio.fail_after(within_s):
         entry = await anext(states)
     return entry and entry.value
@@ -101,7 +102,7 @@ async def test_without_invalidations_it_reads_again_and_waits_through_an_outage(
 async def test_an_unchanged_value_is_not_sent_again(direct):
     values = {key: key * 50_000 for key in "ab"}
 
-    async def stays(states):
+    async def assert_no_new_state(states):
         with pytest.raises(trio.TooSlowError):
             await shown(states, 0.55)
 
@@ -118,7 +119,7 @@ async def test_an_unchanged_value_is_not_sent_again(direct):
         before = figure(cluster, "frame_bytes_total")
         async with trio.open_nursery() as nursery:
             for states in watches.values():
-                nursery.start_soon(stays, states)
+                nursery.start_soon(assert_no_new_state, states)
         assert 500 < figure(cluster, "frame_bytes_total") - before < 50_000
         assert await cache.get_many(values) == values, "the near cache has whole values"
         for key, states in watches.items():
@@ -133,7 +134,8 @@ def answer_once(states, record):
     read = states._read
 
     async def other(*arguments):
-        states._read, operation = read, await read(*arguments)
+        operation = await read(*arguments)
+        states._read = read
         operation.outcomes = [record]
         return operation
 

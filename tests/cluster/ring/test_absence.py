@@ -37,6 +37,7 @@ def _short_absences_count(monkeypatch):
 
 
 async def ring_becomes(cluster, *void, at="n1"):
+    """Wait for a stable ring in which exactly these members are void, and return it."""
     with trio.fail_after(60):
         while True:
             ring = await cluster.ask(at, "ring")
@@ -56,6 +57,7 @@ def cut_off(cluster, name):
 
 @asynccontextmanager
 async def filled(nodes=3, **options):
+    """Yield a cluster in which all owners hold `KEPT`, `DELETED` and a counter."""
     async with memory_cluster(nodes, boots_max=3, **OPTIONS, **options) as cluster:
         async with cluster.client() as cache:
             await cache.set_many({**KEPT, **dict.fromkeys(DELETED, "old")}, consistency="ALL")
@@ -65,6 +67,7 @@ async def filled(nodes=3, **options):
 
 
 async def delete_without(cluster, absent):
+    """Give the others time to notice the absence, then delete `DELETED` and the counter at them."""
     await trio.sleep(8)
     async with cluster.client(*(x for x in cluster.names if x != absent)) as cache:
         await cache.delete_many([*DELETED, "counter"])
@@ -92,7 +95,7 @@ async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how
         assert cluster.logged("n2 warning the replicas of n3 are void", "no longer help")
         assert "n3 cannot be reached" in (await cluster.ask("n1", "status"))["unsafe_reason"]
         await trio.sleep(PURGED_S)
-        assert (await metric(cluster, "tombstone_bytes"))[:2] == [0, 0]
+        assert (await metric(cluster, "tombstone_bytes"))[:2] == [0, 0], "purged at n1 and n2"
         for fault in faults:
             fault.stop()
         if not faults:
@@ -154,6 +157,7 @@ async def test_one_end_of_a_broken_link_is_void_until_the_link_works_again():
 
 
 def endings(disk):
+    """Return the suffixes of the files that a disk has set aside."""
     return {why.rpartition(".")[2] for _, why in disk.aside}
 
 
@@ -165,7 +169,7 @@ async def test_a_member_with_a_full_disk_is_void_and_returns_beside_another_full
         await delete_without(cluster, "n3")
         await ring_becomes(cluster, "n3")
         await trio.sleep(20)
-        assert (await cluster.ask("n1", "ring"))["epoch"] == 3
+        assert (await cluster.ask("n1", "ring"))["epoch"] == 3, "n3 is still void"
         cluster.disks["n2"].break_down(0, errno.ENOSPC)
         mend()
         await ring_becomes(cluster)

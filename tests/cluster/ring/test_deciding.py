@@ -27,7 +27,7 @@ async def status_of(cluster, name):
 
 
 async def change(cluster, at, *names, **how):
-    """Request a ring of these members from one node."""
+    """Ask the node `at` for a ring of these members. The answer's `refused` is "" on success."""
     epoch = (await status_of(cluster, at)).view.epoch
     target = tuple(RingMember(name, cluster[name].address) for name in names)
     request = ChangeRing(epoch, target, **how)
@@ -70,6 +70,7 @@ async def test_a_ring_comes_from_its_proposer_and_from_others_if_that_is_lost(mo
     senders, on_ring = {}, RingKeeper._on_ring
 
     def note(self, message):
+        """Note who sent a ring to each node; if `is_cut`, drop those from n1 to n6."""
         name = self._node.node_id
         if not (is_cut and (message.sender, name) == ("n1", "n6")):
             senders.setdefault(name, []).append(message.sender)
@@ -87,7 +88,7 @@ async def test_a_ring_comes_from_its_proposer_and_from_others_if_that_is_lost(mo
         assert is_cut or from_others <= 10, "not two rings from each of five to four others"
 
 
-async def drives(cluster, at, name):
+async def wait_for_driver(cluster, at, name):
     """Wait until a node reports this one as the change driver."""
     with trio.fail_after(PATIENCE_S):
         while (await status_of(cluster, at)).driver != name:  # noqa: ASYNC110 - virtual time
@@ -129,7 +130,7 @@ async def test_another_member_ends_the_change_if_the_one_that_was_asked_is_gone(
         assert (await change(cluster, "n2", "n1", "n2", "n3", "n4")).refused == ""
         await ring_changes.spread(cluster)
         cluster.kill("n2")
-        await drives(cluster, "n3", "n1")
+        await wait_for_driver(cluster, "n3", "n1")
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=3)
         for fault in cut:
             fault.stop()
@@ -334,10 +335,10 @@ async def test_slow_placement_of_a_new_ring_does_not_delay_requests(monkeypatch)
 @pytest.mark.slow
 @virtual()
 async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch):
-    told = []
+    sent_at = []
 
     def tell(*what, **more):
-        told.append(trio.current_time())
+        sent_at.append(trio.current_time())
         return RingState(*what, **more)
 
     monkeypatch.setattr(ring_keeper, "RingState", tell)
@@ -351,7 +352,7 @@ async def test_a_lagging_node_is_not_sent_the_ring_with_every_frame(monkeypatch)
             await cache.set("key", "value")
             writes += 1
         assert writes > 60, "each sends n3 at least one frame"
-        assert sum(at > began for at in told) < 30
+        assert sum(at > began for at in sent_at) < 30
 
 
 @pytest.mark.slow

@@ -52,9 +52,10 @@ async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_
         for name in ("n4", "n5"):
             await add_guest(cluster, name)
         changes = [{"join": "n4,n5", "leave": "n1,n2"}]
-        of_owner = KeyListing._ask
+        ask_owner = KeyListing._ask
 
         async def changed_first(*arguments):
+            """Before the first question to an owner, complete the ring change and kill n3."""
             with trio.CancelScope(shield=True):
                 async with once:
                     if changes:
@@ -63,7 +64,7 @@ async def test_all_keys_are_listed_though_their_owners_leave_meanwhile(way, tmp_
                             await trio.sleep(0.1)
                         await trio.sleep(1.0)
                         cluster.kill("n3")
-            return await of_owner(*arguments)
+            return await ask_owner(*arguments)
 
         once = trio.Lock()
         monkeypatch.setattr(KeyListing, "_ask", changed_first)

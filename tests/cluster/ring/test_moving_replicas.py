@@ -116,6 +116,7 @@ async def test_an_old_report_of_what_is_missing_does_not_replace_a_newer_one():
         await ring_changes.spread(cluster)
         boot, peer = cluster["n4"].node.boot, cluster["n1"].node.system.ref("replicator")
         header = FrameHeader(0, view.epoch, view.digest)
+        # `unsynced` has a bit for each partition: one in the newer report, three in the older.
         for version, unsynced in ((1001, b"\1"), (1000, b"\7")):  # overtaken on its way
             report = WarmBits(version, b"", [], unsynced, view.epoch)
             peer.tell(PeerBatch("n4", boot, header, [report], 100))
@@ -138,9 +139,9 @@ async def test_hardly_more_moves_than_has_to(joins):
         view = await ring_changes.begin(cluster, *cluster.names[: 5 if joins else 3])
         await ring_changes.spread(cluster)
         await synced(cluster)
-        least = sum(
+        new_replicas = sum(
             len({*view.target_table.rows[at]} - {*view.table.rows[at]})
             for at in (hash_of(key.encode()) >> view.shift for key in many)
         )
         pulled = sum(cluster[name].counter(PULLED) - before[name] for name in cluster.names)
-        assert least <= pulled <= 1.1 * least
+        assert new_replicas <= pulled <= 1.1 * new_replicas

@@ -129,8 +129,9 @@ async def test_a_change_that_stands_still_says_for_whom_it_waits():
         left_s, took_s = await transfer_left_s(cluster, "n5"), trio.current_time() - began
         await trio.sleep(20)
         grown = await transfer_left_s(cluster, "n5") / left_s
-        assert grown == pytest.approx((took_s + 20) / took_s, rel=0.01), "nothing comes"
+        assert grown == pytest.approx((took_s + 20) / took_s, rel=0.01), "no progress"
         await cluster.start("n4", seeds=("n1", "n2"))
+        # A change takes two epochs: one to begin, one to finish.
         held = await until_stable(cluster, "n1", made["epoch"] + 2)
         assert list(held) == ["n1", "n2", "n3", "n4", "n5"]
         assert await transfer_left_s(cluster, "n5") == 0

@@ -55,11 +55,13 @@ class Split:
         await trio.sleep(NOTICED_S)
 
     def cut(self):
+        """Cut each of the other members off from the founders, in both directions."""
         faults = self.cluster.network.faults
         for name in OTHERS:
             self.cuts[name] = faults.cut(name, self.founders), faults.cut(self.founders, name)
 
     async def mend(self, *names):
+        """End the cuts of these members, and give the nodes time to notice."""
         for name in names:
             for fault in self.cuts.pop(name):
                 fault.stop()
@@ -81,13 +83,14 @@ def aside_bytes(registry):
 
 
 def save_no_founding(monkeypatch):
-    """Up to 0.4.0, the journal has no such row."""
+    """Save the state as releases up to 0.4.0 do: without the row about the founding."""
     as_rows = SavedState.as_rows
     monkeypatch.setattr(SavedState, "as_rows", lambda state: as_rows(state)[:3])
 
 
 @asynccontextmanager
 async def with_stray_writes(seed, founders, *, have_others_restarted=False, **options):
+    """Yield a `Split` whose founders have restarted empty behind the cut and taken `STRAY`."""
     async with empty_cluster(seed, boots_max=3) as cluster:
         split = Split(cluster, founders, options)
         await split.grow()

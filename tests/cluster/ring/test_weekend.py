@@ -81,6 +81,7 @@ class Site:
             await trio.sleep(VISIT_S)
             for node in ("n1", "n2"):
                 status = await self.cluster.ask(node, "status")
+                # With a memory limit, `memory_bytes` leaves out tombstones up to their own limit.
                 uncounted = min(status["tombstone_bytes"], status["tombstone_bytes_max"])
                 uncounted *= bool(status["memory_max"])
                 most_bytes = max(most_bytes, status["memory_bytes"] + uncounted)
@@ -116,6 +117,7 @@ async def test_memory_and_hit_rate_stay_flat_while_a_node_is_away(monkeypatch, m
         rates, sizes = zip(*[await site.run_span() for _ in range(SPANS)], strict=True)
         print("hit rates:", *(f"{each:.2f}" for each in rates))  # noqa: T201
         print("kB:", *(each // 1000 for each in sizes))  # noqa: T201
+        # The last day is compared with the first one after the span that warms the cache.
         assert mean(rates[-4:]) == pytest.approx(mean(rates[1:5]), abs=0.03), rates
         assert max(sizes[-4:]) < 1.1 * max(sizes[1:5]), sizes
         assert (await metric(cluster, "members_void"))[:2] == [1, 1]

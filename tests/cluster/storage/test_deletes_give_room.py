@@ -49,6 +49,7 @@ async def fill(cache, write, turn):
 
 
 async def ten_rounds(write, pause_s, **options):
+    """Fill and clear a cache ten times; each round must hold 90 % as many keys as the first."""
     async with memory_cluster(3, **OPTIONS, **options) as cluster, cluster.client() as cache:
         held = []
         for turn in range(10):

@@ -38,7 +38,7 @@ async def running(**options):
         yield cluster
 
 
-async def found(cluster, *names):
+async def read_all_keys(cluster, *names):
     async with cluster.client(*names) as cache:
         return await cache.get_many(KEYS, consistency=QUORUM)
 
@@ -56,7 +56,7 @@ async def test_all_nodes_crash_together_and_what_was_saved_is_there():
         began = trio.current_time()
         await start(cluster, bootstrap_expect=2)
         assert trio.current_time() - began < 7, "the ceilings are 5 s ahead"
-        assert await found(cluster) == dict.fromkeys(KEYS[1:], "value")
+        assert await read_all_keys(cluster) == dict.fromkeys(KEYS[1:], "value")
         async with cluster.client() as cache:
             assert await cache.incr("counter", 1) == 6
         assert cluster["n1"].counter(LOSSES) > 0, "the last second may be missing"
@@ -71,7 +71,7 @@ async def test_nothing_is_missing_after_a_clean_shutdown_of_all_nodes():
         for name in NAMES:
             await cluster.stop(name)
         await start(cluster)
-        assert await found(cluster) == dict.fromkeys(KEYS, "value")
+        assert await read_all_keys(cluster) == dict.fromkeys(KEYS, "value")
         assert [cluster[name].counter(LOSSES) for name in NAMES] == [0, 0, 0]
 
 
@@ -120,7 +120,7 @@ async def test_a_cluster_that_has_grown_comes_back_as_it_was():
         cut(cluster)
         await start(cluster, *names)
         assert [len((await ring_of(cluster, name)).members) for name in names] == [4] * 4
-        assert await found(cluster) == dict.fromkeys(KEYS, "value")
+        assert await read_all_keys(cluster) == dict.fromkeys(KEYS, "value")
 
 
 @pytest.mark.slow
@@ -156,7 +156,7 @@ async def test_a_journal_stays_small_and_its_oldest_segments_go_first():
             await trio.sleep(SAVED_S)
             cut(cluster)
             await start(cluster)
-        assert await found(cluster) == dict.fromkeys(KEYS, f"{59:0100}")
+        assert await read_all_keys(cluster) == dict.fromkeys(KEYS, f"{59:0100}")
 
 
 @pytest.mark.slow
@@ -175,7 +175,7 @@ async def test_a_full_disk_stops_nobody_and_is_caught_up_with():
             assert cluster["n1"].counter(BEHIND) < 2
         cut(cluster)
         await start(cluster)
-        assert await found(cluster) == dict.fromkeys(KEYS, "value")
+        assert await read_all_keys(cluster) == dict.fromkeys(KEYS, "value")
 
 
 @pytest.mark.slow
@@ -192,7 +192,7 @@ async def test_a_disk_that_was_replaced_gets_everything_again():
         for name in NAMES[1:]:
             del cluster.disks[name]
         await start(cluster)
-        assert await found(cluster) == dict.fromkeys(KEYS, "value")
+        assert await read_all_keys(cluster) == dict.fromkeys(KEYS, "value")
 
 
 @pytest.mark.slow
@@ -202,6 +202,7 @@ async def test_a_journal_without_its_first_files_does_not_claim_to_be_whole():
     async with running() as cluster:
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(KEYS, "value"), consistency=ALL)
+        # Two boots, so that each journal has a second file.
         for lap in range(2):
             for name in NAMES:
                 await cluster.stop(name)
@@ -211,7 +212,7 @@ async def test_a_journal_without_its_first_files_does_not_claim_to_be_whole():
             (first, _), *_ = await disk.sizes()
             await disk.delete(first)
         await start(cluster)
-        assert await found(cluster) == {}
+        assert await read_all_keys(cluster) == {}
         assert cluster["n1"].counter(LOSSES) > 0
         assert cluster.logged("n1", "error", "the first files of the journal are missing")
 
@@ -287,6 +288,7 @@ async def test_an_idle_journal_with_many_retired_registers_is_not_saved_again(mo
         async with cluster.client() as cache:
             await cache.set_many(dict.fromkeys(keys, 1), ttl=1, consistency=LINEARIZABLE)
         counter = cluster["n1"].counter
+        # Wait until all registers are retired, for at most 300 s.
         for _ in range(300):
             if counter("hypercache_dist_registers_retired") < len(keys):
                 await trio.sleep(1)

@@ -39,11 +39,12 @@ WITH_THE_RULE = pytest.mark.parametrize("holds", [True, False], ids=["rule", "pl
 
 
 def without(holds, attribute, new):
-    """Plant a bug for the length of a block, unless the rule is to hold."""
+    """Plant a bug in `JournalLedger` for the length of a block, unless the rule `holds`."""
     return nullcontext() if holds else patch.object(JournalLedger, attribute, new)
 
 
 def use_old_disks(*, is_on):
+    """If `is_on`, plant the bug that nodes use a journal although it is outdated."""
     return patch.object(KnownBoots, "without_journal", lambda *_: 0) if is_on else nullcontext()
 
 
@@ -237,14 +238,14 @@ async def test_records_saved_before_a_damaged_frame_are_not_loaded(holds):
             await cache.set_many(OLD, consistency=ALL)
             await trio.sleep(SAVED_S)
             disk = cluster.disks["n1"]
-            ((number, first),) = await disk.sizes()
+            ((number, size_before_new),) = await disk.sizes()
             await cache.set_many(NEW, ttl=1, consistency=ALL)
             await trio.sleep(PURGED_S)
-            ((_, last),) = await disk.sizes()
+            ((_, size_after_purge),) = await disk.sizes()
             await cache.set("other", "value", consistency=ALL)
             await trio.sleep(SAVED_S)
             ends = [frame.end for frame in frames_in(await disk.read(number))]
-            for at in (end for end in ends if first <= end < last):
+            for at in (end for end in ends if size_before_new <= end < size_after_purge):
                 disk.damage(number, at)
             await restart(cluster, "n1")
             await cluster.serving("n1")

@@ -51,6 +51,7 @@ class Writer:
                 self.held[key] = value, trio.current_time() + (ttl or HORIZON_S)
 
     async def check(self):
+        """Check every key; within 2 s of its expiry, it may be there or absent."""
         for level in (QUORUM, ALL):
             found = await until_done(self.cache.get_many, KEYS, consistency=level)
             now = trio.current_time()
@@ -80,6 +81,7 @@ class Disks:
         self.copies = {}
 
     async def happen(self):
+        """Cause one random event, and wait until all nodes serve again."""
         is_strict = self.options["fsync_interval_s"] == 0
         kinds = ["crash", "crash_all", "crash_all", "stop_all", "run_without", "old_copy", "slow"]
         kinds += ["resize", "resize"]
@@ -137,6 +139,7 @@ class Disks:
                 await trio.sleep(0.2)
 
     async def run_without(self, name):
+        """Run a node without its disk for a while, then crash it or all nodes."""
         self.cluster.kill(name)
         await self.start(name, data_dir=None)
         await trio.sleep(5)
@@ -148,6 +151,7 @@ class Disks:
             await self.crash(name)
 
     async def old_copy(self, name):
+        """Copy a node's disk; or, if there is a copy already, restart the node from that."""
         if name in self.copies:
             self.cluster.kill(name)
             self.cluster.disks[name] = self.copies.pop(name)
@@ -175,6 +179,7 @@ class Disks:
         await self.broken(name, 0.0, errno.ENOSPC)
 
     async def broken(self, name, delay_s, failure):
+        """Write while a disk is slow or fails with this errno (0: none); its node may crash."""
         end = self.cluster.disks[name].break_down(delay_s, failure)
         await self.writer.write(20)
         await trio.sleep(self.rng.choice((1.0, 20.0, 150.0)))
@@ -187,6 +192,7 @@ class Disks:
 
 @virtual(horizon_s=HORIZON_S)
 async def live(seed, events=EVENTS):
+    """Play the random life of this seed, and check all keys after each event."""
     rng = random.Random(seed)
     options = {"data_dir": "disk", "fsync_interval_s": rng.choice((0.0, 1.0, 1.0))}
     async with (

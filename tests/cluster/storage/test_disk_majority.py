@@ -38,6 +38,7 @@ async def read(cluster, *names, level=QUORUM):
 
 
 def cut(cluster):
+    """Cut the power: kill all nodes at once."""
     for name in cluster.names:
         cluster.kill(name)
 
@@ -48,12 +49,14 @@ async def start(cluster, *names, **options):
 
 
 async def back(cluster, *names, **options):
+    """Start these nodes from their disks, and wait until they serve."""
     await start(cluster, *names, **options)
     with trio.fail_after(BACK_S):
         await cluster.serving(*names)
 
 
 async def changed(cluster, name="n1"):
+    """Wait until the ring change has ended; return the ids of the members."""
     with trio.fail_after(30):
         while (ring := await ring_of(cluster, name)).is_changing:  # noqa: ASYNC110 - virtual
             await trio.sleep(0.2)
@@ -281,12 +284,12 @@ async def test_journals_stay_in_use_after_a_boot_in_which_their_disks_were_full(
     with nullcontext() if holds else disk_bugs.every_boot_has_to_be_saved():
         async with with_disks() as cluster:
             await write(cluster, OLD)
-            full = cluster.break_disk("n1", 0.0, errno.ENOSPC)
+            mend = cluster.break_disk("n1", 0.0, errno.ENOSPC)
             for _ in range(2):
                 cluster.kill("n1")
                 await start(cluster, "n1")
                 await trio.sleep(3)
-            full()
+            mend()
             assert (not cluster.disks["n1"].aside) is holds
 
 

@@ -41,7 +41,7 @@ async def on_disk(cluster, config):
 
 
 def crashing(actor, kind, number=1):
-    """Let an actor crash on a message of this kind, which is lost."""
+    """Let an actor crash on its `number`-th message of this kind, which is lost."""
     receive, seen = actor.receive, []
 
     def crash(self, ctx, message):
@@ -164,6 +164,7 @@ async def test_no_flush_has_a_ring_with_the_vote_of_an_older_one():
             await cluster.ask("n1", "change", join=["n2"])
             await trio.sleep(10)
         assert (await ring_of(cluster, "n1")).epoch == 3
+    # For each flush: the epoch of its ring, and the epoch of its vote.
     epochs = {(each.ring[0], each.vote[0][0]) for each in states if each.ring and each.vote}
     assert {ring for ring, _ in epochs} == {1, 2, 3}
     assert all(ring <= vote for ring, vote in epochs)
@@ -204,5 +205,5 @@ async def test_a_shutdown_continues_the_flush_under_way(monkeypatch):
         monkeypatch.setattr(disk, "append", counted)
         await has_begun.wait()
         await cluster.stop("n1")
-        assert sum(sizes) < 33_000_000
+        assert sum(sizes) < 33_000_000, "the 32 MB of values are written once"
         assert len((await on_disk(cluster, config)).records) == 320

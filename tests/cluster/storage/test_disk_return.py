@@ -46,7 +46,7 @@ async def test_a_replica_that_was_left_behind_votes_only_once_its_disk_says_so()
         mend = cluster.break_disk("n3", 0.0, errno.ENOSPC)
         await start(cluster, "n3")
         await trio.sleep(10)
-        assert cluster["n3"].counter(RECOVERING) == 256
+        assert cluster["n3"].counter(RECOVERING) == 256, "all of its partitions"
         mend()
         with trio.fail_after(5):
             await cluster.serving()
@@ -198,7 +198,7 @@ async def test_a_node_starts_again_if_peers_have_only_heard_of_its_later_boot():
 
 
 async def fail_to_start(disk, times):
-    """Add what each start leaves that ends since its port is taken: a segment of a new boot."""
+    """Add a segment of a new boot for each start, as if that had failed on a taken port."""
     for _ in range(times):
         number, size = (await disk.sizes())[-1]
         last = segment_of(number, await disk.read(number)).head

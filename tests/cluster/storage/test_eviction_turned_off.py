@@ -51,6 +51,7 @@ async def turn_eviction_off(cluster, options):
 
 
 async def let_n3_return(cluster, options):
+    """Start n3, and check that none of the deleted keys comes back with it."""
     await cluster.start("n3", seeds=NODES, **options)
     await trio.sleep(20)
     async with cluster.only("n3") as cache:

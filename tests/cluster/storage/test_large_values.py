@@ -32,7 +32,7 @@ async def test_a_value_is_not_resent_while_it_travels(method):
         cluster.network.faults.slow_link(cluster.names, cluster.names, 20 * MIB)
         await getattr(cache, method)("k", value)
         await trio.sleep(3)
-        assert total(cluster, "frame_bytes_total", "out") // len(value) == 2
+        assert total(cluster, "frame_bytes_total", "out") // len(value) == 2, "once to each peer"
 
 
 @pytest.mark.slow

@@ -12,7 +12,7 @@ from cluster.errors import BatchError, StoreFull
 from tests.cluster.kit.memory_cluster import ALL, empty_cluster, generator, memory_cluster
 
 LIMIT = 1_000_000
-HARD = LIMIT * 11 // 10
+HARD_LIMIT = LIMIT * 11 // 10
 OPTIONS = {"memory_max_bytes": LIMIT, "value_max_bytes": 60_000, "virtual_nodes": 256}
 DROPPING = OPTIONS | {"tombstone_max_bytes": 0}
 """All markers count, so a full node replaces them by watermarks."""
@@ -42,8 +42,9 @@ async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
         rng = generator(1)
         hot = [f"hot-{number}" for number in range(30)]
         await cache.set_many(dict.fromkeys(hot, VALUE))
-        worst = hits = left = 0
+        most_bytes = hits = most_markers = 0
         for turn in range(120):
+            # Four kinds of values alternate, each for three turns.
             size, count, ttl = ((1_000, 20, None), (50, 60, None), (100, 60, 5), (40_000, 1, None))[
                 turn // 3 % 4
             ]
@@ -52,12 +53,12 @@ async def test_churn_stays_within_the_limit_and_what_is_popular_stays():
             assert len(await cache.get_many(keys)) == len(set(keys))
             for _ in range(3):
                 hits += len(await cache.get_many(hot))
-            worst = max(worst, *await metric(cluster, "memory_bytes"))
-            left = max(left, *await counters(cluster, "records_gone"))
+            most_bytes = max(most_bytes, *await metric(cluster, "memory_bytes"))
+            most_markers = max(most_markers, *await counters(cluster, "records_gone"))
             await trio.sleep(10)
         assert sum(await metric(cluster, "evicted_total")) > 1000
-        assert 0.9 * LIMIT < worst <= LIMIT
-        assert left < 1_000
+        assert 0.9 * LIMIT < most_bytes <= LIMIT
+        assert most_markers < 1_000
         assert hits > 0.99 * 120 * 3 * len(hot)
         assert await metric(cluster, "full_refusals_total") == [0, 0, 0]
         assert await counters(cluster, "writes_waiting") == [0, 0, 0]
@@ -126,6 +127,7 @@ async def test_a_node_comes_back_into_a_full_cache_that_is_written_to():
         held = await counters(cluster, "records_bytes")
         assert 0.7 * LIMIT < min(held) <= max(held) < LIMIT
         records, markers = [await counters(cluster, name) for name in ("records", "records_gone")]
+        # All nodes hold the same number of values.
         assert len({each - gone for each, gone in zip(records, markers, strict=True)}) == 1
 
 
@@ -288,7 +290,9 @@ async def test_a_full_store_that_may_not_evict_says_so_and_takes_deletes():
             await cache.set("large", VALUE * 50)
         assert caught.value.executed is False
         await trio.sleep(3)
-        assert all(0.9 * LIMIT < each <= HARD for each in await metric(cluster, "memory_bytes"))
+        assert all(
+            0.9 * LIMIT < each <= HARD_LIMIT for each in await metric(cluster, "memory_bytes")
+        )
         assert len(await cache.get_many(keys)) == len(keys)
         await cache.delete_many(keys[:100])
         for number in range(50):
@@ -325,7 +329,7 @@ async def test_a_full_store_refuses_only_the_values_that_have_no_room():
             for number in range(20):
                 nursery.start_soon(store, f"more-{number}", large)
                 nursery.start_soon(store, f"small-{number}", "1")
-        assert len(failed) == 19
+        assert len(failed) == 19, "the delete has made room for one large value"
         assert all(name.startswith("more-") for name in failed)
 
 

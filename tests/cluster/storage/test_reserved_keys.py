@@ -34,7 +34,7 @@ DISKS = {"data_dir": "disk", "fsync_interval_s": 3600.0, "virtual_nodes": 256}
 async def test_no_client_uses_them_and_others_of_the_same_moment_are_served():
     async with memory_cluster(resp="0.0.0.0:6379") as cluster, cluster.client() as cache:
         session, key = ReservedSession(cluster, "n1"), PAGES[0]
-        assert await session.write([key]) is None
+        assert is_written(await session.write([key]))
         for number in range(100):
             await cache.set(f"key-{number}", 1)
         assert cluster["n1"].counter("hypercache_dist_direct_requests_total", access="write")
@@ -67,7 +67,7 @@ async def test_no_client_uses_them_and_others_of_the_same_moment_are_served():
 async def test_listings_show_them_only_by_their_own_prefix():
     async with memory_cluster(resp="0.0.0.0:6379") as cluster, cluster.client() as cache:
         session = ReservedSession(cluster, "n1")
-        assert await session.write(PAGES, PAGE) is None
+        assert is_written(await session.write(PAGES, PAGE))
         await cache.set_many({b"a": 1, b"\xff\xff": 1}, consistency=ALL)
         replicator = cluster["n1"].node.system.ref("replicator")
         for prefix, keys in {
@@ -97,6 +97,11 @@ async def test_they_share_no_request_with_other_keys():
 # ---------------------------------------------------------------------- memory
 
 
+def is_written(failure):
+    """Whether a write of a `ReservedSession` has succeeded: it returns its failure code, if any."""
+    return failure is None
+
+
 def held_bytes(cluster, name):
     return cluster[name].total("hypercache_dist_memory_bytes")
 
@@ -105,7 +110,7 @@ async def fill(session):
     """Write pages until there is no room; returns their keys."""
     written = []
     for number in range(2 * LIMIT // len(PAGE)):
-        assert await session.write([page(number)], PAGE) is None
+        assert is_written(await session.write([page(number)], PAGE))
         written.append(page(number))
         began = trio.current_time()
         if (code := await session.ask_for_room()) is not None:
@@ -141,7 +146,7 @@ async def test_a_full_owner_refuses_room_keys_and_takes_pages(eviction, full):
             left = len(await cache.get_many(values))
             assert left == 100 if eviction == "none" else left < 15
             more = [page(-number) for number in range(1, 50)]
-            assert await session.write(more, PAGE) is None
+            assert is_written(await session.write(more, PAGE))
             assert await session.count() == 1
             await trio.sleep(30)
             assert await session.ask_for_room() is FailureCode.FULL
@@ -151,8 +156,8 @@ async def test_a_full_owner_refuses_room_keys_and_takes_pages(eviction, full):
         for name in NAMES:
             own = ReservedSession(cluster, name).own
             assert all([await own(key) for key in (COUNTER, *written, *more)])
-        assert await session.write(written + more, b"", ttl_ms=1) is None
-        assert await session.ask_for_room() is None
+        assert is_written(await session.write(written + more, b"", ttl_ms=1))
+        assert await session.ask_for_room() is None, "there is room again"
 
 
 @virtual(horizon_s=100)
@@ -160,7 +165,7 @@ async def test_a_silent_owner_holds_up_no_room_key_for_long():
     async with memory_cluster(memory_max_bytes=LIMIT, **SMALL) as cluster:
         cluster.network.faults.delay("n3", "n1", 2.0, 2.0)
         began = trio.current_time()
-        assert await ReservedSession(cluster, "n1").ask_for_room() is None
+        assert await ReservedSession(cluster, "n1").ask_for_room() is None, "there is room"
         assert trio.current_time() - began < 0.5
 
 
@@ -172,7 +177,7 @@ async def test_an_owner_that_missed_a_page_gets_it_although_later_records_were_e
     async with memory_cluster(**options) as cluster, cluster.client("n1", "n2") as cache:
         lossy = cluster.network.faults.partition("n3", ["n1", "n2"])
         await cluster.wait_reachable("n1", "n2")
-        assert await ReservedSession(cluster, "n1").write(PAGES) is None
+        assert is_written(await ReservedSession(cluster, "n1").write(PAGES))
         for fault in lossy:
             fault.stop()
         await cluster.wait_reachable("n1", *NAMES)
@@ -216,7 +221,7 @@ async def test_they_wait_for_the_disks_and_other_keys_of_the_same_moment_do_not(
         session, took_s = ReservedSession(cluster, "n1"), {}
         await trio.sleep(1)
         for name in NAMES:
-            cluster.break_disk(name, 0.04, 0)
+            cluster.break_disk(name, delay_s=0.04, failure=0)
 
         async def timed(call, *arguments):
             began = trio.current_time()
@@ -241,12 +246,12 @@ async def test_they_wait_for_the_disks_and_other_keys_of_the_same_moment_do_not(
 async def test_a_failing_disk_acknowledges_nothing_until_it_works_again():
     async with memory_cluster(**DISKS) as cluster:
         session = ReservedSession(cluster, "n1")
-        mend = cluster.break_disk("n2", 0, errno.ENOSPC)
-        assert await session.write(PAGES[:1]) is None
-        cluster.break_disk("n3", 0, errno.ENOSPC)
+        mend = cluster.break_disk("n2", delay_s=0, failure=errno.ENOSPC)
+        assert is_written(await session.write(PAGES[:1]))
+        cluster.break_disk("n3", delay_s=0, failure=errno.ENOSPC)
         assert await session.write(PAGES[1:2]) is FailureCode.TIMEOUT
         mend()
-        assert await session.write(PAGES[2:]) is None
+        assert is_written(await session.write(PAGES[2:]))
 
 
 @pytest.mark.slow
@@ -258,26 +263,29 @@ async def test_a_node_whose_disk_is_stuck_coordinates_without_its_own_vote(fault
         assert await session.count() == 1
         mend = cluster.break_disk("n1", *fault)
         assert await session.write(PAGES[:1]) is FailureCode.TIMEOUT
-        assert await session.write(PAGES) is None
+        assert is_written(await session.write(PAGES))
         assert await session.read(PAGES) == [b"page"] * len(PAGES)
         assert [await session.count() for _ in range(2)] == [2, 3]
         cluster.network.faults.delay("n3", "n1", 20, 20)
-        assert await session.write([page(-1)]) is not None
-        assert await session.count() is None
+        assert not is_written(await session.write([page(-1)]))
+        assert await session.count() is None, "the increment fails"
         assert failure_of(await session.ask(Read, Level.QUORUM, PAGES))
         mend()
         await trio.sleep(3)
-        assert await session.write([page(-2)]) is None
+        assert is_written(await session.write([page(-2)]))
 
 
 async def lost_in_power_cuts(seed):
-    """Write without a pause, cut the power, and start any majority; returns what is missing."""
+    """Write without a pause, cut the power, and start any majority.
+
+    Returns the number of lost pages, plus one if the counter has gone back.
+    """
     rng, numbers, acknowledged, sums = generator(seed), itertools.count(), [], [0]
 
     async def write(session):
         while True:
             key = page(next(numbers))
-            if await session.write([key]) is None:
+            if is_written(await session.write([key])):
                 acknowledged.append(key)
             sums.append(await session.count() or 0)
 
@@ -296,7 +304,9 @@ async def lost_in_power_cuts(seed):
             await start(cluster, *majority)
             session = ReservedSession(cluster, majority[0])
             lost = (await session.read(acknowledged)).count(b"")
-            if lost := lost + (await session.count() <= max(sums)):
+            has_counter_gone_back = await session.count() <= max(sums)
+            lost += has_counter_gone_back
+            if lost:
                 return lost
             if rng.getrandbits(1):
                 cluster.set_disk(late)
@@ -324,8 +334,8 @@ async def test_each_of_the_two_owners_that_acknowledge_has_it_on_its_disk(slow, 
         async with memory_cluster(boots_max=3, **DISKS) as cluster:
             await trio.sleep(1)
             cluster.kill("n3")
-            mend = cluster.break_disk(slow, 0.5, 0)
-            assert await ReservedSession(cluster, "n1").write(PAGES) is None
+            mend = cluster.break_disk(slow, delay_s=0.5, failure=0)
+            assert is_written(await ReservedSession(cluster, "n1").write(PAGES))
             cluster.kill("n1")
             cluster.kill("n2")
             mend()
@@ -339,7 +349,7 @@ async def test_each_of_the_two_owners_that_acknowledge_has_it_on_its_disk(slow, 
 async def test_a_superseded_replica_keeps_them():
     """Else a page would be on fewer disks than have acknowledged it, until it is pulled again."""
     async with memory_cluster(boots_max=3, **DISKS) as cluster:
-        assert await ReservedSession(cluster, "n3").write(PAGES) is None
+        assert is_written(await ReservedSession(cluster, "n3").write(PAGES))
         for name in NAMES:
             cluster.kill(name)
         await start(cluster, "n1", "n2")

@@ -46,6 +46,7 @@ async def write(cluster, keys):
 
 
 async def kept(cluster, **level):
+    """Return how many of `VALUES` a client of n1 finds."""
     async with cluster.only("n1") as cache:
         return len(await cache.get_many(VALUES, **level))
 
@@ -100,7 +101,7 @@ async def test_an_ordered_database_grows_until_the_others_are_full(leader):
         session = ReservedSession(cluster, leader)
         for numbers, refusal in (range(50), None), (range(50, 100), FailureCode.FULL):
             for number in numbers:
-                assert await session.write([page(number)], VALUE) is None
+                assert await session.write([page(number)], VALUE) is None, "no page is refused"
             assert await held_bytes(cluster, "n1") <= HARD_LOW
             assert await session.write([ROOM_PREFIX + b"a"], b"") == refusal
 
@@ -134,6 +135,7 @@ async def test_its_disk_stays_whole_while_some_partitions_have_an_unheard_owner(
 @pytest.mark.parametrize("was_heard", [True, False])
 @virtual()
 async def test_it_evicts_and_serves_once_a_larger_owner_is_gone(monkeypatch, was_heard):
+    """The last writes at n1 would raise if it did not serve."""
     monkeypatch.setattr(memory_sizes, "GONE_S", 20.0)
     async with memory_cluster(3, **OPTIONS, **DISK) as cluster:
         await write(cluster, (f"old-{number}" for number in range(130)))
@@ -184,7 +186,11 @@ async def test_it_does_not_stay_void(monkeypatch, is_needed):
 
 
 async def fill_small_node(cluster, *, votes):
-    """Leave n1 without room, and start n4."""
+    """Leave n1 without room, and start n4.
+
+    With `votes`, n1 gets its low limit before the writes. Otherwise it gets it afterwards, and
+    cannot recover its replicas.
+    """
     if votes:
         await restart(cluster, "n1", LOW)
     await write(cluster, VALUES)

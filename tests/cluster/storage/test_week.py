@@ -110,10 +110,10 @@ async def test_the_hit_rate_stays_flat_for_a_week(monkeypatch):
                     await site.visit(cache, day * DAY_S + visit)
                 await trio.sleep(VISIT_S)
             rates.append(site.take_hit_rate())
-            gone = max(await metric(cluster, "tombstone_bytes"))
+            tombstone_bytes = max(await metric(cluster, "tombstone_bytes"))
             print(f"day {day + 1}: hit rate {rates[-1]:.3f}, {site.lost_sessions} lost sessions")  # noqa: T201
             assert site.lost_sessions < LOST_PER_DAY_MAX * (day + 1)
-            assert gone < LIMIT // 3
+            assert tombstone_bytes < LIMIT // 3
         warm = rates[1:]
         assert min(warm) > 0.7, rates
         assert mean(warm[3:]) == pytest.approx(mean(warm[:3]), abs=0.02), rates
