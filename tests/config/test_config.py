@@ -16,6 +16,7 @@ PREFER = ("--tls-mode", "prefer")
 
 
 def refusal(arguments=(), environment=None):
+    """Return the error with which these options are refused, and check that it is one line."""
     with pytest.raises(ConfigError) as caught:
         load(list(arguments), environment or {}, host_name="h")
     text = str(caught.value)
@@ -115,7 +116,7 @@ def test_an_empty_value_never_leaves_a_node_open(name):
     flag = "--" + name.lower().replace("_", "-")
     assert refusal([flag, ""]).startswith(f"{flag}: ")
     assert load([], {"HYPERCACHE_TRACE": "", "HYPERCACHE_ZONE": ""}).trace is None, (
-        "as templates do"
+        "other variables may be empty, as templates leave them"
     )
 
 
@@ -231,6 +232,7 @@ def test_a_bad_value_is_refused_in_one_line_that_names_the_option(option, text, 
     ],
 )
 def test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed(arguments, part):
+    """`part` is a part of the warning; "": there is no warning."""
     said = load(arguments, {}).openness()
     assert part in said
     assert bool(said) == bool(part)
@@ -398,7 +400,7 @@ def test_files_that_a_file_names_stand_beside_it_or_in_the_working_directory(tmp
 
     assert found() == (str(beside / "node.pem"), str(beside / "auth.toml"), "new.trace")
     (here / "node.pem").touch()
-    assert found()[0] == "node.pem", "as it was before"
+    assert found()[0] == "node.pem", "only the working directory has it"
     (beside / "node.pem").touch()
     assert found()[0] == str(beside / "node.pem")
     file.write_text('tls-cert = "/c"\nauth_file = "x/../auth.toml"\n')
@@ -482,7 +484,7 @@ def test_a_huge_file_is_refused(tmp_path):
 
 
 def test_founders():
-    assert load(["--seed", "a:1"], {}).founding.founders == 0
+    assert load(["--seed", "a:1"], {}).founding.founders == 0, "with only a seed it founds no ring"
     assert load(["--seed", "a:1", "--bootstrap-expect", "3"], {}).founding.founders == 3
     assert load(["--bootstrap-expect", "3"], {}).founding.founders == 3
 

@@ -9,6 +9,7 @@ MIB = 1 << 20
 
 
 def loaded(line):
+    """Return the options of this command line in a container of 500 MiB."""
     return load(line.split(), {}, container_bytes=500 * MIB)
 
 

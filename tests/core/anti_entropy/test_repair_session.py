@@ -11,21 +11,26 @@ from hypothesis import strategies as st
 from cluster.core.anti_entropy.comparison import AT_ONCE, SECOND_LOOK_S, Limits
 from cluster.core.anti_entropy.repair_session import SESSION_S
 from cluster.core.messages.digests import DigestRequest
+from cluster.core.messages.operations import FailureCode
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
-from cluster.core.values import hash_of
+from cluster.core.values import COUNTER_BITS, hash_of
 from tests.core.anti_entropy.two_owners import AGES, SHIFT, WALL_MS, Owner, Pair, leaf_of
 
+LEAVES_PER_PARTITION = 256
+BEGAN_AT = 100.0
+"""The time at which the session of a `Pair` begins."""
 HOUR_MS = 3_600_000
 KEYS = [b"key-%d" % number for number in range(30)]
 
 
-def at(ms, boot=1):
-    return stamp(ms << 16, boot)
+def stamp_at(ms, boot=1):
+    return stamp(ms << COUNTER_BITS, boot)
 
 
 def value(ms, body=b"\x01x", expiry_ms=0):
-    return rec.make(at(ms), body, expiry_ms)
+    """Return a record that was written at this time."""
+    return rec.make(stamp_at(ms), body, expiry_ms)
 
 
 def owners(**options):
@@ -37,7 +42,7 @@ records = st.builds(
         "value": value(ms),
         "expiring": value(ms, expiry_ms=WALL_MS + 1 + ms % 7),
         "gone": rec.expiry_marker(value(ms, expiry_ms=WALL_MS + 1 + ms % 7)),
-        "tombstone": rec.tombstone(at(ms)),
+        "tombstone": rec.tombstone(stamp_at(ms)),
     }[kind],
     st.integers(WALL_MS - 50, WALL_MS),
     st.sampled_from(["value", "expiring", "gone", "tombstone"]),
@@ -91,8 +96,8 @@ def test_equal_tables_cost_one_question():
     assert pair.peer_answers == 1
     assert result.bytes_in == 0
     assert len(result.equal) == 256
-    assert here.asked[0].root == 0
-    assert there.asked[0].root != 0
+    assert here.asked[0].root == 0, "the own sum is still unknown"
+    assert there.asked[0].root != 0, "the peer is sent that sum"
 
 
 def test_two_empty_tables_are_equal():
@@ -108,7 +113,7 @@ def test_a_write_on_its_way_is_no_difference():
     result = pair.run(meanwhile=lambda: there.put(b"k", value(9)))
     assert result.outcome == "settled"
     assert result.divergent == 0
-    assert pair.now == 100.0 + SECOND_LOOK_S
+    assert pair.now == BEGAN_AT + SECOND_LOOK_S
     assert result.except_leaves == [leaf_of(b"k")]
 
 
@@ -135,8 +140,8 @@ def test_a_peer_that_is_still_behind_is_repaired_with_the_later_write():
 @pytest.mark.parametrize(
     ("record", "is_over"),
     [
-        (rec.tombstone(at(WALL_MS - 4 * HOUR_MS - 1)), True),
-        (rec.tombstone(at(WALL_MS - 4 * HOUR_MS)), False),
+        (rec.tombstone(stamp_at(WALL_MS - 4 * HOUR_MS - 1)), True),
+        (rec.tombstone(stamp_at(WALL_MS - 4 * HOUR_MS)), False),
         (value(WALL_MS - HOUR_MS, expiry_ms=WALL_MS - 501), True),
         (rec.expiry_marker(value(WALL_MS - HOUR_MS, expiry_ms=WALL_MS - 501)), True),
         (value(WALL_MS - HOUR_MS, expiry_ms=WALL_MS - 500), False),
@@ -156,7 +161,7 @@ def test_a_record_that_may_have_been_purged_is_not_copied_back(record, is_over, 
 
 def test_an_old_register_tombstone_that_one_owner_lacks_is_reported_not_sent():
     here, there = owners()
-    over = rec.tombstone(ballot(WALL_MS - 5 * HOUR_MS << 16, 1))
+    over = rec.tombstone(ballot((WALL_MS - 5 * HOUR_MS) << COUNTER_BITS, 1))
     for owner, key in ((here, b"a"), (there, b"b")):
         owner.put(key, over)
     for owner in (here, there):
@@ -170,7 +175,7 @@ def test_an_old_register_tombstone_that_one_owner_lacks_is_reported_not_sent():
 
 def test_an_old_tombstone_still_overrules_an_older_value():
     here, there = owners()
-    here.put(b"k", rec.tombstone(at(WALL_MS - 5 * HOUR_MS)))
+    here.put(b"k", rec.tombstone(stamp_at(WALL_MS - 5 * HOUR_MS)))
     there.put(b"k", value(WALL_MS - 6 * HOUR_MS))
     assert Pair(here, there).run().outcome == "repaired"
     assert there.table == here.table
@@ -189,12 +194,12 @@ def test_partitions_that_either_is_recovering_are_left_out():
     here, there = owners()
     for key in KEYS:
         here.put(key, value(5))
-    asleep = [hash_of(key) >> SHIFT for key in KEYS[:10]]
-    here.recovering, there.recovering = asleep[:5], asleep[5:]
+    recovering = [hash_of(key) >> SHIFT for key in KEYS[:10]]
+    here.recovering, there.recovering = recovering[:5], recovering[5:]
     result = Pair(here, there).run()
-    left_out = [key for key in KEYS if hash_of(key) >> SHIFT in asleep]
+    left_out = [key for key in KEYS if hash_of(key) >> SHIFT in recovering]
     assert sorted(there.table) == sorted(set(KEYS) - set(left_out))
-    assert not set(asleep) & set(result.equal)
+    assert not set(recovering) & set(result.equal)
 
 
 def test_partitions_with_hints_are_compared_and_are_no_proof():
@@ -214,18 +219,20 @@ def test_differences_beyond_a_limit_are_left_to_the_next_session(limits):
     here, there = owners(few=3)
     for number, key in enumerate(KEYS):
         (here if number % 2 else there).put(key, value(5))
-    last = [hash_of(key) >> SHIFT for key in KEYS[-2:]]
+    marked = [hash_of(key) >> SHIFT for key in KEYS[-2:]]
     sessions = []
     while here.table != there.table:
-        sessions.append(Pair(here, there, limits=limits, first=last).run())
+        sessions.append(Pair(here, there, limits=limits, first=marked).run())
         assert len(sessions) < 40
-        left = {hash_of(k) >> SHIFT for k in KEYS if here.table.get(k) != there.table.get(k)}
-        unsaid = left - {leaf // 256 for leaf in sessions[-1].except_leaves}
-        assert not unsaid & set(sessions[-1].equal)
+        differing = {hash_of(k) >> SHIFT for k in KEYS if here.table.get(k) != there.table.get(k)}
+        without_exception = differing - {
+            leaf // LEAVES_PER_PARTITION for leaf in sessions[-1].except_leaves
+        }
+        assert not without_exception & set(sessions[-1].equal)
     assert sessions[0].outcome == "partial"
     assert sessions[-1].outcome == "repaired"
     if limits.partitions == 4:
-        assert {leaf // 256 for leaf in sessions[0].except_leaves} > set(last)
+        assert {leaf // LEAVES_PER_PARTITION for leaf in sessions[0].except_leaves} > set(marked)
 
 
 @given(st.integers(0, 1000))
@@ -246,7 +253,7 @@ def test_a_peer_that_never_answers_ends_it_at_its_deadline():
     pair = Pair(*owners(), lose=lambda _: True)
     result = pair.run()
     assert result.outcome == "timeout"
-    assert pair.now == 100.0 + SESSION_S
+    assert pair.now == BEGAN_AT + SESSION_S
     assert result.equal == []
     assert not result.compared
 
@@ -261,7 +268,7 @@ def test_another_boot_ends_it():
 def test_a_refusal_ends_it():
     here, there = owners()
     pair = Pair(here, there)
-    there.refused = 6
+    there.refused = FailureCode.NOT_OWNER
     result = pair.run()
     assert (result.outcome, result.reason) == ("refused", "n2 refuses: NOT_OWNER")
 
@@ -271,8 +278,10 @@ def unfit(change, level):
 
     def answer(request, original=Owner.answer):
         reply = original(there, request)
-        is_it = request.level == level if isinstance(request, DigestRequest) else level is None
-        return change(reply) if is_it else reply
+        is_to_change = (
+            request.level == level if isinstance(request, DigestRequest) else level is None
+        )
+        return change(reply) if is_to_change else reply
 
     here, there = owners()
     for key in KEYS[:3]:

@@ -18,14 +18,14 @@ from tests.core.anti_entropy.two_owners import Owner, Pair, leaf_of
 MEMBERS = tuple(RingMember(f"n{number}", f"h{number}:1") for number in (1, 2))
 
 
-class DeskOwner(Owner):
+class RealOwner(Owner):
     """An owner with a real table and a real digest responder, fast enough for thousands of keys."""
 
     def __init__(self, name, boot):
         super().__init__(name, boot)
         self.table = RecordTable(256)
-        self.desk = DigestResponder(name, boot, self.table)
-        self.desk.set_view(RingView(1, MEMBERS, 256, 2))
+        self.responder = DigestResponder(name, boot, self.table)
+        self.responder.set_view(RingView(1, MEMBERS, 256, 2))
 
     def put(self, key, record):
         self.table.apply(key, record)
@@ -33,7 +33,7 @@ class DeskOwner(Owner):
     def answer(self, request):
         fold(self.table)
         asker = "n1" if self.name == "n2" else "n2"
-        return ask(self.desk, asker, request)
+        return ask(self.responder, asker, request)
 
 
 class Watched(Pair):
@@ -75,8 +75,8 @@ class Watched(Pair):
 
 @pytest.fixture
 def apart(monkeypatch):
-    """Return two owners that each lack a quarter of 8,000 keys, and a log of the compared pairs."""
-    here, there = DeskOwner("n1", 1), DeskOwner("n2", 2)
+    """Return a maker of measured sessions of two owners that each lack a quarter of 8,000 keys."""
+    here, there = RealOwner("n1", 1), RealOwner("n2", 2)
     for number in range(8_000):
         record = rec.make(stamp((1_700_000_000_000 + number) << 16, 1), b"\x01x")
         key = b"key-%d" % number
@@ -87,6 +87,7 @@ def apart(monkeypatch):
     pairs = []
 
     def counting(name, size_of):
+        """Let each call of this function of `comparison` count as work of the current step."""
         original = getattr(comparison, name)
 
         def counted(*arguments):

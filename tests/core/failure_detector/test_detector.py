@@ -8,6 +8,7 @@ import pytest
 from cluster.core.failure_detector.detector import Swim
 from cluster.core.failure_detector.members import ObservedState, SwimSettings
 from cluster.core.messages.swim import MemberState, Ping, SwimUpdate
+from cluster.core.values import COUNTER_BITS
 from tests.core.failure_detector.world import World
 
 ALIVE, UNREACHABLE, SUSPECT = ObservedState.ALIVE, ObservedState.UNREACHABLE, ObservedState.SUSPECT
@@ -16,6 +17,7 @@ A, B, C = "n0001", "n0002", "n0003"
 
 
 def traffic(count, seconds=60):
+    """Return the messages and bytes that a node sends per second, among `count` idle nodes."""
     world = World(count, measure=True)
     world.run(35)
     for node in world.nodes.values():
@@ -50,15 +52,15 @@ def test_idle_nodes_come_to_probe_at_the_same_moment(count, seed):
     """Then each process wakes up once in an interval, not for each message."""
     world = World(count, seed)
     world.run(60)
-    begins, hear = set(), world.hear
+    busy_moments, hear = set(), world.hear
 
     def note(node, *message):
-        begins.add(round(world.now, 1))
+        busy_moments.add(round(world.now, 1))
         hear(node, *message)
 
     world.hear = note
     world.run(10)
-    assert len(begins) <= 11
+    assert len(busy_moments) <= 11, "one for each second"
 
 
 @pytest.mark.parametrize("seed", range(3))
@@ -99,14 +101,14 @@ def test_one_that_is_asked_and_does_not_answer_is_probed_at_once(seed):
 def test_a_member_that_refuted_during_a_probe_is_not_suspected_by_it():
     """Seed 107 of the swarm: a member that had been back for half a second was suspected again."""
     wall_ms = 1_700_000_000_000
-    boot = wall_ms << 16
+    boot = wall_ms << COUNTER_BITS
     swim = Swim("a", boot, SwimSettings(), random.Random(1), now=0.0)
     swim.introduce("b", boot, 0.0)
     swim.on_message("b", boot, Ping(1, 0, []), 0.0, wall_ms)  # it takes part
     output = swim.linked("b", boot, 0.0)
     while output.wake_at < 0.9:
         output = swim.wake(output.wake_at)
-    output = swim.on_message("b", boot, Ping(2, 1, []), 0.9, wall_ms)
+    output = swim.on_message("b", boot, Ping(2, 1, []), 0.9, wall_ms)  # refutation count 1
     while not (swim.counters.probes_void or swim.counters.probes_failed):
         output = swim.wake(output.wake_at)
     assert swim.members.known["b"].observed_state is ALIVE
@@ -204,7 +206,10 @@ def test_old_gossip_never_revives_the_dead():
     world.kill(B)
     world.run(20)
     for state in (MemberState.ALIVE, MemberState.SUSPECT, MemberState.DEAD):
-        news = [SwimUpdate(B, boot, 0, state), SwimUpdate(B, boot - (5 << 16), 900, state)]
+        news = [
+            SwimUpdate(B, boot, 0, state),
+            SwimUpdate(B, boot - (5 << COUNTER_BITS), 900, state),
+        ]
         world.hear(world.nodes[A], C, world.nodes[C].boot, Ping(1, 0, news))
     world.run(60)
     assert world.all_see(B, DEAD)

@@ -64,7 +64,7 @@ def swim():
     return machine
 
 
-def held(members):
+def precedences(members):
     return {node: precedence(member.news()) for node, member in members.known.items()}
 
 
@@ -78,7 +78,7 @@ def test_member_tables_converge_on_the_same_updates_in_any_order(news, chance):
     chance.shuffle(shuffled)
     for each in shuffled:
         other.hear(each, "n4", 0.0, WALL_MS)
-    assert held(one) == held(other)
+    assert precedences(one) == precedences(other)
     assert one.digest() == other.digest()
 
 
@@ -88,9 +88,9 @@ def test_nothing_ever_goes_back(news, last):
     members = table()
     for each in news:
         members.hear(each, "n4", 0.0, WALL_MS)
-    before = held(members)
+    before = precedences(members)
     members.hear(last, "n4", 0.0, WALL_MS)
-    assert all(after >= before[node] for node, after in held(members).items())
+    assert all(after >= before[node] for node, after in precedences(members).items())
 
 
 @given(st.integers(0, COUNTER_MAX - 1), st.sampled_from([SUSPECT, DEAD, LEFT]))
@@ -117,9 +117,9 @@ def test_a_node_refutes_any_accusation_with_a_higher_counter(counter, state):
 )
 def test_an_impossible_update_is_refused_and_counted(news):
     members = table()
-    before = held(members), members.own_news()
+    before = precedences(members), members.own_news()
     members.hear(news, "n3", 0.0, WALL_MS)
-    assert (held(members), members.own_news()) == before
+    assert (precedences(members), members.own_news()) == before
     assert members.counters.news_refused == 1
 
 
@@ -133,6 +133,7 @@ def test_news_of_strangers_are_ignored_and_counted():
 
 def test_members_are_bounded():
     members = Members("n1", BOOT, SwimSettings(members_max=3), random.Random(1))
+    # The first three are taken; `introduce` returns None for a refused member.
     assert [members.introduce(f"n{n}", BOOT) is None for n in range(2, 7)] == [
         *(False, False, False),
         *(True, True),
@@ -241,7 +242,8 @@ def test_own_time_leaves_out_what_was_overslept(late):
     for late_s in late:
         wake_at = clock.sleep_until(own + 1.0)
         now = wake_at + late_s
-        before, (own, told_s) = own, clock.read(now)
+        before = own
+        own, told_s = clock.read(now)
         assert own >= before + 1.0
         assert own - before <= 1.0 + 0.021
         assert told_s == 0.0 or told_s == pytest.approx(late_s)

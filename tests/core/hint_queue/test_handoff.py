@@ -32,6 +32,7 @@ def view(*ids, replicas=3, epoch=1):
 
 
 def record(number, size=10):
+    """Return a record with this number as its stamp, and a value of `size` bytes."""
     return number.to_bytes(16, "big") + b"\x01" + b"v" * size
 
 
@@ -50,6 +51,8 @@ def key_without(ring, node, other):
 
 
 class World:
+    """The hinted handoff of n1, with a clock that the test advances."""
+
     def __init__(self, ring=None, *, limits=None, ledger=None, window=500):
         self.now = 0.0
         self.ledger = ledger or HintLedger()
@@ -59,9 +62,11 @@ class World:
         self.hints.set_view(ring or view("n1", "n2", "n3"))
 
     def miss(self, node, *keys, at=1, partitions=()):
+        """Report that a peer has missed writes of these keys, with the stamp `at`."""
         self.hints.on_missed(node, keys, [record(at)] * len(keys), partitions, self.now)
 
     def up(self, node):
+        """Let a peer come back, and wait until its replay may begin."""
         self.hints.peer_up(node, self.now)
         self.advance(RESUME_S)
 
@@ -70,6 +75,7 @@ class World:
         self.hints.tick(self.now)
 
     def end(self, sent, *, failure=0, keys=None, took_s=0.001):
+        """End a delivery. `failure` 0: success. `keys`: how many were delivered; None: all."""
         count = len(sent.keys) if keys is None else keys
         self.hints.on_delivered(
             sent.token, failure=failure, took_s=took_s, keys=count, now=self.now
@@ -113,6 +119,7 @@ def test_a_non_owner_hands_hints_over_to_a_reachable_owner():
     world.hints.peer_up("n3", world.now)
     world.miss("n3", key)
     output = world.output()
+    # Each entry has the nodes that keep the hints, the node that missed them, and the keys.
     assert output.handed_over == [((keepers[0],), "n3", [key])]
     assert (world.hints.count, output.counts.dropped) == (0, {})
     world.hints.peer_down(keepers[0])
@@ -337,7 +344,9 @@ class NothingIsLost(RuleBasedStateMachine):
         self.world = World(limits=limits, window=2)
         self.sent = []
         self.lacks = {}
-        self.reached = {}
+        """By peer and key: the stamp of the last missed write."""
+        self.sent_stamps = {}
+        """By delivery token and key: the stamp that the peer lacked when the delivery began."""
         self.marks = {"n2": set(), "n3": set()}
         self.queued = self.ended = self.stamp = 0
 
@@ -378,9 +387,9 @@ class NothingIsLost(RuleBasedStateMachine):
     def end(self, data, failure):
         if self.sent:
             sent = self.sent.pop(data.draw(st.integers(0, len(self.sent) - 1)))
-            if not failure:  # the record of the table, or later: what the peer has is known to it
+            if not failure:  # the peer now has each key that was not written again meanwhile
                 for key in sent.keys:
-                    if self.reached.get((sent.token, key)) == self.lacks.get((sent.node, key)):
+                    if self.sent_stamps.get((sent.token, key)) == self.lacks.get((sent.node, key)):
                         self.lacks.pop((sent.node, key), None)
             self.world.end(sent, failure=failure)
             self.collect()
@@ -391,7 +400,7 @@ class NothingIsLost(RuleBasedStateMachine):
             return
         for sent in self.sent:
             for key in sent.keys:
-                self.reached.setdefault((sent.token, key), self.lacks.get((sent.node, key)))
+                self.sent_stamps.setdefault((sent.token, key), self.lacks.get((sent.node, key)))
         hints = self.world.hints
         held = hints._store._targets
         for node, key in self.lacks:

@@ -16,6 +16,7 @@ KEYS = [b"key-%d" % number for number in range(12)]
 
 
 def joining(ring, *ids):
+    """Return the ring while it changes to these members."""
     return RingView.of(begin(ring, view(*ids).members))
 
 
@@ -57,7 +58,7 @@ class RingsComeAndGo(RuleBasedStateMachine):
     def adopt(self, outline):
         self.ring = RingView.of(outline)
         self.world.hints.set_view(self.ring)
-        self.lacks = {each for each in self.lacks if each[0] in self.owners(each[1])}
+        self.lacks = {(node, key) for node, key in self.lacks if node in self.owners(key)}
         self.collect()
 
     def owners(self, key):
