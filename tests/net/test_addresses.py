@@ -1,3 +1,5 @@
+"""Addresses of the form `host:port`: how they are parsed and written, and which are refused."""
+
 import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st

@@ -35,6 +35,7 @@ async def expect_burst(connection):
 
 
 async def exchange(world, dialler, acceptor, compression):
+    """Run `dialler` and `acceptor` on the two ends of a connection; compression "" means none."""
     done = trio.Event()
 
     async def handle(connection):

@@ -31,7 +31,7 @@ from tests.net.worlds import (
     start,
 )
 
-FRAME = 64 * 1024
+FRAME_BYTES = 64 * 1024
 AT_NIGHT = ("plugged", "encrypted relayed")
 CASES = [pytest.param(kind, marks=[pytest.mark.nightly] * (kind in AT_NIGHT)) for kind in KINDS]
 
@@ -231,20 +231,21 @@ async def test_a_sender_waits_and_an_interrupted_send_drops_the_connection(world
     async with connected(world, late) as connection:
         with trio.move_on_after(0.3) as scope:
             while True:
-                await connection.send(bytes(FRAME))
+                await connection.send(bytes(FRAME_BYTES))
                 sent += 1
         assert scope.cancelled_caught
         with pytest.raises(ConnectionLost, match="interrupted"):
             await connection.send(b"more")
         go.set()
         await done.wait()
-    assert sent * FRAME < 32 * 1024 * 1024, "nothing held the sender back"
+    assert sent * FRAME_BYTES < 32 * 1024 * 1024, "nothing held the sender back"
     assert len(drained) <= sent
-    assert {len(frame) for frame in drained} <= {FRAME}, "a frame arrived in part"
+    assert {len(frame) for frame in drained} <= {FRAME_BYTES}, "a frame arrived in part"
 
 
 @contract
 async def test_a_frame_over_the_limit_of_the_receiver_ends_the_connection(world: World):
+    """Both ends name the close code 1009, "message too big", and the limit."""
     world.small_server(10_000)
     reasons = []
 
@@ -384,7 +385,7 @@ async def test_a_connection_that_does_not_begin_with_hello_is_closed_with_a_reas
                 await connection.send(frame)
                 heard = []
                 with pytest.raises(ConnectionLost) as caught:
-                    await hear(connection, codec, heard)
+                    await collect_reasons(connection, codec, heard)
                 assert reason in "".join(heard) + str(caught.value)
             error = await world.next_error()
             assert isinstance(error, ProtocolError)
@@ -407,10 +408,11 @@ async def test_frames_are_small_until_the_dialler_is_accepted(world: World):
             await connection.send(large)
             with pytest.raises(ConnectionLost) as caught:
                 await connection.receive()
-            assert "16384" not in str(caught.value), "the acceptor has taken it, and ended"
+            assert "16384" not in str(caught.value), "the large frame is accepted now"
 
 
-async def hear(connection, codec, heard):
+async def collect_reasons(connection, codec, heard):
+    """Append the reason of each received message to `heard`, until the connection is lost."""
     while True:
         answer = codec.decode(await connection.receive(), 0)
         heard += [message.reason for message in answer.messages]

@@ -36,10 +36,10 @@ async def open_and_use(address: str, heard: list[bytes], used: trio.Event) -> No
 
 @pytest.mark.parametrize("steps", range(1, STEPS))  # in the first one the port begins to accept
 def test_a_connection_that_is_being_opened_stays_with_the_parent(steps):
-    ends: list[str] = []
+    errors: list[str] = []
 
     async def main() -> None:
-        transport = WebSocketTransport(on_error=lambda _, error: ends.append(str(error)))
+        transport = WebSocketTransport(on_error=lambda _, error: errors.append(str(error)))
         heard: list[bytes] = []
         used = trio.Event()
         async with trio.open_nursery() as nursery:
@@ -59,7 +59,7 @@ def test_a_connection_that_is_being_opened_stays_with_the_parent(steps):
         assert heard == [b"0", b"1", b"2"]
 
     run_and_fork(main)
-    assert not ends
+    assert not errors
 
 
 def test_a_child_of_a_thread_keeps_no_port_of_its_parent():
@@ -96,6 +96,7 @@ def test_a_child_of_a_thread_keeps_no_port_of_its_parent():
 def test_a_trio_that_has_moved_its_parts_still_leaves_the_parent_its_connections(
     monkeypatch, capfd, goes_on
 ):
+    """The child cannot find trio's internals. If it goes on with trio, it exits with code 1."""
     monkeypatch.setattr(forking, "_RUN_MODULE", "trio.moved")
     ended_with: list[int] = []
 

@@ -54,7 +54,7 @@ def browser(tmp_path_factory):
     (folder / "shop.py").write_text(SCENARIO)
     report = folder / "report.html"
     line = ["run", folder / "shop.py", "--trace", folder / "traces", "--report", report]
-    assert main([*map(str, line)]) == 1
+    assert main([*map(str, line)]) == 1, "the run has a violation"
     with open_browser(report.as_uri()) as opened:
         yield opened
 
@@ -90,6 +90,7 @@ def test_a_violation_is_drawn_with_its_operations_faults_and_messages(page):
 
 
 def test_a_lost_update_of_the_application_can_be_seen(page):
+    """Both clients read before either writes. Also, a key that looks like HTML is shown as text."""
     order = ["c1 get", "c2 get", "c1 set", "c2 set"]
     assert bars_with(page, "key", "stock") == order
     rows = page.locator("#in-order tbody tr").all_inner_texts()

@@ -113,6 +113,7 @@ def test_conversion_stops_at_the_first_error():
 
 
 def test_a_mistake_of_ours_is_none_of_the_sender():
+    """A bug in a hook passes through, and is not reported as a `FieldError` of the input."""
     converter = strict_converter()
     converter.register_structure_hook(int, lambda value, _: value.no_such_thing)
     with pytest.raises(AttributeError):

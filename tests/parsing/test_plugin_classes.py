@@ -56,6 +56,7 @@ def test_a_mistake_is_named_with_its_flag(flag, text, said):
 
 
 def test_a_constructor_that_hangs_is_named_meanwhile(monkeypatch):
+    """The constructor of `Slow` returns only once the warning about it is logged."""
     monkeypatch.setattr(plugin_classes, "SLOW_S", 0.0)
     handler = logger.add(lambda line: ":Slow is not made after" in line and WARNED.set())
     try:

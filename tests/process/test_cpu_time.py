@@ -31,6 +31,7 @@ class Process:
         write(self.root, {"proc/self/schedstat": f"7 {self.waited_s * 10**9} 9"})
 
     def limit(self, quota):
+        """Set `cpu.max`: the allowed microseconds or "max", then the microseconds of the period."""
         write(self.root, {"proc/self/cgroup": "0::/", "sys/fs/cgroup/cpu.max": quota})
 
 
@@ -57,19 +58,19 @@ def test_two_seconds_of_work_keep_a_node_busy_for_longer_if_it_gets_no_whole_cor
 def test_a_new_quota_counts_from_then_on(tmp_path):
     process = Process(tmp_path)
     process.limit("25000 100000")
-    process.spend(1, 0)
+    process.spend(cpu_s=1, waited_s=0)
     assert process.busy.seconds() == 4
     process.limit("max 100000")
-    process.spend(1, 0)
+    process.spend(cpu_s=1, waited_s=0)
     assert process.busy.seconds() == 5
 
 
 def test_a_wait_that_cannot_be_read_is_counted_later(tmp_path):
     process = Process(tmp_path)
-    process.spend(1, 3)
+    process.spend(cpu_s=1, waited_s=3)
     (tmp_path / "proc/self/schedstat").unlink()
     assert process.busy.seconds() == 1
-    process.spend(0, 0)
+    process.spend(0, 0)  # writes the file again
     assert process.busy.seconds() == 4
 
 

@@ -16,7 +16,7 @@ def limits(monkeypatch):
     """The limits of a process that may raise them up to `allowed`."""
 
     class Limits:
-        now = (1024, 4096)
+        now = (1024, 4096)  # the soft and the hard limit
         allowed = 1 << 30
 
         def get(self, _):
@@ -35,11 +35,12 @@ def limits(monkeypatch):
 
 @given(st.integers(48, 20_000))
 def test_all_connections_fit_and_everybody_has_some(limit):
+    """A peer takes two descriptors. The node keeps two fifths for itself, or `OWN_MAX`."""
     budget = share_out(limit)
     used = budget.clients + budget.http + 2 * budget.peers
     assert used <= limit * 3 / 5 + 1 or limit - used >= descriptors.OWN_MAX
     assert min(budget.clients, budget.http, budget.peers) >= 4
-    assert share_out(limit + 1).clients >= budget.clients - 3
+    assert share_out(limit + 1).clients >= budget.clients - 3, "HTTP may gain 1, and peers 2"
 
 
 def test_the_limit_is_raised_as_far_as_it_is_allowed_and_of_use(limits):
@@ -47,7 +48,7 @@ def test_the_limit_is_raised_as_far_as_it_is_allowed_and_of_use(limits):
     assert limits.now == (4096, 4096)
     limits.now = (1024, resource.RLIM_INFINITY)
     assert make_budget() == ConnectionBudget()
-    assert limits.now[0] == 11_408
+    assert limits.now[0] == 11_408, "128 own, 10,000 for clients, 256 for HTTP, 1,024 for peers"
     limits.now = (20_000, 20_000)
     assert make_budget() == ConnectionBudget()
     assert limits.now == (20_000, 20_000), "it is never lowered"

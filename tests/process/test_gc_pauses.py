@@ -79,23 +79,27 @@ def test_live_objects_are_frozen_and_no_garbage_remains(registry):
 @pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="there, no collection is a full one")
 def test_the_next_full_collection_does_not_wait_for_a_part_of_what_is_left_alone(registry):
+    """Python delays a full collection until old objects grow by a quarter.
+
+    Frozen objects must not count among the old ones.
+    """
     frozen = [[] for _ in range(400_000)]
-    full = []
+    built_at_full = []
 
     def note(phase, details):
         if phase == "start" and details["generation"] == 2:
-            full.append(len(built))
+            built_at_full.append(len(built))
 
     with collector_watched(registry):
         built = []
         gc.callbacks.append(note)
         try:
-            while not full and len(built) < len(frozen) // 4:
+            while not built_at_full and len(built) < len(frozen) // 4:
                 built.append([])
         finally:
             gc.callbacks.remove(note)
-    assert full
-    assert full[0] < 40_000
+    assert built_at_full
+    assert built_at_full[0] < 40_000
 
 
 async def collect(times, clock, every_s):
@@ -125,6 +129,7 @@ async def test_collections_are_rare_only_for_a_while_after_frequent_ones(registr
 
 
 def test_a_full_collection_is_followed_by_none_until_it_has_taken_only_its_share():
+    """A full collection takes 0.1 s. The threshold stays raised until `gap_s` after its end."""
     usual = gc.get_threshold()
     gap_s = 0.1 / FULL_SHARE
     full = FullCollections(iter([0.0, 0.1, gap_s, gap_s, gap_s + 1, gap_s + 1]).__next__)

@@ -42,6 +42,10 @@ def rlimits(monkeypatch):
 
 
 def write(root, files):
+    """Create these files below `root`, and return it.
+
+    The process has 900 pages in all, 200 resident ones and 500 of data.
+    """
     for name, text in {"proc/self/statm": "900 200 30 1 0 500 0\n", **files}.items():
         (root / name).parent.mkdir(parents=True, exist_ok=True)
         (root / name).write_text(str(text))
@@ -142,6 +146,11 @@ async def test_limits_are_followed_when_they_are_set_raised_lowered_and_lifted(
     given = memory.for_node(load(["--memory-max", "200MiB"], {}).memory_max_in)
 
     async def set_limit(group, text):
+        """Set the limit of a group, and wait until it is noticed.
+
+        Returns in MiB: the derived `--memory-max`, the planned memory with it, and the planned
+        memory with the given one.
+        """
         write(tmp_path, {f"sys/fs/cgroup/{group}/memory.max": text})
         await trio.sleep(1.5 * FOLLOW_S)
         assert derived.spare().limit_bytes == derived.container_bytes()

@@ -21,9 +21,10 @@ async def test_a_node_that_stops_sends_its_last_spans(monkeypatch):
 
 
 def test_a_request_begins_before_its_parts_however_slow_the_machine_is(monkeypatch):
-    kept, busy = InMemorySpanExporter(), count(1_700_000_000_000_000_000, 10_000_000)
+    """Each reading of the wall clock is 10 ms later, yet the spans begin exactly 1 ms apart."""
+    kept, clock_ns = InMemorySpanExporter(), count(1_700_000_000_000_000_000, 10_000_000)
     monkeypatch.setattr(export, "BatchSpanProcessor", lambda _: export.SimpleSpanProcessor(kept))
-    monkeypatch.setattr(otlp, "time", SimpleNamespace(time_ns=lambda: next(busy)))
+    monkeypatch.setattr(otlp, "time", SimpleNamespace(time_ns=lambda: next(clock_ns)))
     exporter = otlp._Exporter("http://127.0.0.1:9", "n1", "test")
     for name, started in (("ReplicaFanout", 1.001), ("Set", 1.0)):
         context = bytes(range(1, 25))

@@ -72,6 +72,7 @@ def test_lines_come_in_order_and_whole(pipe):
 
 
 def test_a_reader_that_stands_still_costs_lines_and_nothing_else(pipe):
+    """11 lines of 9 bytes fit into the 100 bytes that may wait; the other 39 are dropped."""
     pipe.fill()
     for number in range(50):
         pipe.out.write(f"line {number:3}\n")
@@ -121,11 +122,11 @@ def test_the_end_waits_for_a_slow_reader_but_not_for_ever(pipe):
     pipe.fill()
     pipe.out.write("last words\n")
     pipe.out.end(0.01)
-    reading = threading.Thread(target=pipe.out.end, args=(PATIENCE_S,))
-    reading.start()
+    ending = threading.Thread(target=pipe.out.end, args=(PATIENCE_S,))
+    ending.start()
     assert pipe.read_to(b"words\n") == "last words\n"
-    reading.join(PATIENCE_S)
-    assert not reading.is_alive()
+    ending.join(PATIENCE_S)
+    assert not ending.is_alive()
 
 
 def test_lines_dropped_before_the_counter_is_attached_are_counted(pipe):

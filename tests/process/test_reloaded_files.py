@@ -42,7 +42,7 @@ async def test_an_invalid_file_is_logged_and_the_old_value_is_kept(
 
     files = ReloadedFiles(at_once)
     nursery.start_soon(files.run)
-    assert files.reload() is False
+    assert files.reload() is False, "no file is followed yet"
     files.follow(lambda: [str(path)], reload)
     assert files.reload() is True
     await trio.sleep(LOOK_S / 10)

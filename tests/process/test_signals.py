@@ -13,7 +13,10 @@ TERM, INT, HUP, USR1 = signal.SIGTERM, signal.SIGINT, signal.SIGHUP, signal.SIGU
 
 
 async def follow(sent):
-    """Return the actions for signals that come after these pauses in seconds."""
+    """Return the actions for signals that come after these pauses in seconds.
+
+    "stop" is the beginning of a clean shutdown, and "now" the end without waiting for it.
+    """
     done = []
     send, receive = trio.open_memory_channel(0)
 

@@ -1,4 +1,7 @@
-"""The stall detector tells a process that works from one that lacks a core, or stands still."""
+"""The stall detector tells a process that works from one that lacks a core, or stands still.
+
+In a note "Watched", `bytes` is the longest time without a record, in milliseconds and rounded up.
+"""
 
 import pytest
 import trio
@@ -14,6 +17,7 @@ from cluster.process.stall_detector import BEAT_S, QUIET_REPORTS, StallDetector
 async def test_a_late_beat_is_noted_with_its_cause(
     worked_s, waited_s, busy, autojump_clock, nursery
 ):
+    """The beat is 500 ms late. Meanwhile the process has worked, waited for a core, or neither."""
     trace = TraceLog("n1", prefix=1)
     times = (1.0, 1.0)
     nursery.start_soon(StallDetector(trace, lambda: times).run)

@@ -28,10 +28,10 @@ def system(on_crash=None):
 @virtual()
 async def test_the_file_ends_with_the_ordered_stop_even_after_a_cancel(tmp_path):
     path = tmp_path / "n1.trace"
-    ran = system()
+    actors = system()
     with trio.move_on_after(5) as limit:
-        async with recording(str(path), ran.trace, 1.0, Registry(), threads=False):
-            await ran.run()
+        async with recording(str(path), actors.trace, 1.0, Registry(), threads=False):
+            await actors.run()
     assert limit.cancelled_caught
     with TraceReader(path) as reader:
         kinds = [record.kind for record in reader]
@@ -40,10 +40,10 @@ async def test_the_file_ends_with_the_ordered_stop_even_after_a_cancel(tmp_path)
 
 @virtual()
 async def test_without_a_file_nothing_is_written_and_failures_pass_unwrapped(tmp_path):
-    ran = system()
+    actors = system()
     for path in (None, str(tmp_path / "n1.trace")):
         with pytest.raises(KeyError, match="the run failed"):
-            async with recording(path, ran.trace, 1.0, Registry(), threads=False):
+            async with recording(path, actors.trace, 1.0, Registry(), threads=False):
                 raise KeyError("the run failed")
 
 
@@ -58,10 +58,12 @@ async def test_a_file_that_cannot_be_made_names_option_and_reason(tmp_path):
 @virtual()
 async def test_a_full_disk_is_counted_and_keeps_nobody_from_running(tmp_path, monkeypatch):
     limit_disk(monkeypatch, 0)
-    registry, ran = Registry(), system()
+    registry, actors = Registry(), system()
     with trio.move_on_after(5) as limit:
-        async with recording(str(tmp_path / "n1.trace"), ran.trace, 1.0, registry, threads=False):
-            await ran.run()
+        async with recording(
+            str(tmp_path / "n1.trace"), actors.trace, 1.0, registry, threads=False
+        ):
+            await actors.run()
     assert limit.cancelled_caught
     assert registry.snapshot()[TRACE_FAILURES]["series"][0]["value"] == 1
 
@@ -69,18 +71,18 @@ async def test_a_full_disk_is_counted_and_keeps_nobody_from_running(tmp_path, mo
 @virtual()
 async def test_a_crash_shows_at_most_so_many_lines_of_that_actor():
     reports = []
-    ran = system(reports.append)
+    actors = system(reports.append)
     async with trio.open_nursery() as nursery:
-        await nursery.start(ran.run)
+        await nursery.start(actors.run)
         for number in range(LAST_LINES_MAX):
-            ran.ref("a").tell(number)
+            actors.ref("a").tell(number)
         await trio.sleep(1)
-        ran.trace.add("note", "/n1/a", "Key", outcome="session:secret")
-        ran.ref("a").tell("crash")
+        actors.trace.add("note", "/n1/a", "Key", outcome="session:secret")
+        actors.ref("a").tell("crash")
         await trio.sleep(1)
-        ran.stop()
+        actors.stop()
     [report] = reports
-    lines = last_lines(report, ran.trace).splitlines()
+    lines = last_lines(report, actors.trace).splitlines()
     assert "secret" in str(report.records)
     assert "secret" not in str(lines)
     assert len(lines) == LAST_LINES_MAX
@@ -90,6 +92,7 @@ async def test_a_crash_shows_at_most_so_many_lines_of_that_actor():
 
 
 async def boot(path, boot_id, chain):
+    """Write the trace of one boot. With chain 0 it has no request, like a start that failed."""
     trace = TraceLog("n1", prefix=1, boot_id=boot_id)
     async with recording(str(path), trace, 1.0, Registry(), threads=False):
         trace.add("note", "/n1/a", "Step", chain=chain)

@@ -19,6 +19,7 @@ OTHER_RING = {"epoch": 1, "digest": "22ff00ff00ff00ff", "phase": "stable"}
 
 
 def counted(metrics, **fields):
+    """Return the answers of a cluster in which n1 reports these metrics."""
     return seen_by("n1", metrics=metrics.items(), **fields)
 
 

@@ -52,7 +52,7 @@ def test_panels_have_ids_of_their_own_and_do_not_overlap():
         for y in range(place["y"], place["y"] + place["h"])
     ]
     assert len(set(places)) == len(places)
-    assert max(x for x, _ in places) < 24
+    assert max(x for x, _ in places) < 24, "Grafana's grid has 24 columns"
 
 
 def page_of(rule):

@@ -17,7 +17,7 @@ async def test_a_rolling_restart_and_a_node_that_joins_are_no_reason_for_an_aler
     async with memory_cluster(3, insecure=True) as cluster, cluster.client(timeout=10.0) as cache:
         shell = SimulatedShell(cluster)
 
-        async def look():
+        async def assert_no_alert():
             for name in cluster.names:
                 counts = [
                     cluster[name].counter(f"hypercache_dist_{each}") for each in WITHOUT_DELAY
@@ -29,16 +29,16 @@ async def test_a_rolling_restart_and_a_node_that_joins_are_no_reason_for_an_aler
             await cluster.stop(name)
             others = tuple(cluster.names)
             await trio.sleep(20)
-            await look()
+            await assert_no_alert()
             await cluster.start(name, seeds=others, bootstrap_expect=3, insecure=True)
             await cluster[name].node.serving.wait()
-            await look()
+            await assert_no_alert()
         await cluster.start("n4", seeds=("n1", "n2"), insecure=True)
         await cluster.wait_reachable("n1", "n2", "n3", "n4")
         ran = await shell.run("plan", "join", "n4", "--commit", "--wait", "--timeout", "60s")
         assert ran.code == 0, ran.err
         await trio.sleep(30)
-        await look()
+        await assert_no_alert()
         ran = await shell.run("doctor")
         rows = [line.split("\t") for line in ran.out.decode().splitlines()[1:]]
         assert [row for row in rows if row[0] != "ok"] == []

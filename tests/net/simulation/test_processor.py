@@ -16,7 +16,7 @@ from cluster.wire.client_messages import FrameHeader, RingState
 from cluster.wire.codec import Codec
 
 LATENCY_S = 0.001
-TINY = Contents(1, 0, 1)
+TINY = Contents(messages=1, keys=0, size_bytes=1)
 
 
 @asynccontextmanager
@@ -46,6 +46,11 @@ async def echo(connection):
 
 
 def reader(turns, *, takes_all):
+    """Return a handler that appends the bytes of each turn to `turns`.
+
+    A turn takes one frame, or with `takes_all` all frames that have arrived.
+    """
+
     async def read(connection):
         while True:
             frames = [await connection.receive()]
@@ -59,15 +64,17 @@ def reader(turns, *, takes_all):
 def test_the_messages_and_keys_of_a_frame_are_counted(codec):
     messages = [Settled(1), RingState([1, 2, 3])]
     frame = Codec(codec).encode(FrameHeader(0, 0, 0), messages, 0.0)
-    assert contents_of(frame) == Contents(2, 3, len(frame))
+    assert contents_of(frame) == Contents(messages=2, keys=3, size_bytes=len(frame))
 
 
 @pytest.mark.parametrize("frame", [b"", b"[1,", b"\xc1", b"\x91\x01", b"\x81\x01\x01", b"[\xff"])
 def test_other_bytes_count_as_one_message(frame):
-    assert contents_of(frame) == Contents(1, 0, len(frame))
+    assert contents_of(frame) == Contents(messages=1, keys=0, size_bytes=len(frame))
 
 
 def test_the_keys_of_a_request_cost_their_whole_price_unless_it_is_refused():
+    """A refused key costs 0.2 instead of 4 microseconds, which saves 380 for 100 keys."""
+
     def counted(message):
         return contents_of(Codec("msgpack").encode(FrameHeader(0, 0, 0), [message], 0.0))
 
@@ -171,6 +178,7 @@ async def test_a_host_is_idle_only_after_all_turns_and_their_work():
 
 @virtual()
 async def test_only_the_tasks_of_a_busy_host_are_ahead_and_their_timers_begin_there():
+    """A second of work at half a core puts the host at 2 s, while the test is still at 0.5 s."""
     clock = trio.lowlevel.current_clock()
     processor = Processor(clock)
     processor.share = 0.5

@@ -13,7 +13,7 @@ from cluster.net.tcp.accept_loop import PAUSE_S, Listeners
 
 
 class Listener:
-    """Fails as often as the test says, then returns connections."""
+    """Fails with each of these error numbers, returns one connection, then waits for ever."""
 
     def __init__(self, *errors):
         self.errors = list(errors)

@@ -17,6 +17,7 @@ def test_names_are_told_from_addresses(address, name):
 
 
 async def test_a_name_that_no_resolver_takes_stands_for_nothing():
+    """A part of a host name has at most 63 characters."""
     assert await addresses_of("n" * 64 + ".example:7946") == []
 
 
@@ -30,6 +31,8 @@ async def test_a_name_that_no_resolver_takes_stands_for_nothing():
     ],
 )
 async def test_a_name_may_stand_for_several_machines(hosts, found, monkeypatch):
+    """Only the family with more addresses counts, since a machine may have one of each."""
+
     async def look_up(_host, port, **_):
         if not hosts:
             raise socket.gaierror(-2, "unknown")

@@ -15,6 +15,7 @@ from cluster.net.tcp.stream import TcpStream
 
 @pytest.fixture
 def pair():
+    """The two ends of a TCP connection on this machine."""
     with socket.create_server(("127.0.0.1", 0)) as listener:
         left = socket.create_connection(listener.getsockname())
         right, _ = listener.accept()
@@ -123,12 +124,12 @@ async def test_a_reader_is_slow_for_as_long_as_it_acknowledges_something(
 ):
     await fill(pair[0])
     mock_clock.autojump_threshold = 0
-    left = iter([900, 800, 700, 700])
-    monkeypatch.setattr(tcp, "_untaken_bytes", lambda _: next(left))
+    unacknowledged_bytes = iter([900, 800, 700, 700])
+    monkeypatch.setattr(tcp, "_untaken_bytes", lambda _: next(unacknowledged_bytes))
     began_at = trio.current_time()
     with pytest.raises(trio.BrokenResourceError, match="accepted no bytes for 5 s"):
         await pair[0].send_all(b"x" * 10_000_000)
-    assert trio.current_time() - began_at == 15
+    assert trio.current_time() - began_at == 15, "two periods of 5 s with progress, one without"
 
 
 @pytest.mark.skipif(sys.platform != "linux", reason="others do not tell it")

@@ -28,16 +28,22 @@ TLS_PAGE = Path(__file__).parents[3] / "docs" / "security.md"
 
 @pytest.fixture
 def office(tmp_path):
+    """A certificate authority."""
     return Office(tmp_path / "office")
 
 
 @pytest.fixture
 def stranger(tmp_path):
+    """A second certificate authority, unrelated to `office`."""
     return Office(tmp_path / "stranger")
 
 
 async def meet(certificates, trust, host="127.0.0.1"):
-    """Return the error of the dialling side and the log of the listening one, or the frames."""
+    """Dial a server that has `certificates` from a client that has `trust`; None means no TLS.
+
+    Returns the client's error or "", the server's errors, and the names in the client certificate
+    of each accepted connection. So `("", [], [()])` is a success without a client certificate.
+    """
     errors, names = [], []
 
     async def handle(connection):
@@ -83,6 +89,7 @@ async def test_a_client_without_an_optional_certificate_connects_with_no_names(o
 
 
 async def refused(certificates, trust, host="127.0.0.1"):
+    """Check that the connection fails; return the client's error and the server's."""
     told, errors, names = await meet(certificates, trust, host)
     assert not names
     assert len(errors) == 1
@@ -149,7 +156,7 @@ async def test_the_client_certificate_of_a_stranger(office, stranger):
 
 
 def of_the_manual(directory, without=""):
-    """Create certificate files by the commands in the manual."""
+    """Create certificate files by the commands in the manual, leaving out the text `without`."""
     page = TLS_PAGE.read_text()
     [commands] = re.findall(r"^new=.*?(?=^```$)", page, re.MULTILINE | re.DOTALL)
     assert without in commands
@@ -203,9 +210,10 @@ async def test_tls_at_a_port_without(office):
 # ------------------------------------------------------------------------- on the way to TLS
 
 
-async def met_on_the_way(accepting, dialling):
-    """Return whether two nodes of a cluster in permissive mode connect, and which sides did
-    without TLS.
+async def plain_sides_or_error(accepting, dialling):
+    """Connect two nodes that have these certificates; None means a node without TLS.
+
+    Returns the sides that have noted a connection without TLS, or the text of the dial's error.
     """
     server = WebSocketTransport(LIMITS, on_error=lambda *_: None, certificates=accepting)
     client = WebSocketTransport(LIMITS, trust=dialling, certificates=dialling)
@@ -227,11 +235,11 @@ async def met_on_the_way(accepting, dialling):
 async def test_a_node_on_its_way_to_tls_talks_to_those_before_and_behind_it(office):
     changing = functools.partial(Certificates, office.files(), takes_plain=True)
     strict = functools.partial(Certificates, office.files(), "required")
-    assert await met_on_the_way(None, changing("required")) == ["dialling"]
-    assert await met_on_the_way(changing("required"), None) == ["accepting"]
-    assert await met_on_the_way(changing("required"), changing("required")) == []
-    assert await met_on_the_way(strict(), changing("required")) == []
-    assert await met_on_the_way(changing("required"), strict()) == []
+    assert await plain_sides_or_error(None, changing("required")) == ["dialling"]
+    assert await plain_sides_or_error(changing("required"), None) == ["accepting"]
+    assert await plain_sides_or_error(changing("required"), changing("required")) == []
+    assert await plain_sides_or_error(strict(), changing("required")) == []
+    assert await plain_sides_or_error(changing("required"), strict()) == []
 
 
 async def test_a_certificate_that_nobody_would_take_shows_before_it_matters(office, stranger):
@@ -240,14 +248,14 @@ async def test_a_certificate_that_nobody_would_take_shows_before_it_matters(offi
     well = functools.partial(Certificates, office.files())
     both = ["accepting", "dialling"]
     assert (
-        await met_on_the_way(wrong("none", takes_plain=True), well("none", takes_plain=True))
+        await plain_sides_or_error(wrong("none", takes_plain=True), well("none", takes_plain=True))
         == both
     )
     foreign = Certificates(
         attrs.evolve(stranger.files(), ca=str(office.ca)), "none", takes_plain=True
     )
-    assert await met_on_the_way(well("required", takes_plain=True), foreign) == both
-    told = await met_on_the_way(wrong("none"), well("none", takes_plain=True))
+    assert await plain_sides_or_error(well("required", takes_plain=True), foreign) == both
+    told = await plain_sides_or_error(wrong("none"), well("none", takes_plain=True))
     assert "its certificate is not for 127.0.0.1" in told
 
 
@@ -273,7 +281,7 @@ async def test_a_strict_node_cannot_be_downgraded_to_plain_text(office):
                     pass
         nursery.cancel_scope.cancel()
     assert heard == [TLS_BEGINS[:1]] * 2
-    assert "This port speaks TLS" in await met_on_the_way(strict, None)
+    assert "This port speaks TLS" in await plain_sides_or_error(strict, None)
 
 
 @attrs.define(eq=False)
@@ -302,6 +310,7 @@ async def test_hosts_without_tls_are_remembered_for_a_while(autojump_clock):
 
 
 def complaint(files, client_auth="none"):
+    """Return the text of the error with which these files are refused."""
     with pytest.raises(ConfigError) as refusal:
         Certificates(files, client_auth)
     return str(refusal.value)

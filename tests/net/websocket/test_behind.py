@@ -15,6 +15,7 @@ from cluster.net.websocket.transport import WebSocketTransport
 FRAME = bytes(range(256)) * 60
 BUFFER_BYTES = 8 * len(FRAME)
 QUIET_S = 0.05
+OPCODE_BITS = 0x0F
 
 
 @asynccontextmanager
@@ -59,6 +60,7 @@ def has_room(connection):
 
 
 async def outcome(call):
+    """Return the type of the exception that `call` raises; None if it succeeds."""
     try:
         with trio.fail_after(60):
             await call()
@@ -99,7 +101,7 @@ async def test_a_ping_while_it_flushes_does_no_harm():
         nursery.start_soon(outcome, connection.receive)
         await other._stream.send_all(frame_of(PING, b"", None))
         await trio.testing.wait_all_tasks_blocked(QUIET_S)
-        ended, waits = connection._ended, bytes(connection._websocket.outgoing)
+        ended, unsent = connection._ended, bytes(connection._websocket.outgoing)
         nursery.cancel_scope.cancel()
     assert not ended
-    assert waits[0] & 0x0F == PONG, "it leaves behind the frame"
+    assert unsent[0] & OPCODE_BITS == PONG, "the pong waits until the begun frame is sent"

@@ -23,6 +23,7 @@ SIZES = (0, 1, 125, 126, 127, 4096, 4099, 65_535, 65_536, LIMIT)
 
 
 def taken(client):
+    """Remove and return the bytes that the client wants to send."""
     data = bytes(client.outgoing)
     client.outgoing.clear()
     return data
@@ -42,6 +43,7 @@ def connected(seed=1, limit=LIMIT):
 
 @pytest.mark.parametrize("size", [0, 125, 126, 65_535, 65_536])
 def test_only_a_message_that_looks_like_http_is_masked(size):
+    """Every other message has a mask of four zero bytes, which changes nothing."""
     client, server = connected(limit=1 << 17)
     for message, is_masked in ((b"x" * size, False), (b"GET / HTTP/1.1" + b"x" * size, True)):
         frame = client.framed(message)
@@ -90,7 +92,7 @@ def test_messages_before_a_close_are_delivered_and_its_reason_is_kept():
     assert client.ended == "closed by the other side (1001): it stops"
     server.receive_data(taken(client))
     assert [type(event) for event in server.events()] == [CloseConnection]
-    assert client.receive(b"\x82\x01x") == []
+    assert client.receive(b"\x82\x01x") == [], "a message after the close is dropped"
 
 
 @pytest.mark.parametrize(

@@ -17,10 +17,12 @@ from tests.net.worlds import LIMITS, TEST_TIMEOUT_S, never
 
 MASK = bytes(4)
 PING, PONG, CLOSE, FINAL = 0x89, 0x8A, 0x88, 0x80
-PIECE, MORE = 0x02, 0x00
+WHOLE, PIECE, MORE = 0x82, 0x02, 0x00
+"""First bytes of frames. A message is `WHOLE`, or a `PIECE`, any number of `MORE`, and `FINAL`."""
 
 
 def frame(head, payload=b""):
+    """Return a short frame of a client; `head` is its first byte."""
     assert len(payload) < 126
     return bytes((head, 0x80 | len(payload))) + MASK + payload
 
@@ -31,6 +33,7 @@ async def send(stream, data):
 
 
 async def tick(turns):
+    """Add an item to `turns` whenever the event loop lets this task run."""
     while True:
         await trio.lowlevel.checkpoint()
         turns.append(None)
@@ -111,7 +114,7 @@ async def test_a_client_that_goes_on_sending_does_not_spoil_the_end(monkeypatch)
         go.set()
         farewell = await stream.receive_some(100)
         assert farewell[0] == CLOSE
-        await stream.send_all((frame(PING, b"?") + frame(0x82, b"late")) * 100)
+        await stream.send_all((frame(PING, b"?") + frame(WHOLE, b"late")) * 100)
         await stream.send_all(frame(CLOSE, struct.pack("!H", 1000)))
         assert await stream.receive_some(100) == b"", "closed in order, not reset"
         await stream.aclose()
@@ -135,7 +138,7 @@ async def test_a_stream_without_end_does_not_keep_a_node_from_closing():
 
 
 async def send_for_ever(stream):
-    data = frame(0x82, b"x") * 40_000
+    data = frame(WHOLE, b"x") * 40_000
     try:
         while True:
             await stream.send_all(data)
@@ -148,7 +151,7 @@ async def test_half_a_message_is_not_waited_for_for_ever(monkeypatch):
     transport, witness = WebSocketTransport(LIMITS), Witness()
     async with listening(transport, witness) as address:
         stream = await upgraded(address)
-        await stream.send_all(frame(0x82, b"whole") + frame(PIECE, b"half"))
+        await stream.send_all(frame(WHOLE, b"whole") + frame(PIECE, b"half"))
         heard = b""
         while data := await stream.receive_some(1000):
             heard += data
@@ -160,6 +163,7 @@ async def test_half_a_message_is_not_waited_for_for_ever(monkeypatch):
 
 
 async def test_the_rest_of_a_large_message_is_received_once_there_is_room():
+    """The first message waits for its room. The second loses it, which ends the connection."""
     transport, witness = WebSocketTransport(LIMITS), Witness()
     sizes, room = [], trio.Event()
     message = frame_of(BINARY, bytes(500_000), 0)

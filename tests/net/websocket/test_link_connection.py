@@ -54,6 +54,7 @@ async def test_no_frame_overtakes_one_that_is_in_the_library(kind):
 
 @pytest.mark.parametrize("flushes", [False, True])
 async def test_a_pong_follows_the_rest_of_a_frame(monkeypatch, kind, flushes):
+    """The peer's allowance of control frames is not refilled here, so it counts the one pong."""
     monkeypatch.setattr(connection, "CONTROL_FRAMES_PER_S", 0)
     async with ends(kind) as (link, peer, nursery):
         assert link.send_now(LARGE)

@@ -1,4 +1,7 @@
-"""Slow handshakes make room for new ones, first those of the address that has most."""
+"""Slow handshakes make room for new ones, first those of the address that has most.
+
+A handshake that finds no room has its scope cancelled at once.
+"""
 
 import pytest
 import trio
@@ -11,6 +14,7 @@ TIMEOUT_S = 5.0
 
 
 async def open_for_ever(openings, remote, ended):
+    """Stay in a handshake until it is cancelled; append its address and its seconds to `ended`."""
     began, opening = trio.current_time(), openings.enter(remote)
     with opening.scope:
         await trio.sleep_forever()
@@ -63,6 +67,6 @@ async def test_an_address_alone_waits_for_no_timeout():
 @virtual()
 async def test_there_may_be_fewer_places_than_usual():
     openings = PendingHandshakes(4, TIMEOUT_S)
-    assert openings.enter("a:1", 0).scope.cancel_called
-    assert not openings.enter("a:2", 1).scope.cancel_called
+    assert openings.enter("a:1", places=0).scope.cancel_called
+    assert not openings.enter("a:2", places=1).scope.cancel_called
     assert len(openings) == 1

@@ -27,7 +27,11 @@ def received(websocket, data):
 
 @st.composite
 def streams(draw):
-    """Draw frames of a client, of all valid kinds, with their contents."""
+    """Draw frames of a client, of all valid kinds, with their contents.
+
+    Returns the bytes, the offsets at which to cut them, the messages, and the payloads of the
+    pings.
+    """
     side = FrameProtocol(client=True, extensions=[])
     data, messages, pings = b"", [], []
     for number in range(draw(st.integers(1, 6))):
@@ -69,14 +73,15 @@ def test_messages_and_pings_arrive_however_the_bytes_are_cut(stream):
 @pytest.mark.parametrize(
     ("junk", "code"),
     [
-        (b"\xff\xff\xff\xff", 1002),
-        (b"\x82\x05plain", 1002),
-        (b"\x80\x80" + bytes(4), 1002),
-        (b"\x88\x81" + bytes(4) + b"\x01", 1002),
+        (b"\xff\xff\xff\xff", 1002),  # reserved bits and an unknown opcode
+        (b"\x82\x05plain", 1002),  # not masked
+        (b"\x80\x80" + bytes(4), 1002),  # a continuation of nothing
+        (b"\x88\x81" + bytes(4) + b"\x01", 1002),  # a close frame of one byte
+        # Close frames with codes that must not be sent:
         *((b"\x88\x82" + bytes(4) + code.to_bytes(2), 1002) for code in (999, 1005, 2999, 5000)),
-        (b"\x89\xfe\x00\xc8" + bytes(204), 1002),
-        (b"\x81\x84" + bytes(4) + b"text", 1003),
-        (b"\x82\xff" + (LIMIT + 1).to_bytes(8, "big"), 1009),
+        (b"\x89\xfe\x00\xc8" + bytes(204), 1002),  # a ping of 200 bytes
+        (b"\x81\x84" + bytes(4) + b"text", 1003),  # a text message
+        (b"\x82\xff" + (LIMIT + 1).to_bytes(8, "big"), 1009),  # announces too many bytes
     ],
 )
 def test_a_protocol_violation_closes_the_websocket_with_its_code(junk, code):

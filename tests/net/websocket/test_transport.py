@@ -122,8 +122,8 @@ async def test_an_announced_huge_message_allocates_nothing(transport):
         farewell = await stream.receive_some(1000)
         await stream.aclose()
     assert peak < 8 * LIMITS.frame_bytes_max
-    assert farewell[:1] == b"\x88"
-    assert struct.unpack("!H", farewell[2:4]) == (1009,)
+    assert farewell[:1] == b"\x88", "a close frame"
+    assert struct.unpack("!H", farewell[2:4]) == (1009,), "the code for a message that is too big"
     assert b"1048576 bytes" in farewell
     assert "1009" in witness.reasons[0]
 
@@ -212,6 +212,7 @@ STRANGERS = {
     "no key": (UPGRADE.replace(b"-Key", b"-Kay"), b"HTTP/1.1 400 ", "lacks Sec-WebSocket-Key"),
     "an old websocket": (UPGRADE.replace(b": 13", b": 8"), b"HTTP/1.1 426 ", "another version"),
 }
+"""What a client sends, how the answer to it begins, and a part of the logged reason."""
 
 
 async def test_any_valid_name_of_a_node_opens_a_websocket(transport):
@@ -251,7 +252,7 @@ async def test_a_non_websocket_client_is_refused_and_counted(transport, errors, 
     if "HTTP is at" in reason:
         assert b"HTTP is at the port of --http" in heard
     assert (b"\r\nDate: " in heard) is heard.startswith(b"HTTP/")
-    assert heard.endswith(b"\r\n\r\n") is (name == "HEAD")
+    assert heard.endswith(b"\r\n\r\n") is (name == "HEAD"), "only the answer to HEAD has no body"
     assert [reason in str(error) for error in errors] == [True] * bool(reason)
     assert transport.turned_away["stranger"].value == 1
 
@@ -306,7 +307,7 @@ async def test_text_messages_are_refused(transport):
         await stream.send_all(bytes((TEXT, MASKED | 4)) + MASK + b"text")
         farewell = await stream.receive_some(1000)
         await stream.aclose()
-    assert struct.unpack("!H", farewell[2:4]) == (1003,)
+    assert struct.unpack("!H", farewell[2:4]) == (1003,), "the code for unsupported data"
     assert b"binary" in farewell
 
 
@@ -340,6 +341,7 @@ async def answer_404(stream):
 
 
 async def test_a_handler_that_stopped_reading_does_not_hold_up_the_end(transport):
+    """The test passes if both blocks end within the time limit of `listening`."""
     async with (
         listening(transport, never) as address,
         transport.dial(address, timeout_s=DIAL_S) as connection,

@@ -68,7 +68,7 @@ async def test_nodes_outlive_a_failing_transport_and_serve_commands_and_http_by_
         connect(*cluster.addresses, transport=UnixSockets("."), timeout=PATIENCE_S) as cache,
     ):
         first, second = cluster.nodes
-        await trio.Path("send_all").write_text("exits")
+        await trio.Path("send_all").write_text("exits")  # makes that method raise SystemExit
         await wait_until(has_logged, first)
         await trio.Path("send_all").write_text("")
         await wait_until(takes_writes, cache)

@@ -99,14 +99,14 @@ async def test_the_set_up_of_the_page_works_as_pasted(tmp_path):
 
         token = (tmp_path / "web.token").read_text().strip()
         nobody = await trio.to_thread.run_sync(lambda: run("get", "greeting"))
-        assert nobody.returncode == 4
+        assert nobody.returncode == 4, "the exit code for 'not allowed'"
         assert b"HYPERCACHE_TOKEN" in nobody.stderr
         known = await trio.to_thread.run_sync(lambda: run("get", "greeting", "--token", token))
         assert known.stdout == b"hello\n"
         forbidden = await trio.to_thread.run_sync(
             lambda: run("drain", node.id, HYPERCACHE_TOKEN=token)
         )
-        assert forbidden.returncode == 4
+        assert forbidden.returncode == 4, "the exit code for 'not allowed'"
         assert b"no scope admin" in forbidden.stderr
     log = node.log_path.read_text()
     assert "audit: refused" in log
@@ -232,7 +232,7 @@ async def test_the_verifier_of_the_page_asks_a_provider(tmp_path, monkeypatch):
             codes = [await trio.to_thread.run_sync(status, each) for each in users]
             assert codes == [200, 403, 401, 401]
             del users["ada-access"]
-            assert await trio.to_thread.run_sync(status, "ada-access") == 200, "for some minutes"
+            assert await trio.to_thread.run_sync(status, "ada-access") == 200, "still remembered"
             os.kill(node.pid, signal.SIGUSR1)
             with trio.fail_after(PATIENCE_S):
                 while await trio.to_thread.run_sync(status, "ada-access") != 401:  # noqa: ASYNC110

@@ -70,7 +70,7 @@ async def roll(cluster, configure, options=()):
         with trio.fail_after(PATIENCE_S):
             assert await node.wait() == 0
         configure(node.id)
-        # Whether it is ready is for the next node to find out, before it ends.
+        # No wait here: the drain of the next node waits until this one is ready.
         await node.start(node.ws, node.http, node.seeds)
     await cluster.nodes[-1].wait_ready()
 
@@ -85,8 +85,9 @@ async def lenient(node, *options):
 
 @pytest.mark.nightly
 async def test_no_request_fails_while_a_cluster_gets_tls_and_identities(tmp_path, files):
-    before = toml_of("required = false")
-    write_identities(tmp_path, before)
+    """A first rolling restart makes TLS and identities optional, and a second one required."""
+    permissive_rules = toml_of("required = false")
+    write_identities(tmp_path, permissive_rules)
     encrypted = (
         f'tls_cert = "{files.directory}/node.pem"\ntls_key = "{files.directory}/node.key"\n'
         f'tls_ca = "{files.ca}"\nauth_file = "{tmp_path}/auth.toml"\n'
@@ -99,35 +100,37 @@ async def test_no_request_fails_while_a_cluster_gets_tls_and_identities(tmp_path
         configure("")(node_id)
     options = (*UNHURRIED, "--config", f"{tmp_path}/{{node}}.toml")
     access = {"tls": str(files.ca), "token": TOKEN, "timeout": PATIENCE_S}
-    shown = ("--tls-ca", str(files.ca), "--token", TOKEN)
+    access_flags = ("--tls-ca", str(files.ca), "--token", TOKEN)
     async with with_logs(launch_cluster(3, options=options, log_dir=tmp_path / "logs")) as cluster:
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
-            old = Load(cache)
+            plain_load = Load(cache)
             async with trio.open_nursery() as nursery:
                 for number in range(CALLERS):
-                    nursery.start_soon(old.call, number)
+                    nursery.start_soon(plain_load.call, number)
                 await roll(cluster, configure(encrypted + 'tls_mode = "prefer"\n'))
                 nursery.cancel_scope.cancel()
-        told = await lenient(cluster.nodes[0], *shown)
+        told = await lenient(cluster.nodes[0], *access_flags)
         assert "in the last minutes 127.0.0.1 did without" in told[0], "others restarted after it"
         for said in told:
             assert "connections without TLS are still taken" in said
             assert "without the secret" in said
             assert "whoever shows nothing" in said
         async with connect(*cluster.addresses, **access) as cache:
-            new = Load(cache, added=old.added)
+            secure_load = Load(cache, added=plain_load.added)
             async with trio.open_nursery() as nursery:
                 for number in range(CALLERS):
-                    nursery.start_soon(new.call, CALLERS + number)
+                    nursery.start_soon(secure_load.call, CALLERS + number)
                 write_identities(tmp_path, '[peer]\nsecret_file = "peer.secret"\n')
-                await roll(cluster, configure(encrypted), shown)
+                await roll(cluster, configure(encrypted), access_flags)
                 nursery.cancel_scope.cancel()
-            written = old.written | new.written
-            assert len(old.written) > 100
-            assert len(new.written) > 100
+            written = plain_load.written | secure_load.written
+            assert len(plain_load.written) > 100
+            assert len(secure_load.written) > 100
             assert await cache.get_many(written) == written
-            assert new.added <= await cache.get("counter") <= new.added + 2 * CALLERS
-        assert await lenient(cluster.nodes[0], *shown) == [""] * 3
+            assert (
+                secure_load.added <= await cache.get("counter") <= secure_load.added + 2 * CALLERS
+            )
+        assert await lenient(cluster.nodes[0], *access_flags) == [""] * 3
         for wrong, refusal in (
             ({"token": TOKEN}, ClusterError),
             ({"tls": access["tls"], "timeout": PATIENCE_S}, Unauthorized),

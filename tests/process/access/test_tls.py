@@ -102,7 +102,7 @@ async def test_certificates_and_authority_change_while_clients_are_at_work(tmp_p
 
 
 async def every_client_comes_in(nodes, directory):
-    text = "text " * 20_000  # which is packed on its way
+    text = "text " * 20_000  # large enough to be compressed
     for kind, world in WORLDS.items():
         tls = context_of(directory)
         async with world(*nodes.addresses, tls=tls, timeout=PATIENCE_S) as cache:
@@ -135,6 +135,7 @@ async def said(node, words, times=1):
 
 
 async def every_program_comes_in(nodes, directory):
+    """Check that openssl, curl over HTTP/2 and 1.1, and `hypercache get` connect by TLS."""
     node = nodes.nodes[0]
     files = {"ca": directory / "client-ca.pem", "cert": directory / "client.pem"}
     key = directory / "client.key"

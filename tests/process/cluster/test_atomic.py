@@ -47,7 +47,7 @@ async def test_64_clients_count_and_every_increment_is_counted_once(shared_clust
                 except Unavailable:  # on a busy machine nodes may be given up; nothing was done
                     await trio.sleep(0.1)
                     continue
-                except Timeout:  # or it may have been
+                except Timeout:  # the increment may or may not have been applied
                     unknown += 1
                 turns += 1
 
@@ -91,6 +91,7 @@ def ask(node, method, path, body=b"", **headers):
 
 
 async def test_data_by_http(shared_cluster):
+    """Conditional writes and counters work across nodes; 412 means that the condition failed."""
     first, second, third = shared_cluster.nodes
 
     async def at(node, *arguments, **headers):

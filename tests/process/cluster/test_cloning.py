@@ -42,6 +42,7 @@ def command(text, number, folder, addresses=()):
 
 
 async def resp_once_ready(process):
+    """Wait until a node prints that it is ready; return the address of its Redis port."""
     printed = b""
     while b"\nready" not in printed:
         more = await process.stdout.receive_some()

@@ -21,7 +21,7 @@ LEVELS = (Consistency.ONE, Consistency.QUORUM, Consistency.ALL, Consistency.LINE
 async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_crash(tmp_path):
     options = (*UNHURRIED, "--data-dir", str(tmp_path / "{node}"), "--memory-max", "64MiB")
     acknowledged: dict[str, tuple[int, float]] = {}
-    counts: list[float] = []
+    increment_times: list[float] = []
 
     async def write(cache, level):
         for turn in range(1_000_000):
@@ -32,7 +32,7 @@ async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_cr
     async def count(cache):
         while True:
             await cache.incr("counter")
-            counts.append(trio.current_time())
+            increment_times.append(trio.current_time())
 
     async with launch_cluster(3, options=options, log_dir=tmp_path / "logs") as cluster:
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
@@ -53,14 +53,17 @@ async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_cr
             found = await cache.get_many(list(acknowledged))
             counted = await cache.get("counter")
         await _restart_with_an_old_copy(cluster.nodes[0], tmp_path)
-    before = killed_at - INTERVAL_S
-    old = {key: turn for key, (turn, at) in acknowledged.items() if at < before}
-    assert len(old) > 100
-    assert {key: found.get(key) for key, turn in old.items() if found.get(key, -1) < turn} == {}
-    assert sum(at < before for at in counts) <= counted <= len(counts) + 1
+    synced_until = killed_at - INTERVAL_S
+    must_survive = {key: turn for key, (turn, at) in acknowledged.items() if at < synced_until}
+    assert len(must_survive) > 100
+    assert {
+        key: found.get(key) for key, turn in must_survive.items() if found.get(key, -1) < turn
+    } == {}
+    assert sum(at < synced_until for at in increment_times) <= counted <= len(increment_times) + 1
 
 
 async def _restart_with_an_old_copy(node, folder):
+    """Check that a node sets an outdated directory aside as `.old`, and begins a new journal."""
     await node.kill()
     shutil.rmtree(folder / "n1")
     (folder / "copy").rename(folder / "n1")

@@ -82,6 +82,7 @@ async def is_calm(node):
 
 
 async def look(node):
+    """Wait until no work waits in the node, and return its figures."""
     await wait_until(is_calm, node, patience_s=CALM_S)
     stats = await page(node, "/dist/stats")
     held, metrics = stats["replicator"], stats["metrics"]
@@ -138,6 +139,7 @@ class Load:
                 await trio.sleep(PAUSE_S)
 
     async def _new(self, count, size, *, prefix="new:", ttl=None):
+        """Write `count` new keys of `size` bytes each, and count those that a read then misses."""
         items = {f"{prefix}{next(self._numbers)}": "x" * size for _ in range(count)}
         await self.cache.set_many(items, ttl=ttl)
         self.written += len(items)
@@ -166,7 +168,7 @@ def highest(looks, name):
 
 
 def grown(looks):
-    """Return what is higher in the last rounds than in the first ones with full nodes."""
+    """Return the figures that have grown too much from the second to the last quarter of rounds."""
     quarter = len(looks) // 4
     before, after = looks[quarter : 2 * quarter], looks[-quarter:]
     allowed = {

@@ -78,6 +78,7 @@ class Machines:
         assert endings.isdisjoint({".old", ".damaged"})
 
     async def change_one_by_one(self, source, cluster, users):
+        """Drain each node and start it with the release in `source`, while the users go on."""
         first, second, _ = cluster.nodes
         for node in cluster.nodes:
             users.redis_node = second if node is first else first
@@ -121,7 +122,7 @@ async def assert_the_last_release_has_everything(machines, node, hyperloglogs):
         assert client.get("claimed") is None
         assert client.set("claimed", "free", nx=True)
     with redis_at(node, 17) as client:
-        assert client.delete("i", "unacked") == 2
+        assert client.delete("i", "unacked") == 2, "left by the earlier `pass_tasks`"
     pass_tasks(17, node, node)
 
 

@@ -33,6 +33,7 @@ def read(node):
 
 
 async def misses(node, other):
+    """Whether `node` has noticed that `other` is down."""
     return (await states_at(node))[other.id] != "alive"
 
 

@@ -54,6 +54,7 @@ class ArrivedKinds:
         monkeypatch.setattr(WebSocketConnection, "take_arrived", taking)
 
     async def wait_for(self, kinds):
+        """Wait until messages of all these kinds have arrived; check that the library sent them."""
         with trio.move_on_after(PATIENCE_S):
             while kinds - self.by_library - self.otherwise:  # noqa: ASYNC110 - in other threads
                 await trio.sleep(0.02)

@@ -49,7 +49,10 @@ async def until(what, condition):
 
 
 def readyz(out):
-    """Return status and body of `/readyz` at the address that a node has printed."""
+    """Return status and body of `/readyz` at the address that a node has printed.
+
+    The status is 0 while the node has printed no address.
+    """
     words = out.read_text().split()
     http = next((word.removeprefix("http=") for word in words if word.startswith("http=")), None)
     if http is None:

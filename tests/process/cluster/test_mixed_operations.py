@@ -98,7 +98,10 @@ async def answer_of(operation, *arguments):
 
 
 async def held(cache, key, begun, how):
-    """Return the state of a key in the terms of Redis; its steps began at `begun`."""
+    """Return the state of a key in the terms of Redis; its steps began at `begun`.
+
+    The time to live is rounded to 1,000 s, so that it equals the constant that set it.
+    """
     entry = await cache.get_entry(key, **how)
     if entry is None:
         return RedisKey()
@@ -172,14 +175,15 @@ async def answers_of(operation, cache, keys, *arguments):
 
 @pytest.mark.parametrize("name", LEVELS)
 async def test_batches_of_keys_with_different_pasts_answer_as_redis(shared_cluster, name):
+    """Each key goes through three operations; the number of a step is also the written value."""
     levels = LEVELS[name]
     keys = {f"batch {name} {' '.join(order)}": order for order in product(BATCHES, repeat=3)}
     redis = {key: RedisKey() for key in keys}
     async with clients_of_each(shared_cluster) as clients:
-        for value, level in enumerate(levels[:3]):
-            cache = clients[0 if level is ONE else value]
+        for step, level in enumerate(levels[:3]):
+            cache = clients[0 if level is ONE else step]
             for operation, ask in BATCHES.items():
-                asked = [key for key, order in keys.items() if order[value] == operation]
-                answers = await answers_of(ask, cache, asked, value, {"consistency": level})
-                expected = {key: redis[key].answer(operation, value) for key in asked}
+                asked = [key for key, order in keys.items() if order[step] == operation]
+                answers = await answers_of(ask, cache, asked, step, {"consistency": level})
+                expected = {key: redis[key].answer(operation, step) for key in asked}
                 assert {key: answers.get(key) for key in asked} == expected

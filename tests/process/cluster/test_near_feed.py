@@ -29,6 +29,6 @@ async def test_a_write_by_another_client_is_visible_long_before_the_lease_ends(
             value += 1
             await writer.set(key, value)
             while await reader.get(key) != value:
-                assert time.monotonic() < until, "nobody told"
+                assert time.monotonic() < until, "no invalidation has reached the reader"
                 await trio.sleep(0.01)
         assert reader.statistics().near.misses <= value + 2

@@ -39,7 +39,7 @@ if redis.call('LLEN', KEYS[1]) + redis.call('LLEN', KEYS[2]) == tonumber(ARGV[1]
   if ARGV[1] % 2 == 0 then redis.call('LMOVE', KEYS[2], KEYS[1], 'LEFT', 'RIGHT') end
 end
 """
-"""It does nothing if redis-py sends it again."""
+"""The script of one turn of `QueueUser`. It does nothing if redis-py sends it again."""
 
 
 @attrs.define
@@ -70,7 +70,7 @@ class QuorumLoad(Load):
 
 
 def lay_out(folder, commit):
-    """Create a directory for each node that contains the source of an earlier release."""
+    """Unpack a release into `folder/earlier`, and install it for n1, n2 and n3."""
     source = folder / "earlier"
     source.mkdir()
     command = ["git", "archive", commit, "actors", "cluster"]
@@ -83,10 +83,12 @@ def lay_out(folder, commit):
 
 
 def python_with(source):
+    """Return the command of a Python that imports HyperCache from the folder `source`."""
     return ("env", f"PYTHONPATH={source}", sys.executable, "-P")
 
 
 def install(source, folder, node_id):
+    """Make a node run the release in `source` from its next start on."""
     (folder / node_id).unlink()
     (folder / node_id).symlink_to(source)
 
@@ -119,15 +121,15 @@ async def test_nodes_are_upgraded_one_after_the_other_under_load(tmp_path):
                 install(ROOT, tmp_path, node.id)
                 await node.restart()
             await load.wait_for_open_writes()
-            unknown = len(load.unknown)
-            # From now on all are of this release, whose nodes part from their clients.
+            unknown_during_upgrade = len(load.unknown)
+            # All nodes now run this release, in which a restart leaves no outcome unknown.
             ran = await drain(cluster, cluster.nodes[0])
             assert ran.returncode == 0, ran.stderr
             await cluster.nodes[0].wait()
             await cluster.nodes[0].restart()
             nursery.cancel_scope.cancel()
-        assert load.unknown[unknown:] == []
-        assert unknown < CALLERS * len(cluster.nodes)
+        assert load.unknown[unknown_during_upgrade:] == []
+        assert unknown_during_upgrade < CALLERS * len(cluster.nodes)
         assert len(load.written) > 100
         assert await cache.get_many(load.written) == load.written
 
@@ -137,8 +139,10 @@ def redis_at(node, database=0):
 
 
 def pass_tasks(database, leader, other):
+    """Push two tasks at the node `leader`, and take them at `other` with the commands of Celery."""
     with redis_at(leader, database) as producer, redis_at(other, database) as worker:
         producer.lpush("q", TASK, TASK)
+        # The second key is Celery's name for the tasks of `q` with priority 3.
         assert worker.brpop(["q", "q\x06\x163"]) == (b"q", TASK)
         assert worker.pipeline().zadd("i", {"t": 1}).hset("unacked", "t", "").execute() == [1, 1]
         assert worker.rpop("q") == TASK
@@ -168,6 +172,7 @@ def pass_messages(source, target):
 
 
 def use_both_releases(release, upgraded, earlier):
+    """Check tasks and messages between two nodes, as far as the earlier release supports them."""
     if release == RELEASE_WITH_DISKS:
         with redis_at(upgraded, 16) as client, pytest.raises(redis.BusyLoadingError) as early:
             client.rpush("jobs", "too early")
@@ -233,7 +238,7 @@ class Users(ExitStack):
         assert self._program.stdout.readline() == b"\n", "the earlier client has failed"
 
     def end(self):
-        """Return what the keys of all of them must hold."""
+        """Stop all users, and return the values that their keys must have."""
         expected = json.loads(self._program.communicate()[0])
         self.close()
         for user in self._own:

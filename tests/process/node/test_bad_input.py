@@ -37,6 +37,7 @@ DEEP = 2_000
 
 
 def write_row(keys, bodies, *, request_id=1, level=1, budget_ms=1000, ttl_ms=0):
+    """Return a `Write` as it lies in a frame: its tag 1, then its fields, which are not checked."""
     return [1, request_id, level, budget_ms, keys, bodies, ttl_ms]
 
 
@@ -110,6 +111,7 @@ def ends_of(links):
 
 
 async def end_of(address, data):
+    """Send `data` after a handshake; return the close code, its reason and the replies."""
     async with greeted(address) as opened:
         await opened.send_message(data)
         return await ending(opened)
@@ -203,9 +205,10 @@ async def test_bad_handshakes_are_told_why_and_logged(shared_cluster):
 
 @pytest.mark.nightly
 async def test_bad_frames_of_a_peer_end_its_connection_only(local_cluster):
+    """A message begins with its tag: 21 is `ReplicaWrite`, 32 is `RingState`, 200 is unknown."""
     node = local_cluster.nodes[0]
     stranger = peer_hello(address="127.0.0.1:9")
-    future = (1 << 46) << 16
+    far_future_clock = (1 << 46) << 16
     cases = {
         "a request of a client": (frame(write_row([b"k"], [b"\x01v"])), "a peer sends no Write"),
         "int for a record": (frame([21, 1, 1000, [b"k"], [7], []]), "expected bytes"),
@@ -219,11 +222,13 @@ async def test_bad_frames_of_a_peer_end_its_connection_only(local_cluster):
                 code, told, _ = await ending(opened)
                 assert (code, reason in told) == (PROTOCOL_ERROR, True), (name, told)
         ring = await cache.control("ring", node="n1")
-        same = {"epoch": ring["epoch"], "digest": int(ring["digest"], 16)}
+        same_ring = {"epoch": ring["epoch"], "digest": int(ring["digest"], 16)}
         async with greeted(node.ws, stranger) as opened:
-            stamped_ahead = future.to_bytes(8, "big") + bytes(8) + b"\x01evil"
-            await opened.send_message(frame([21, 1, 1000, [b"key"], [stamped_ahead], []], **same))
-            await opened.send_message(frame([21, 2, 1000, [b"key"], [b"short"], []], **same))
+            stamped_ahead = far_future_clock.to_bytes(8, "big") + bytes(8) + b"\x01evil"
+            await opened.send_message(
+                frame([21, 1, 1000, [b"key"], [stamped_ahead], []], **same_ring)
+            )
+            await opened.send_message(frame([21, 2, 1000, [b"key"], [b"short"], []], **same_ring))
             await opened.send_message(frame([32, ["a", "ring", "that", "is", "none"]]))
             await opened.send_message(frame([200]))
             await ending(opened)

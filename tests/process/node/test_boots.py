@@ -74,15 +74,17 @@ async def test_it_begins_anew_under_a_boot_that_is_later(tmp_path):
         seed = (await first.line("listening"))["ws"]
         async with node(tmp_path, "n2", "--seed", seed, start=("-c", AN_HOUR_AHEAD)) as ahead:
             await ahead.line("ready")
-            old = await boot_of((await ahead.line("listening"))["ws"])
+            boot_while_ahead = await boot_of((await ahead.line("listening"))["ws"])
             assert await ahead.stop() == 0
         async with node(tmp_path, "n2", "--seed", seed) as mended:
-            told = await mended.line("listening")
+            addresses = await mended.line("listening")
             await mended.line("ready")
             assert mended.printed.count("listening") == 1
-            assert await boot_of(told["ws"]) > old, "at the address that was told first"
-            assert f"knows node n2 in boot {old:016x}" in mended.log_path.read_text()
-            async with connect(told["ws"], timeout=PATIENCE_S) as cache:
+            assert await boot_of(addresses["ws"]) > boot_while_ahead, (
+                "at the address that was told first"
+            )
+            assert f"knows node n2 in boot {boot_while_ahead:016x}" in mended.log_path.read_text()
+            async with connect(addresses["ws"], timeout=PATIENCE_S) as cache:
                 await cache.set("key", 1, consistency=Consistency.ALL, timeout=PATIENCE_S)
             assert await mended.stop() == 0
         assert "Traceback" not in mended.log_path.read_text()

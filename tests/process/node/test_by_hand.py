@@ -33,11 +33,11 @@ def node(*options):
     command = [sys.executable, "-m", "cluster.node", *options]
     with subprocess.Popen(
         command, stdout=subprocess.PIPE, stderr=subprocess.STDOUT, text=True
-    ) as p:
+    ) as process:
         try:
-            yield p
+            yield process
         finally:
-            p.kill()
+            process.kill()
 
 
 def lines_until(process, part):
@@ -73,7 +73,7 @@ def test_the_example_of_the_help_keeps_three_replicas():
         output = [line for each in nodes for line in lines_until(each, "ready node=")]
         with connect(f"127.0.0.1:{ports['7946']}", timeout=PATIENCE_S) as cache:
             ring = cache.control("ring")
-    assert [each["copies"] for each in ring["nodes"]] == [1024] * 3
+    assert [each["copies"] for each in ring["nodes"]] == [1024] * 3, "each has all partitions"
     assert not [line for line in output if "holds no keys" in line]
 
 

@@ -37,6 +37,7 @@ def play(scenario, nodes=NODES, **options):
 
 
 def told(run):
+    """Return the violations and the error of a run, for the message of a failed assertion."""
     return [f"{each.property}: {each.text}" for each in run.violations] + [run.error]
 
 
@@ -194,7 +195,7 @@ async def test_nothing_is_left_of_a_run_that_is_interrupted(tmp_path):
         await process.stdout.aclose()
         await process.stderr.aclose()
     assert len(pids) == 2
-    assert code == 130
+    assert code == 130, "128 + SIGINT"
     assert b"Traceback" not in said
     for pid in pids:
         with pytest.raises(ProcessLookupError):
@@ -215,8 +216,8 @@ def test_a_fault_is_in_force_for_the_next_call_and_its_hits_outlive_the_nodes(tm
 
     run = play(scenario, trace_dir=tmp_path, trace=True)
     assert run.verdict is Verdict.HELD, told(run)
-    assert run.faults[0].frames >= 2
-    assert run.faults[1].frames == 0
+    assert run.faults[0].frames >= 2, "the writes to both other owners were dropped"
+    assert run.faults[1].frames == 0, "a plain write sends no RegisterAccept"
     marks = []
     for path in tmp_path.glob("n*.trace"):
         with TraceReader(path) as trace:

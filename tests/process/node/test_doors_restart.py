@@ -74,6 +74,7 @@ async def read_slowly(address, *, task_status):
 
 @pytest.mark.nightly
 async def test_founders_restart_one_after_the_other_under_load_and_nobody_notices(local_cluster):
+    """At the end, a node also stops by itself although a slow client is still reading from it."""
     callers = Callers()
     with trio.fail_after(5 * PATIENCE_S):
         async with trio.open_nursery() as nursery:
@@ -88,7 +89,7 @@ async def test_founders_restart_one_after_the_other_under_load_and_nobody_notice
                 await node.restart()
             nursery.cancel_scope.cancel()
         async with connect(*local_cluster.addresses, timeout=PATIENCE_S) as cache:
-            # Each caller may have been in the middle of one at the end.
+            # Each caller may have been in the middle of an increment at the end.
             assert callers.added <= await cache.get("counter") <= callers.added + CALLERS
             await cache.set(KEY.decode(), b"x" * VALUE_BYTES)
         async with trio.open_nursery() as nursery:

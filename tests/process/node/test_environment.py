@@ -118,7 +118,10 @@ async def test_a_node_whose_output_nobody_takes_serves_and_ends_in_order(tmp_pat
 
 
 async def test_a_node_that_is_given_little_lets_itself_be_looked_at(tmp_path):
-    """It has no standard error, and fewer descriptors than there are connections."""
+    """It has no standard error, and fewer descriptors than there are connections.
+
+    Of its 48 descriptors, 17 are left for clients. `/metrics` answers although 60 connect.
+    """
     command = started_by('ulimit -n 48; exec "$@" 2>&- <&-')
     async with launch_cluster(
         1, command=command, options=PATIENT_HTTP, log_dir=tmp_path
@@ -149,8 +152,10 @@ async def test_a_local_cluster_that_is_interrupted_twice_leaves_nothing(options)
             rb"Python client: 127.*\nRedis clients, ordered port .*: rediss?://127", said
         )
         assert re.search(rb"\nRedis clients, cache port .*: rediss?://127.*\nConsole", said)
-        (ask,) = [shlex.split(line) for line in said.decode().splitlines() if " status" in line]
-        assert b"ready" in (await trio.run_process(ask, capture_stdout=True)).stdout
+        (status_command,) = [
+            shlex.split(line) for line in said.decode().splitlines() if " status" in line
+        ]
+        assert b"ready" in (await trio.run_process(status_command, capture_stdout=True)).stdout
         children = await trio.run_process(
             ["ps", "-o", "pid=", "--ppid", str(process.pid)], capture_stdout=True
         )
@@ -159,9 +164,9 @@ async def test_a_local_cluster_that_is_interrupted_twice_leaves_nothing(options)
         assert await process.stderr.receive_some() == b""
         assert await process.wait() == 0
     pids = [int(each) for each in children.stdout.split()]
-    assert len(pids) == 2, "the node, and who would end it if the command could not"
-    assert ("--tls-ca" in ask) is bool(options)
-    assert not any(os.access(word, os.F_OK) for word in ask if word.endswith(".pem"))
+    assert len(pids) == 2, "the node, and the process that ends it if the command dies"
+    assert ("--tls-ca" in status_command) is bool(options)
+    assert not any(os.access(word, os.F_OK) for word in status_command if word.endswith(".pem"))
     for pid in pids:
         with pytest.raises(ProcessLookupError):
             os.kill(pid, 0)

@@ -38,6 +38,7 @@ async def counters(node):
 
 
 async def reaches_all(node):
+    """Wait until this node sees all members alive."""
     with trio.fail_after(PATIENCE_S):
         while True:
             body = await ask_node(node.ws, "members", {}, PATIENCE_S)
@@ -61,18 +62,18 @@ async def test_a_type_of_message_is_lost_between_two_nodes(broken_cluster):
     first, second, third = broken_cluster.nodes
     async with through(broken_cluster, first) as cache:
         await cache.set("before", 1, consistency=ALL)
-        lost = [(await counters(node))["lost"] for node in broken_cluster.nodes]
-        number = await add(first, "drop", "n1", "n2", rate=1.0, message="ReplicaWrite")
+        lost_before = [(await counters(node))["lost"] for node in broken_cluster.nodes]
+        fault_id = await add(first, "drop", "n1", "n2", rate=1.0, message="ReplicaWrite")
         await cache.set("lost", 2)
         assert await ask_node(second.ws, "record", {"key": "lost"}, PATIENCE_S) is None
         assert await ask_node(third.ws, "record", {"key": "lost"}, PATIENCE_S) is not None
         with pytest.raises(NOT_DONE):
             await cache.set("all", 3, consistency=ALL, timeout=0.5)
-        lost_since = [(await counters(node))["lost"] for node in broken_cluster.nodes]
-        assert lost_since[0] > lost[0]
-        assert lost_since[1:] == lost[1:]
-        assert await order(first, "stop", id=number) == {"ended": 1}
-        assert await order(first, "stop", id=number) == {"ended": 0}
+        lost_after = [(await counters(node))["lost"] for node in broken_cluster.nodes]
+        assert lost_after[0] > lost_before[0]
+        assert lost_after[1:] == lost_before[1:], "only the sender counts the loss"
+        assert await order(first, "stop", id=fault_id) == {"ended": 1}
+        assert await order(first, "stop", id=fault_id) == {"ended": 0}
         await cache.set("all", 4, consistency=ALL)
 
 
@@ -113,12 +114,12 @@ async def written(cache, value):
 @pytest.mark.nightly
 async def test_damaged_frames_end_their_connection_and_nothing_else(broken_cluster):
     first, second, _ = broken_cluster.nodes
-    number = await add(first, "corrupt", "n1", "n2", rate=0.3)
+    fault_id = await add(first, "corrupt", "n1", "n2", rate=0.3)
     async with through(broken_cluster, first) as cache:
         for value in range(40):
             await written(cache, value)
         assert (await counters(first))["corrupted"] > 0
-        await order(first, "stop", id=number)
+        await order(first, "stop", id=fault_id)
         await reaches_all(first)
         await cache.set("key", "healed", consistency=ALL)
     assert second.running

@@ -81,6 +81,11 @@ async def test_a_full_node_takes_writes_again_when_its_limit_is_raised():
 
 
 async def test_a_derived_limit_for_records_follows_the_container():
+    """`maxmemory` is two thirds of what the limit has above 200 MiB.
+
+    The limit begins at 300 MiB.
+    """
+
     def write(prefix, count):
         for number in range(count):
             client.set(f"{prefix}{number}", VALUE)

@@ -73,7 +73,7 @@ class Incidents:
                     await timed(calls, cache, partial(cache.get_many, keys, consistency="ONE"))
             await trio.sleep(2 * REPORT_AFTER_S)
             await cache.get("key")  # it is answered after the reports before it were read
-        return max(calls)[1]
+        return max(calls)[1]  # the chain of the slowest call
 
     async def large_value(self, cache):
         await cache.set("large", os.urandom(8_000_000), consistency="ALL")
@@ -90,7 +90,7 @@ class Incidents:
         async with trio.open_nursery() as nursery:
             for _ in range(8):
                 nursery.start_soon(count)
-        return max(calls)[1]
+        return max(calls)[1]  # the chain of the slowest call
 
     async def blocked_client(self, cache):
         self.proxy.delay_s = 0.01  # so that the call is still open
@@ -120,6 +120,7 @@ async def write(cache):
 
 
 async def timed(calls, cache, call):
+    """Make a call, and append its seconds and its chain to `calls`."""
     began = trio.current_time()
     await call()
     calls.append((trio.current_time() - began, cache.last_chain))

@@ -164,6 +164,7 @@ async def noticed(others, victim):
 
 
 async def begun_since(stage, begin_s):
+    """Whether enough operations have begun since this time for `check_load`."""
     return len(stage.load.between(begin_s, math.inf)) >= OPERATIONS_MIN
 
 
@@ -246,14 +247,16 @@ async def test_the_smaller_side_of_a_partition_refuses_and_heals(tmp_path):
                 for node in stage.cluster.nodes:
                     await add(node, "cut", "n1,n2", "n3")
                     await add(node, "cut", "n3", "n1,n2")
-                early = {"early-0": await refusal(alone, "early-0", TRY_S)}
+                errors_before_noticed = {"early-0": await refusal(alone, "early-0", TRY_S)}
                 while not all([await sees_away(minority, node) for node in majority]):
-                    key = f"early-{len(early)}"
-                    early[key] = await refusal(alone, key, TRY_S)
+                    key = f"early-{len(errors_before_noticed)}"
+                    errors_before_noticed[key] = await refusal(alone, key, TRY_S)
                 noticed_s = await noticed(majority, minority)
-                late = {}
+                errors_after_noticed = {}
                 for number in range(REFUSALS):
-                    late[f"late-{number}"] = await refusal(alone, f"late-{number}", OPERATION_S)
+                    errors_after_noticed[f"late-{number}"] = await refusal(
+                        alone, f"late-{number}", OPERATION_S
+                    )
                 await wait_until(begun_since, stage, noticed_s)
                 for node in stage.cluster.nodes:
                     assert await order(node, "clear") == {"ended": 2}
@@ -267,11 +270,15 @@ async def test_the_smaller_side_of_a_partition_refuses_and_heals(tmp_path):
                 ended_s = trio.current_time()
             check_load(stage, noticed_s, cleared_s)
             check_load(stage, healed_s, ended_s)
-            assert {type(error) for error in late.values()} == {Unavailable}
+            assert {type(error) for error in errors_after_noticed.values()} == {Unavailable}
             for node in stage.cluster.nodes:
                 wanted = kept | stage.load.acked
                 assert await still_lacks(node, wanted, stage.load, DRAIN_S) == {}
-            refused = [key for key, error in (early | late).items() if type(error) is Unavailable]
+            refused = [
+                key
+                for key, error in (errors_before_noticed | errors_after_noticed).items()
+                if type(error) is Unavailable
+            ]
             assert await alone.get_many(refused, consistency=Consistency.ALL) == {}
 
 

@@ -28,23 +28,23 @@ def read_until(terminal, wanted):
 
 def press_keys(address):
     """Sort by keys, then quit; return the output, and whether the terminal is as before."""
-    terminal, own = pty.openpty()
+    terminal, program_end = pty.openpty()
     termios.tcsetwinsize(terminal, (12, 80))  # the keys are shown nevertheless
-    before = termios.tcgetattr(own)
+    before = termios.tcgetattr(program_end)
     command = [sys.executable, "-m", "cluster", "top", "--target", address]
-    shown = {"stdin": own, "stdout": own, "stderr": own}
+    streams = {"stdin": program_end, "stdout": program_end, "stderr": program_end}
     environment = os.environ | {"TERM": "xterm"}
-    with subprocess.Popen(command, **shown, env=environment) as process:
-        first = read_until(terminal, b"q quit")
+    with subprocess.Popen(command, **streams, env=environment) as process:
+        first_page = read_until(terminal, b"q quit")
         os.write(terminal, b"k")
         read_until(terminal, b"q quit")
         os.write(terminal, b"q")
         read_until(terminal, b"\x1b[?1049l")  # leaves the alternate screen
         assert process.wait(PATIENCE_S) == 0
-    same = termios.tcgetattr(own) == before
+    is_as_before = termios.tcgetattr(program_end) == before
     os.close(terminal)
-    os.close(own)
-    return first, same
+    os.close(program_end)
+    return first_page, is_as_before
 
 
 async def test_keys_sort_and_quit(shared_cluster):

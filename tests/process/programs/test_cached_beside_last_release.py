@@ -43,6 +43,10 @@ async def test_both_releases_read_and_invalidate_the_results_of_the_other(tmp_pa
     async with launch_cluster(1, command=node) as cluster:
 
         async def runs_of(source, *deleted):
+            """Run the program with a release; return the names of the results that it computed.
+
+            At its end, the program deletes the results that `deleted` names.
+            """
             command = [*python_with(source), "-c", PROGRAM, cluster.nodes[0].ws, *deleted]
             ended = await trio.run_process(command, capture_stdout=True, capture_stderr=True)
             return ended.stdout.decode().split()

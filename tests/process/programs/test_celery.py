@@ -56,12 +56,12 @@ async def test_no_task_is_lost_while_nodes_are_killed(tmp_path):
     ran.touch()
 
     async def wait_until_run(count):
-        """It fails only when nothing happens any more, however slow the machine is."""
-        before, until = 0, trio.current_time() + PATIENCE_S
-        while (now := len({*ran.read_text().split()})) < count:
-            if now > before:
-                before, until = now, trio.current_time() + PATIENCE_S
-            assert trio.current_time() < until, f"only {now} of {count} tasks have run"
+        """Wait until `count` different tasks have run; fail only if progress stops."""
+        done_before, until = 0, trio.current_time() + PATIENCE_S
+        while (done := len({*ran.read_text().split()})) < count:
+            if done > done_before:
+                done_before, until = done, trio.current_time() + PATIENCE_S
+            assert trio.current_time() < until, f"only {done} of {count} tasks have run"
             assert [each.poll() for each in (sender, *workers)] == [None] * (1 + WORKERS)
             await trio.sleep(0.1)
 
@@ -70,7 +70,7 @@ async def test_no_task_is_lost_while_nodes_are_killed(tmp_path):
         connect(cluster.nodes[2].ws, timeout=PATIENCE_S) as cache,
     ):
         with redis.from_url(f"redis://{cluster.node('n2').resp_ordered}/0") as first:
-            await trio.to_thread.run_sync(first.llen, "celery")
+            await trio.to_thread.run_sync(first.llen, "celery")  # makes n2 the leader
         with ExitStack() as stack:
 
             def start(*arguments):

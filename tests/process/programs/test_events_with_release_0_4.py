@@ -40,6 +40,11 @@ def turn_events_on(node):
 
 
 def watch(earlier, later):
+    """Check the events of a subscriber at the node `later`, while `earlier` runs release 0.4.0.
+
+    `later` leads database 16, so its events arrive. `earlier` leads database 17, so a write there
+    cuts the subscriber off.
+    """
     with redis_at(later, 16) as own, redis_at(earlier, 16) as following:
         own.set("led here", 1)
         connection = subscribed(own)

@@ -56,6 +56,10 @@ class Shop:
 
 
 async def has_void(node, *members):
+    """Whether no ring change is under way and exactly these members are void.
+
+    A member is void if its replicas no longer count after a long absence.
+    """
     ring = await page(node, "/cluster/ring")
     return not ring["change"] and [x["id"] for x in ring["nodes"] if x["void"]] == [*members]
 

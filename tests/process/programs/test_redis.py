@@ -77,6 +77,7 @@ class Busy:
         return pipeline.publish(self.name, str(self.is_killed.is_set()))
 
     def is_over(self, message):
+        """Note that the program has begun; return whether the message was sent after the kill."""
         self.is_begun.set()
         return message is not None and message["data"] == b"True"
 

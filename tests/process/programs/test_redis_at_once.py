@@ -37,6 +37,7 @@ def packed(*words):
 
 
 async def talk(connect, number, has_talked):
+    """Write and read a key until the node closes; release `has_talked` after the first turns."""
     async with await connect() as stream:
 
         async def is_answered(words, answer):

@@ -52,7 +52,7 @@ class RecordedClient:
         return f"{self.name}-{self._values}"
 
     async def call(self, method, key, **asked):
-        """Call a method of redis-py, and record the outcome."""
+        """Call a method of redis-py, and record the outcome; return whether it succeeded."""
         action, level, writes = CALLS[method]
         value = self._new_value(key) if writes else None
         fields = {"level": level, "value": value, "amount": int(method == "incr"), **asked}
@@ -94,7 +94,7 @@ class RecordedClient:
 
 
 async def break_nodes(cluster):
-    """Kill and restart one node, then pause another one; return when the first ran again."""
+    """Kill and restart one node, then pause another one; return the time of the restart."""
     await trio.sleep(1)
     await cluster.nodes[2].kill()
     await trio.sleep(0.5)

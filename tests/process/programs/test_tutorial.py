@@ -60,12 +60,12 @@ async def test_the_tutorial_and_the_readme_print_what_they_say(tmp_path):
 def test_the_example_scenario_holds_and_its_traces_can_be_read(tmp_path):
     (tmp_path / "docs").symlink_to(ROOT / "docs")
     page = (ROOT / "docs/examples/README.md").read_text()
-    scenario, way = [
+    scenario_output, trace_output = [
         subprocess.check_output(
             f"{shlex.quote(sys.executable)} {line}",
             shell=True, cwd=tmp_path, env=environment(), text=True, timeout=PATIENCE_S,
         )
         for line in re.findall(r"^\.venv/bin/python (?!.*runserver)(.*)", page, re.MULTILINE)
     ]  # fmt: skip
-    assert scenario.startswith("split_brain: HELD\n")
-    assert re.match(r"\w+ took \d+ ms: \w+\n +\+0\.0 ms  n\d  ClientRequest", way)
+    assert scenario_output.startswith("split_brain: HELD\n")
+    assert re.match(r"\w+ took \d+ ms: \w+\n +\+0\.0 ms  n\d  ClientRequest", trace_output)

@@ -47,6 +47,11 @@ ANSWERS = st.recursive(
 )
 
 
+def cell_with(body, value_max):
+    """Return a key without an expiry. A body is a type byte and a value; None means absent."""
+    return KeyCell(body, expiry_ms=0, wall_ms=1, value_max=value_max)
+
+
 @given(CALLS, st.integers(0, 2**40))
 def test_calls_travel(calls, value_max):
     assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max, None)
@@ -108,27 +113,28 @@ def test_both_versions_of_resp():
         {b"k": b"v"},
         SetMembers([b"m"]),
     ]
-    old = b"*10\r\n$-1\r\n:1\r\n$1\r\na\r\n+OK\r\n-ERR b\r\n$3\r\n1.5\r\n$1\r\n3\r\n:1\r\n"
-    new = b"*10\r\n_\r\n:1\r\n$1\r\na\r\n+OK\r\n-ERR b\r\n,1.5\r\n,3\r\n#t\r\n"
-    assert encoded(answer, 2) == old + b"*2\r\n$1\r\nk\r\n$1\r\nv\r\n*1\r\n$1\r\nm\r\n"
-    assert encoded(answer, 3) == new + b"%1\r\n$1\r\nk\r\n$1\r\nv\r\n~1\r\n$1\r\nm\r\n"
+    resp2 = b"*10\r\n$-1\r\n:1\r\n$1\r\na\r\n+OK\r\n-ERR b\r\n$3\r\n1.5\r\n$1\r\n3\r\n:1\r\n"
+    resp3 = b"*10\r\n_\r\n:1\r\n$1\r\na\r\n+OK\r\n-ERR b\r\n,1.5\r\n,3\r\n#t\r\n"
+    assert encoded(answer, 2) == resp2 + b"*2\r\n$1\r\nk\r\n$1\r\nv\r\n*1\r\n$1\r\nm\r\n"
+    assert encoded(answer, 3) == resp3 + b"%1\r\n$1\r\nk\r\n$1\r\nv\r\n~1\r\n$1\r\nm\r\n"
 
 
 def test_a_call_that_fails_changes_nothing_and_the_next_one_goes_on():
-    cell = KeyCell(None, 0, 1000, 100)
+    cell = KeyCell(None, expiry_ms=0, wall_ms=1000, value_max=100)
     calls = [[b"set", b"a"], [b"incr"], [b"append", b"b"], [b"expire", b"5"]]
     outcome = execute(calls, cell)
     assert outcome.answers == ["OK", Problem("ERR value is not an integer or out of range"), 2, 1]
     assert (outcome.body, outcome.expiry_ms, outcome.is_changed) == (b"\x01ab", 6000, True)
     assert not execute(
-        [[b"get"], [b"ttl"], [b"setnx", b"c"]], KeyCell(b"\x01a", 0, 1, 9)
+        [[b"get"], [b"ttl"], [b"setnx", b"c"]], cell_with(b"\x01a", value_max=9)
     ).is_changed
-    assert execute([[b"set", b"a"]], KeyCell(b"\x01a", 0, 1, 9)).is_changed, (
+    assert execute([[b"set", b"a"]], cell_with(b"\x01a", value_max=9)).is_changed, (
         "with the same value, too"
     )
 
 
 def test_a_condition_names_one_version():
+    """The record expires at 5000 ms. From then on its condition is that of an absent key."""
     stamp = b"\x01" * 16
     record = rec.make(stamp, b"\x01v", 5000)
     assert unchanged(record, 4000) == b"\0" + stamp
@@ -164,8 +170,8 @@ def test_the_table_is_consistent():
 )
 def test_a_change_that_fails_leaves_no_trace_in_later_ones(kind, change, too_large):
     calls = [[kind, *change], [kind, *too_large], [kind, *change]]
-    outcome = execute(calls, KeyCell(None, 0, 1, 50))
-    alone = execute(calls[::2], KeyCell(None, 0, 1, 50))
+    outcome = execute(calls, cell_with(None, value_max=50))
+    alone = execute(calls[::2], cell_with(None, value_max=50))
     assert isinstance(outcome.answers[1], Problem)
     assert (outcome.body, outcome.answers[::2]) == (alone.body, alone.answers)
 
@@ -174,9 +180,9 @@ def test_a_collection_is_read_once_for_all_commands(monkeypatch):
     reads = []
     read = cell.collection_of
     monkeypatch.setattr(cell, "collection_of", lambda body: reads.append(1) or read(body))
-    held = execute([[b"hset", b"a", b"1"]], KeyCell(None, 0, 1, 50)).body
+    held = execute([[b"hset", b"a", b"1"]], cell_with(None, value_max=50)).body
     calls = [[b"hget", b"a"], [b"hset", b"a", b"2"], [b"hincrby", b"a", b"x"], [b"hget", b"a"]]
-    assert execute(calls, KeyCell(held, 0, 1, 50)).answers[::3] == [b"1", b"2"]
+    assert execute(calls, cell_with(held, value_max=50)).answers[::3] == [b"1", b"2"]
     assert len(reads) == 1
 
 
@@ -186,24 +192,27 @@ def test_a_collection_is_written_once_for_all_commands(monkeypatch):
         cell, "body_of_collection", lambda items: written.append(len(items)) or write(items)
     )
     adding = [[b"zadd", b"%d" % number, b"%d" % number] for number in range(500)]
-    outcome = execute([*adding, [b"expire", b"9"], [b"zcard"]], KeyCell(None, 0, 1, 1 << 20))
+    outcome = execute([*adding, [b"expire", b"9"], [b"zcard"]], cell_with(None, value_max=1 << 20))
     assert (outcome.answers[-2:], written) == ([1, 500], [500])
 
 
 def test_the_members_of_a_collection_are_limited():
-    held = KeyCell(None, 0, 1, 1 << 20)
+    held = cell_with(None, value_max=1 << 20)
     full = [b"%d" % number for number in range(cell.MEMBERS_MAX)]
     calls = [[b"sadd", *full], [b"sadd", b"one", b"more"], [b"scard"], [b"srem", b"5"]]
     assert execute(calls, held).answers == [len(full), Problem(cell.TOO_MANY), len(full), 1]
     larger = body_of_collection(Set.fromkeys([*full, b"more"]))
-    assert execute([[b"scard"]], KeyCell(larger, 0, 1, 1 << 20)).answers == [Problem(cell.TOO_MANY)]
+    assert execute([[b"scard"]], cell_with(larger, value_max=1 << 20)).answers == [
+        Problem(cell.TOO_MANY)
+    ]
 
 
 def test_a_step_ends_before_it_takes_long(monkeypatch):
+    """Two reads of 6 members exceed the limit of 10. Too many words are refused, too."""
     monkeypatch.setattr(calls_module, "HANDLED_MAX", 10)
     adding = [b"rpush", *[b"x"] * 6]
     calls = [adding, *[[b"lrange", b"0", b"-1"]] * 3, [b"rpush", b"y"]]
-    answers = execute(calls, KeyCell(None, 0, 1, 1 << 20)).answers
+    answers = execute(calls, cell_with(None, value_max=1 << 20)).answers
     assert answers == [6, [b"x"] * 6, [b"x"] * 6, *[Problem(TOO_MUCH)] * 2]
     with pytest.raises(CallError, match="words"):
         calls_of_body(body_of_calls([[b"rpush", *[b""] * WORDS_MAX]], 1))

@@ -1,4 +1,7 @@
-"""Lists, hashes, sets and sorted sets. Each expected answer is that of Redis 8.8."""
+"""Lists, hashes, sets and sorted sets. Each expected answer is that of Redis 8.8.
+
+`Key` runs commands on one key, so the lines leave the key out. An error begins with "-".
+"""
 
 import msgpack
 import pytest
@@ -68,7 +71,7 @@ def test_a_truncated_body_is_not_a_collection(collection, data):
 )
 def test_damaged_msgpack_is_no_collection(rest):
     with pytest.raises(NoCollectionError):
-        collection_of(b"\x03\x91" + rest)
+        collection_of(b"\x03\x91" + rest)  # the type MSGPACK, and a list of one item
 
 
 def all_of(key, *lines):
@@ -260,6 +263,7 @@ def test_rare_forms_of_commands_on_sorted_sets():
     [(b"sadd %d", b"srandmember"), (b"hset %d v", b"hrandfield"), (b"zadd 1 %d", b"zrandmember")],
 )
 def test_each_command_picks_by_itself(adding, picking):
+    """20 picks among 1,000 members mostly differ, within one step and between seeds."""
     body = execute([(adding % at).split() for at in range(1000)], Key().cell).body
     cells = [KeyCell(body, 0, 1, 1 << 20, seed=seed) for seed in range(21)]
     assert len(set(execute([[picking]] * 20, cells.pop()).answers)) > 15
@@ -272,4 +276,5 @@ def test_a_member_that_is_put_back_is_not_taken_again_and_again():
     key("SADD", *(b"%d" % at for at in range(1000)))
     refill = [b"sadd", *(b"%d" % at for at in range(1000))]
     calls = [[b"del"], refill, [b"spop"]] * 10
-    assert len(set(execute(calls, key.cell).answers[2::3])) > 7
+    popped = execute(calls, key.cell).answers[2::3]
+    assert len(set(popped)) > 7

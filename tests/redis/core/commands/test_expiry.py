@@ -1,4 +1,8 @@
-"""When keys expire, as Redis 8.8 answers."""
+"""When keys expire, as Redis 8.8 answers.
+
+`Key` runs commands on one key, so the lines leave the key out. A time of -2 means that the key is
+absent, and -1 that it never expires.
+"""
 
 import pytest
 

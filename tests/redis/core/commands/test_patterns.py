@@ -16,8 +16,8 @@ def matches(parts, text):
     first, *rest = parts
     if first == b"*":
         return any(matches(rest, text[at:]) for at in range(len(text) + 1))
-    ones = {b"?": b"abc", b"[a-b]": b"ab", b"[^a]": b"bc", b"[]": b""}.get(first, first)
-    return text[:1] != b"" and text[0] in ones and matches(rest, text[1:])
+    allowed_bytes = {b"?": b"abc", b"[a-b]": b"ab", b"[^a]": b"bc", b"[]": b""}.get(first, first)
+    return text[:1] != b"" and text[0] in allowed_bytes and matches(rest, text[1:])
 
 
 @given(PARTS, st.text("abc", max_size=7))

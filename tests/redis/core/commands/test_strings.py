@@ -1,4 +1,7 @@
-"""Commands on texts and counters. Each expected answer is that of Redis 8.8."""
+"""Commands on texts and counters. Each expected answer is that of Redis 8.8.
+
+`Key` runs commands on one key, so the lines leave the key out. An error begins with "-".
+"""
 
 import pytest
 
@@ -68,6 +71,7 @@ def test_numbers_are_text():
 
 
 def test_a_value_keeps_the_type_that_clients_of_the_sdk_read():
+    """The first byte of a body is its type: 1 for bytes, 2 for a str."""
     key = Key(body_of_integer(41), WALL_MS + 1000)
     assert (key("GET"), key("INCR"), key.cell.body) == (b"41", 42, body_of_integer(42))
     assert key("PTTL") == 1000

@@ -5,6 +5,7 @@ from cluster.redis.core.commands.table import COMMANDS
 
 
 def test_each_command_takes_as_many_words_as_its_arguments_say():
+    """The arity counts the command's name, too. A negative one means at least so many words."""
     for name, found in COMMANDS.items():
         arguments = found.syntax
         least = 1 + sum(not each.startswith("[") for each in arguments)

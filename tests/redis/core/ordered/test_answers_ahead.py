@@ -31,7 +31,10 @@ def world(monkeypatch):
 
 
 def lose(world, *kinds):
-    """Lose the messages of these kinds that n1 sends or gets; returns them."""
+    """Lose the messages of these kinds that n1 sends or gets.
+
+    Returns a list that gets each as the function that would deliver it, followed by its arguments.
+    """
     lost = []
 
     def deliver(sender, receiver, part, real=world.deliver):
@@ -92,6 +95,11 @@ def test_an_answer_is_stored_unless_its_node_is_known_to_hold_it(world, kind):
 
 @pytest.mark.parametrize("is_late", [False, True])
 def test_the_answer_of_a_leader_that_never_commits_reaches_no_client(world, is_late):
+    """n1 sends an answer ahead and stands still.
+
+    Then n3 takes over and changes the value. With `is_late`, n1's answer reaches n2 only after that
+    of n3.
+    """
     other = b"w" * 100
     lost = lose(world, AnswersAhead if is_late else AnswersHeld)
     take = world.submit("n2", TAKE)
@@ -100,12 +108,14 @@ def test_the_answer_of_a_leader_that_never_commits_reaches_no_client(world, is_l
     world.at(world.nodes["n3"], lambda: world.nodes["n3"].sender(16).route.lead_instead("n1"))
     answers_to(world, "n3", [b"set", b"k", other])
     world.still_until["n2"] = 0
+    # The events that were put off while n2 stood still are due now.
     world.events = [(min(at, world.now), *rest) for at, *rest in world.events]
     held = world.counts.answers_held
-    while is_late and world.counts.answers_held == held:
-        world.run_for(0.001)
-    for deliver, *message in lost if is_late else ():
-        deliver(*message)
+    if is_late:
+        while world.counts.answers_held == held:
+            world.run_for(0.001)
+        for deliver, *message in lost:
+            deliver(*message)
     world.run_for(3)
     assert take["answers"] == [other]
 
@@ -121,4 +131,4 @@ def test_answers_are_stored_beside_a_node_of_0_4_0(world):
 def test_a_node_holds_the_answers_of_few_terms():
     held, outcomes = ahead.HeldAnswers(), {0: TransactionOutcome(Ending.DONE, [VALUE])}
     taken = [held.hold(AnswersAhead(1, term, outcomes)) for term in (1, 2, 3, 4, 1)]
-    assert taken == [True, True, True, False, True]
+    assert taken == [True, True, True, False, True], "a fourth term is refused, a known one is not"

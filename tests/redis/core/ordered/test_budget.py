@@ -1,4 +1,8 @@
-"""The parts of the budget for clients that ordered databases use."""
+"""The parts of the budget for clients that ordered databases use.
+
+16, 17 and 18 are databases. `CopyLine.begin` returns whether the work may begin now, and `end`
+whether the database was in the line.
+"""
 
 import pytest
 

@@ -7,11 +7,12 @@ from tests.redis.core.ordered.commit_model import MISTAKES, explore
 
 @pytest.mark.slow
 def test_nothing_that_arrives_late_changes_what_was_committed():
-    states, way = explore()
-    assert way is None
+    states, way_to_broken_state = explore()
+    assert way_to_broken_state is None
     assert states > 10_000
 
 
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_each_rule_is_needed(mistake):
-    assert explore(mistake)[1] is not None
+    _, way_to_broken_state = explore(mistake)
+    assert way_to_broken_state is not None

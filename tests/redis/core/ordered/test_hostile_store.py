@@ -2,7 +2,7 @@
 
 Requests take effect at any time, also long after they have failed, writes of pages several times.
 Messages are lost, repeated and reordered, and nodes stand still or restart. Each transaction
-appends to a log and sets a key to its length, so the final log gives the one true order.
+that changes a key also appends to a log, so the final log gives the one true order.
 """
 
 import random
@@ -40,6 +40,12 @@ WALL_MS = 1_700_000_000_000
 
 
 class World:
+    """Three nodes, their store and their network, in simulated time.
+
+    Each of `events` is a time, a number that breaks ties, a function and its arguments.
+    `still_until` has the time until which each node stands still.
+    """
+
     def __init__(self, seed, **host_options):
         self.host_options = host_options
         self.rng, self.now, self.is_hostile = random.Random(seed), 0.0, True
@@ -72,15 +78,20 @@ class World:
         return self.rng.sample(NODES, 2) if self.knows_owners else ()
 
     def later(self, function, *arguments):
+        """Schedule a call within 10 ms; a hostile world delays a few by up to 12 s."""
         is_late = self.is_hostile and self.rng.random() < 0.02
         delay_s = self.rng.uniform(0, 12) if is_late else self.rng.uniform(0, 0.01)
         self.events.append((self.now + delay_s, next(self.order), function, arguments))
 
     def copies(self):
+        """Draw how often a message arrives: once, or in a hostile world rarely never or twice."""
         return self.rng.choices([1, 0, 2], [30, 1, 1])[0] if self.is_hostile else 1
 
     def at(self, node, function=lambda: None):
-        """Let a node do something, unless it has restarted or stands still."""
+        """Call `function` at a node, run the node, and schedule what it sends.
+
+        The call is dropped if the node has restarted, and put off while it stands still.
+        """
         name = node._host.node
         if self.nodes[name] is not node:
             return
@@ -103,6 +114,7 @@ class World:
         self.at(node, lambda: node.on_part(sender, part))
 
     def serve(self, node, request):
+        """Execute a node's request at the store, and schedule the reply unless it is lost."""
         stamp, number = next(self.stamps).to_bytes(8) + bytes(8), request.request_id
         if isinstance(request, ListKeys):
             reply = KeysListed(number, self.keys(request.prefix))
@@ -144,18 +156,23 @@ class World:
                 for name, node in self.nodes.items()
             ]
             event = min(self.events + wakes, key=lambda each: each[:2])
-            if event[0] > until:
+            due_at, order, function, arguments = event
+            if due_at > until:
                 self.now = until
                 return
-            if event[1] >= 0:
+            if order >= 0:  # the wake-up of a node has -1, and is not in the list
                 self.events.remove(event)
-            self.now = max(self.now, event[0])
-            event[2](*event[3])
+            self.now = max(self.now, due_at)
+            function(*arguments)
 
     def submit(self, name, *commands, database=16):
         return self.submit_transaction(name, Transaction(commands), database)
 
     def submit_transaction(self, name, transaction, database):
+        """Submit a transaction at a node, and return its entry in the history.
+
+        The entry gets "ending" and "ended" when it ends, and "answers" if it is done.
+        """
         node = self.nodes[name]
         entry = {"commands": transaction.commands, "began": self.now, "node": name}
         self.history.append(entry)
@@ -171,14 +188,15 @@ class World:
 
 
 def played(seed):
+    """Run random transactions and faults, then heal; return the world and the final log."""
     world = World(seed)
     rng = world.rng
     for number in range(120):
         name, token = rng.choice(NODES), b"%d" % number
-        key, change = b"k%d" % rng.randrange(12), rng.choice([0, 0, 20, 20, 300])
-        last = [b"set", key, token.ljust(change)] if change else [b"del", key]
+        key, value_bytes = b"k%d" % rng.randrange(12), rng.choice([0, 0, 20, 20, 300])
+        change_of_key = [b"set", key, token.ljust(value_bytes)] if value_bytes else [b"del", key]
         if rng.random() < 0.7:
-            world.submit(name, [b"rpush", b"log", token], [b"get", key], last)
+            world.submit(name, [b"rpush", b"log", token], [b"get", key], change_of_key)
         else:
             world.submit(name, [b"llen", b"log"], [b"get", key])
         if rng.random() < 0.04:
@@ -197,6 +215,11 @@ def played(seed):
 
 
 def check(world, log):
+    """Check all answers against the order of the log; return how many transactions were done.
+
+    A write has three commands: push a token to the log, get a key, change that key. A read has two:
+    get the length of the log, get a key. `states[n]` has the keys after n writes.
+    """
     *history, _ = world.history
     writes = {each["commands"][0][2]: each for each in history if len(each["commands"]) == 3}
     assert len(set(log)) == len(log), "a transaction was executed twice"
@@ -212,13 +235,14 @@ def check(world, log):
         assert not is_write or log[length - 1 : length] == each["commands"][0][2:]
         assert value == states[length - is_write].get(each["commands"][1][1])
         earlier = [other["answers"][0] for other in done if other["ended"] < each["began"]]
-        assert length - is_write >= max(earlier, default=0)
+        assert length - is_write >= max(earlier, default=0), "an earlier write was missed"
         later = [writes[token] for token in log[length:] if writes[token]["node"] == each["node"]]
         assert all(x.get("ended", inf) >= each["began"] for x in later), "a write came after a look"
     return len(done)
 
 
 def unused_pages(world):
+    """Return the stored pages that the tree of database 16 does not reach."""
     store, cache = world.nodes["n1"].store(16), PageCache()
     pages = {*map(store.page_of, world.keys(page_prefix(16)))}
     root = head_of(rec.value_of(world.records[register_key(16)])).root
@@ -231,10 +255,11 @@ def unused_pages(world):
 
 
 def play(seed):
+    """Play and check a seed; return the number of done transactions, and the counters."""
     world, log = played(seed)
     for each in world.history:
         if len(each.get("answers", ())) == 3:
-            each["answers"].pop()
+            each["answers"].pop()  # `check` needs no answer of the SET or DEL
     done = check(world, log)
     assert not unused_pages(world)
     return done, world.counts

@@ -71,7 +71,7 @@ def test_further_values_and_growth_count_in_full():
     for key in b"a", b"b":
         rows.put(key, bytes(100 * STEP_BYTES))
     for work in lambda: rows.peek(b"b"), lambda: rows.patch(b"a", {}, 200 * STEP_BYTES):
-        rows.allow(50, 10**9)
+        rows.allow(steps_max=50, bytes_max=10**9)
         rows.peek(b"a")
         with pytest.raises(TooManyRowsError):
             work()

@@ -39,6 +39,7 @@ def answers_to(world, name, *commands):
 
 
 def send_as_0_2_0(world, leader, number, *commands):
+    """Deliver batch `number` from n2 as release 0.2.0 sends it, with a transaction per command."""
     (part,) = parts_of(16, TransactionBatch(1 << 62 | number, [Transaction([x]) for x in commands]))
     world.deliver("n2", leader, part)
     world.run_for(0.5)
@@ -52,6 +53,7 @@ def let_n3_lead(world):
 
 @pytest.mark.parametrize("restarts", [False, True])
 def test_a_write_that_its_node_has_read_as_absent_stays_so(monkeypatch, restarts):
+    """The batch with the increment is held back, and reaches the next leader after the read."""
     world, held = calm(), []
     with monkeypatch.context() as patched:
         patched.setattr(world, "deliver", lambda *message: held.append(message[2]))
@@ -135,6 +137,7 @@ def test_a_consumer_that_has_polled_does_not_seem_idle_to_the_next_leader():
 
 
 def test_the_same_holds_for_a_node_of_0_2_0():
+    """Its write, batch 1, is not executed when it arrives after its read, batch 2."""
     world = calm()
     send_as_0_2_0(world, "n1", 2, GET)
     let_n3_lead(world)

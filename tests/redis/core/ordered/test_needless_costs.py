@@ -26,7 +26,7 @@ def world(monkeypatch):
     """n1 leads with the default limits, and each message takes a millisecond."""
     monkeypatch.setattr(hostile, "LIMITS", LIMITS)
     world = calm()
-    world.slow = {}
+    world.slow = {}  # by node: the seconds that its messages take instead
 
     def later(function, *arguments):
         ends = arguments[:2] if function == world.deliver else ()
@@ -127,7 +127,7 @@ def test_an_answer_crosses_a_slow_link_once(world):
 
     world.later = later
     seconds_for(world, "n2", *[[b"getdel", key] for key in keys])
-    assert sum(sizes) < 5_000_000
+    assert sum(sizes) < 5_000_000, "four values of 1 MB, and none of them twice"
 
 
 @pytest.mark.parametrize("stays_full", [False, True])
@@ -145,7 +145,7 @@ def test_a_node_that_leads_again_asks_whether_the_owners_are_still_full(world, s
         return push["ending"] is Ending.REFUSED
 
     world.serve, is_full = serve, True
-    world.run_for(15)  # a checkpoint learns that
+    world.run_for(15)  # a checkpoint learns that the owners are full
     assert is_push_refused()
     let_n3_lead(world)
     answers_to(world, "n1", GET)

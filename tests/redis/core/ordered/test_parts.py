@@ -23,6 +23,7 @@ def answer_with(*texts):
 @pytest.mark.parametrize("more", [-1, 0, 1])
 @pytest.mark.parametrize("count", [1, 2, 5])
 def test_parts_may_come_twice_and_in_any_order(count, more):
+    """The message has the size of `count` full parts, plus `more` bytes."""
     rng, joiner = random.Random(count), PartJoiner()
     (empty,) = parts_of(16, answer_with(b"a", b"", b"z"))
     message = answer_with(b"a", rng.randbytes(count * PART_BYTES + more - len(empty.data)), b"z")

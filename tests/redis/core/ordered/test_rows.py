@@ -20,6 +20,7 @@ class Stored:
         self.rows = Rows(self.cache)
 
     def loading(self, function):
+        """Call `function` until it succeeds, loading each page that it misses."""
         while True:
             try:
                 return function()
@@ -38,6 +39,7 @@ class Stored:
         )
 
     def finish(self, rewrite, changes):
+        """End a checkpoint: store its new pages, and remove those that they replace."""
         self.pages.update(rewrite.written)
         for each in rewrite.replaced:
             del self.pages[each]
@@ -59,22 +61,26 @@ class Stored:
 @pytest.mark.parametrize("seed", range(30))
 def test_rows_are_a_sorted_dict(seed):
     rng = random.Random(seed)
-    stored, model, begun = Stored(rng.choice([1, 60, 300])), {}, None
+    stored, model, open_checkpoint = Stored(rng.choice([1, 60, 300])), {}, None
 
-    key = partial(rng.choice, [b"%03d" % number for number in range(rng.choice([5, 60, 400]))])
+    random_key = partial(
+        rng.choice, [b"%03d" % number for number in range(rng.choice([5, 60, 400]))]
+    )
     for _ in range(150):
-        rows, before, deletes = stored.rows, dict(model), rng.random()
+        rows, before, delete_share = stored.rows, dict(model), rng.random()
         for _ in range(rng.choice([1, 5, 90])):
-            if rng.random() < deletes:
-                rows.delete(some := key())
-                model.pop(some, None)
+            if rng.random() < delete_share:
+                rows.delete(changed_key := random_key())
+                model.pop(changed_key, None)
             else:
-                rows.put(some := key(), value := rng.randbytes(rng.choice([0, 3, 3, 100])))
-                model[some] = value
+                rows.put(
+                    changed_key := random_key(), value := rng.randbytes(rng.choice([0, 3, 3, 100]))
+                )
+                model[changed_key] = value
         if is_cleared := rng.random() < 0.03:
             rows.clear()
             model.clear()
-        start, stop, reverse = key(), key(), rng.random() < 0.5
+        start, stop, reverse = random_key(), random_key(), rng.random() < 0.5
         found = stored.loading(lambda: [*rows.scan(start, stop, reverse=reverse)])  # noqa: B023
         assert found == sorted((i for i in model.items() if start <= i[0] < stop), reverse=reverse)
         assert stored.loading(lambda: rows.get(start)) == model.get(start)  # noqa: B023
@@ -87,14 +93,14 @@ def test_rows_are_a_sorted_dict(seed):
         rows.keep()
         assert rows.tail_bytes == len(rows.tail())
         if is_cleared:
-            begun = None
+            open_checkpoint = None
             stored.pages.clear()
-        if begun:  # it has run beside this transaction
-            stored.finish(*begun)
-            begun = None
+        if open_checkpoint:  # it has run beside this transaction
+            stored.finish(*open_checkpoint)
+            open_checkpoint = None
             assert stored.loading(lambda: stored.cache.reachable(rows.root)) == set(stored.pages)  # noqa: B023
         elif rng.random() < 0.4:
-            begun = stored.rewrite(changes := rows.changes()), changes
+            open_checkpoint = stored.rewrite(changes := rows.changes()), changes
         elif rng.random() < 0.3:
             stored.reopen()
     assert stored.loading(lambda: [*stored.rows.scan(b"", b"~")]) == sorted(model.items())
@@ -102,6 +108,7 @@ def test_rows_are_a_sorted_dict(seed):
 
 @pytest.mark.slow
 def test_a_change_of_a_large_tree_writes_one_page_of_each_level():
+    """The tree has three levels."""
     stored = Stored(8192)
     for number in range(100_000):
         stored.rows.put(b"%08d" % number, bytes(50))
@@ -144,6 +151,7 @@ def test_a_transaction_has_a_limit_of_rows_and_of_bytes(limits):
 
 
 def test_the_stored_formats_stay():
+    """In the tail, the lengths of key and value precede both; a length of all ones is a delete."""
     stored = Stored(8192)
     stored.rows.put(b"k", b"v")
     stored.rows.delete(b"d")

@@ -17,6 +17,8 @@ from tests.redis.differential import ALL_KEYS, BY_CHANCE, NEED_ORDER, ON_KEYS, S
 
 ON_ONE_KEY = [name for name in ON_KEYS if COMMANDS[name].join is Join.ONE]
 FILLS = {"list": "rpush", "hash": "hset", "set": "sadd", "sorted-set": "zadd"}
+STREAM_NOTES = b"m\x80"
+"""How the rows begin that hold the consumer groups of streams."""
 
 
 def comparable(name, answer):
@@ -29,6 +31,7 @@ def comparable(name, answer):
 
 
 def assert_nothing_is_left(store):
+    """Delete all keys and their garbage; check that only the counter of ids may remain."""
     for key in store("KEYS *"):
         assert store("DEL", key) == 1
     while store.view().upkeep(1, []):
@@ -49,8 +52,10 @@ def test_commands_on_one_key_answer_as_in_an_ordinary_database(seed):
             continue
         words = [each.encode() for each in rest]
         for at, word in enumerate(words):
-            if word.lstrip(b"[(") in (b"a", b"ab", b"b", b"c"):
-                words[at] = word[: word[0] in b"[("] + stem + word.lstrip(b"[(")
+            member = word.lstrip(b"[(")  # a bracket makes it the bound of a range
+            if member in (b"a", b"ab", b"b", b"c"):
+                bracket = word[:1] if member != word else b""
+                words[at] = bracket + stem + member
         wanted, found = key(name, *words), store(f"{name} k", *words)
         assert comparable(name, found) == comparable(name, wanted), (name, words)
         assert store("TYPE k") == key("TYPE")
@@ -95,7 +100,7 @@ def test_a_command_uses_only_its_keys_and_changes_nothing_if_it_fails(seed, monk
             assert store.dump() == before, words
         elif not store.last.changed:  # as in Redis, WATCH does not see changes of groups
             differing = store.dump().items() ^ before.items()
-            assert all(key.startswith(b"m\x80") for key, _ in differing), words
+            assert all(key.startswith(STREAM_NOTES) for key, _ in differing), words
         assert store("DBSIZE") == store("EXISTS " + " ".join(ALL_KEYS))
     assert_nothing_is_left(store)
 
@@ -123,8 +128,8 @@ def test_all_commands_on_the_keys_of_one_database_run():
     ],
 )
 def test_commands_touch_a_handful_of_rows_among_100_000(fill, lines):
-    store, times = Store(), 1 + (fill in ("HSET", "ZADD"))
-    store(f"{fill} k", *[b"%d" % each for each in range(100_000) for _ in range(times)])
+    store, words_per_member = Store(), 1 + (fill in ("HSET", "ZADD"))
+    store(f"{fill} k", *[b"%d" % each for each in range(100_000) for _ in range(words_per_member)])
     for line in [*lines.split(","), "MEMORY USAGE k", "RENAME k l", "DBSIZE", "DEL l"]:
         answer = store(line)
         assert answer, line
@@ -163,7 +168,7 @@ def test_upkeep_removes_expired_keys_and_garbage_in_steps():
         steps += 1
     assert (steps, [*view.changed], view.next_expiry_ms()) == (11, [b"big"], store.wall_ms + 4)
     store("PERSIST later")
-    assert store.view().next_expiry_ms() == 0
+    assert store.view().next_expiry_ms() == 0, "no key expires"
     assert_nothing_is_left(store)
 
 
@@ -188,7 +193,7 @@ def test_a_command_that_meets_a_limit_halfway_changes_nothing():
     assert store("SADD", b"k" * 65536, b"a") == "-ERR a key has at most 65535 bytes here, not 65536"
     assert store.dump() == {}
     assert store("ZADD z 1", large[1:]) == store("HSET h", large[1:], large[1:]) == 1
-    assert max(map(len, store.dump())) < 300
+    assert max(map(len, store.dump())) < 300, "the keys of rows stay short"
 
 
 @pytest.mark.parametrize("cursor_bytes", [1, layout.CURSOR_BYTES])
@@ -197,6 +202,7 @@ def test_a_command_that_meets_a_limit_halfway_changes_nothing():
     [("SCAN", "SET %d v", "DEL %d"), ("SSCAN k", "SADD k %d", "SREM k %d")],
 )
 def test_a_scan_has_each_lasting_name_once(scan, add, remove, cursor_bytes, monkeypatch):
+    """Names below 300 last; others come and go during the scan. Each cursor fits into a double."""
     monkeypatch.setattr(layout, "CURSOR_BYTES", cursor_bytes)  # 1: many names have the same cursor
     store, found, cursor, pages = Store(), Counter(), b"0", 0
     for each in range(600):

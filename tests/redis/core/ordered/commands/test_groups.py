@@ -11,6 +11,7 @@ from tests.redis.core.ordered.commands.run import Store
 
 
 def delivered(count):
+    """Return a store whose stream `x` has `count` entries, all pending at `ada` of group `g`."""
     store = Store()
     store("XGROUP CREATE x g 0 MKSTREAM")
     for ms in range(1, count + 1):
@@ -40,6 +41,7 @@ def test_entries_are_claimed_once_they_have_waited_long_enough():
     assert store("XCLAIM x g bob 11 1") == []
     assert store("XAUTOCLAIM x g bob 10 - COUNT 2") == [b"3-0", [[b"1-0", [b"f", b"v"]]], [b"2-0"]]
     assert store("XCLAIM x g bob 10 1 3 JUSTID IDLE 4") == [b"3-0"]
+    # Of each entry: its id, its consumer, its idle milliseconds, and its deliveries.
     assert store("XPENDING x g - + 9 bob") == [[b"1-0", b"bob", 0, 2], [b"3-0", b"bob", 4, 1]]
     store.wall_ms -= 60_000  # the clock of the next leader
     assert store("XPENDING x g - + 9 ada") == [[b"4-0", b"ada", 0, 1]]
@@ -58,7 +60,7 @@ def test_groups_follow_their_stream_and_leave_no_rows(count):
     assert store("XINFO GROUPS x") == []
     store("DEL x z")
     assert not store.view().upkeep(1000, [])
-    assert [*store.dump()] == [b"i"]
+    assert [*store.dump()] == [b"i"], "only the counter of ids remains"
 
 
 def test_many_pending_entries_make_no_command_of_a_worker_dearer():
@@ -68,7 +70,7 @@ def test_many_pending_entries_make_no_command_of_a_worker_dearer():
         *("XREADGROUP GROUP g bob STREAMS x 0", "XAUTOCLAIM x g bob 0 - COUNT 1"),
         *("XINFO GROUPS x", "XINFO CONSUMERS x g", "XINFO STREAM x", "DEL x"),
     ):
-        assert not isinstance(store(line), str)
+        assert not isinstance(store(line), str), "a str would be an error"
         assert store.touched < 50, line
 
 

@@ -18,6 +18,7 @@ def test_a_digest_is_blake2b_of_16_bytes():
 
 
 def test_each_type_has_the_rows_that_the_docstring_describes():
+    """The docstring of `cluster.redis.core.ordered.commands.layout` explains each row."""
     store, middle, at = Store(), 1 << 63, 1_800_000_000_000
     store(f"SET s v PXAT {at}")
     store("SET t", LONG)

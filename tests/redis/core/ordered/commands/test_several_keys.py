@@ -123,6 +123,7 @@ TALKS = {
 
 
 def steps_of(talk):
+    """Yield the words of each command of a talk, and the expected answer that stands beside it."""
     for line in talk.strip().splitlines():
         command, _, answer = line.strip().partition("  ")
         yield command.encode().split(), answer.strip()
@@ -135,6 +136,7 @@ def shown(data):
 
 @pytest.mark.parametrize("name", TALKS)
 def test_answers_are_those_of_redis(name):
+    """Of an error, which begins with "-", only the beginning is compared."""
     store = Store()
     for words, wanted in steps_of(TALKS[name]):
         found = shown(encoded(store.call(words), RESP2))

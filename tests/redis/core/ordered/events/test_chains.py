@@ -7,6 +7,7 @@ from cluster.redis.core.ordered.events.chains import MARKS_MAX, ChainLink, Event
 
 
 def test_commits_pass_in_their_order_and_once_or_after_a_gap():
+    """Each commit names the mark of the one before and its own. Some are lost, doubled or late."""
     for seed in range(300):
         rng = random.Random(seed)
         marks = [0, *rng.sample(range(1, 1 << 40), 30)]
@@ -24,7 +25,7 @@ def test_commits_pass_in_their_order_and_once_or_after_a_gap():
                     assert at != expected
                     expected = at + 1
         assert len({*passed}) == len(passed)
-        assert (marks[-1] in chain) == bool(copies[-2])
+        assert (marks[-1] in chain) == bool(copies[-2]), "known if the last commit has arrived"
 
 
 def test_only_the_latest_marks_are_remembered():

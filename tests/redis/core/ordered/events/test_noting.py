@@ -19,6 +19,7 @@ class NotingStore(Store):
         return NotingDatabase(self.keys(), self.log, notes_misses=True)
 
     def events(self, line):
+        """Execute a command, and return its events as "event key, event key"."""
         self.log.take()
         self(line)
         return ", ".join(f"{each.name} {each.key.decode()}" for each in self.log.take())
