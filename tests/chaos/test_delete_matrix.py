@@ -143,7 +143,7 @@ async def replicas(cluster, key):
     return held
 
 
-async def look(cluster, wanted):
+async def assert_all_hold(cluster, wanted):
     """Check that all owners hold the same, and that each node returns it at level ONE."""
     for key in KEYS:
         held = await replicas(cluster, key)
@@ -167,9 +167,9 @@ async def test_the_outcome_reaches_every_owner_and_the_old_value_never_comes_bac
         for name in NAMES:
             await cluster.wait_reachable(name, *NAMES)
         await trio.sleep(INTERVAL_S + 3)
-        await look(cluster, wanted)
+        await assert_all_hold(cluster, wanted)
         await trio.sleep(FORGOTTEN_S)
-        await look(cluster, wanted)
+        await assert_all_hold(cluster, wanted)
         if wanted is None:
             for name in NAMES:
                 stats = (await cluster.ask(name, "stats"))["replicator"]

@@ -34,6 +34,7 @@ async def scenario(world):
         fault and fault.stop()
 """
 SET = "cache.set(f'{name}-{number}', 1, consistency='ALL')"
+# By cause: the fault, the call, the number of clients, and a pattern of the expected explanation.
 HIDDEN = {
     "dropped": (
         "world.drop('n2', '*', 0.8)",
@@ -57,7 +58,7 @@ HIDDEN = {
 @pytest.mark.parametrize("direct", [True, pytest.param(False, marks=pytest.mark.nightly)])
 @pytest.mark.parametrize("cause", HIDDEN)
 def test_the_cause_is_named(cause, direct, tmp_path, monkeypatch):
-    fault, call, clients, named = HIDDEN[cause]
+    fault, call, clients, pattern = HIDDEN[cause]
     monkeypatch.chdir(tmp_path)
     (tmp_path / "hidden.py").write_text(
         SCENARIO.format(fault=fault, call=call, clients=clients, direct=direct)
@@ -65,11 +66,11 @@ def test_the_cause_is_named(cause, direct, tmp_path, monkeypatch):
     assert "HELD" in output_of("python -m chaos run hidden.py --trace traces --report run.html")
 
     slow = output_of("python -m actors traces/*.trace --slow")
-    ms, *_, chain, _key, why = slow.splitlines()[1].split(maxsplit=7)
-    assert re.match(rf"waited [\d.]+ ms for {named}", why), slow
+    took_ms, *_, chain, _key, why = slow.splitlines()[1].split(maxsplit=7)
+    assert re.match(rf"waited [\d.]+ ms for {pattern}", why), slow
     assert [each for each in HIDDEN if each in slow] == [cause]
     parts_ms = sum(map(float, re.findall(r"(?:waited|;) ([\d.]+) ms", why)))
-    assert 0.85 * float(ms) < parts_ms < float(ms) + 2
+    assert 0.85 * float(took_ms) < parts_ms < float(took_ms) + 2
 
     tree = output_of(f"python -m actors traces/*.trace --chain {chain} --tree").splitlines()
     assert tree[-1] == why

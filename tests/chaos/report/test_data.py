@@ -1,3 +1,5 @@
+"""The data that the report of a run embeds: its fields, and its limits."""
+
 import json
 import math
 
@@ -120,6 +122,7 @@ def test_many_violations_and_events_are_bounded_and_told():
 
 
 def test_chains_of_frames_are_hexadecimal():
+    """The chain 0 is left out."""
     flow = Flow(at_s=1.0, source="c1", target="n3", types=("Put",), size_bytes=9, chains=(255, 0))
     (row,) = rows(page_data(empty_run(flows=(flow,)))["flows"])
     assert row["chains"] == ["ff"]

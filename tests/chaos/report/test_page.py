@@ -1,3 +1,8 @@
+"""The report as one HTML file: self-contained, of bounded size, and safe from hostile strings.
+
+A page has two scripts: the first holds the data as JSON, the second the code.
+"""
+
 import base64
 import hashlib
 import json
@@ -44,6 +49,10 @@ class Page(HTMLParser):
             self.texts[self.inside][-1] += text
 
     @property
+    def code(self):
+        return self.texts["script"][1]
+
+    @property
     def data(self):
         return json.loads(self.texts["script"][0])
 
@@ -78,11 +87,11 @@ def test_hostile_strings_stay_data():
     page = Page(render(hostile_run()))
     usual = Page(render(sample_run(100)))
     assert [tag for tag, _ in page.tags] == [tag for tag, _ in usual.tags]
-    assert page.texts["script"][1] == usual.texts["script"][1]
+    assert page.code == usual.code
     data = page.data
     assert data["head"]["scenario"] == HOSTILE
     assert data["violations"][0]["text"] == HOSTILE
-    assert data["operations"]["rows"][0].count(HOSTILE) == 4
+    assert data["operations"]["rows"][0].count(HOSTILE) == 4, "key, value, error and stamp"
     assert data["counters"] == [[HOSTILE, 1.0]]
     assert page.texts["title"] == [f"violated: {HOSTILE}, seed 7"]
 
@@ -129,7 +138,7 @@ def test_the_policy_lets_our_style_and_script_run_and_nothing_else(page):
     ]
     digests = [
         base64.b64encode(hashlib.sha256(text.encode()).digest()).decode()
-        for text in (page.texts["style"][0], page.texts["script"][1])
+        for text in (page.texts["style"][0], page.code)
     ]
     style, script = (f"'sha256-{digest}'" for digest in digests)
     assert policy == f"default-src 'none'; style-src {style}; script-src {script}"
@@ -142,7 +151,7 @@ def test_the_style_begins_with_that_of_the_console(page):
 def test_every_script_of_the_package_is_on_the_page(page):
     files = {file.name for file in resources.files("chaos.report").iterdir()}
     assert {name for name in files if name.endswith(".js")} == set(SCRIPTS)
-    script = page.texts["script"][1]
+    script = page.code
     for name in SCRIPTS:
         assert resources.files("chaos.report").joinpath(name).read_text("utf-8") in script
 
@@ -151,11 +160,11 @@ def test_every_script_of_the_package_is_on_the_page(page):
     "word", ["innerHTML", "outerHTML", "insertAdjacentHTML", "document.write", "eval(", "fetch("]
 )
 def test_scripts_make_no_markup_out_of_text(page, word):
-    assert word not in page.texts["script"][1]
+    assert word not in page.code
 
 
 def test_scripts_look_up_only_elements_that_the_page_has_or_makes(page):
-    script = page.texts["script"][1]
+    script = page.code
     there = {attributes["id"] for _, attributes in page.tags if "id" in attributes}
     made = set(re.findall(r"id: \"([\w-]+)\"", script)) | set(
         re.findall(r"number\(\"([\w-]+)\"", script)
@@ -168,7 +177,7 @@ def test_scripts_look_up_only_elements_that_the_page_has_or_makes(page):
 
 @pytest.mark.parametrize("action", list(Action))
 def test_every_action_has_a_shape_and_a_colour(page, action):
-    shapes = re.search(r"const STRIPES = \{(.*?)\};", page.texts["script"][1], re.DOTALL)
+    shapes = re.search(r"const STRIPES = \{(.*?)\};", page.code, re.DOTALL)
     style = page.texts["style"][0]
     assert re.search(rf"\b{action}: \[\[", shapes[1])
     assert f".operation.{action} {{" in style
@@ -177,7 +186,7 @@ def test_every_action_has_a_shape_and_a_colour(page, action):
 
 
 def test_an_error_of_a_script_is_told_before_anything_else_can_fail(page):
-    script = page.texts["script"][1]
+    script = page.code
     assert script.index('addEventListener("error"') < script.index("JSON.parse(")
 
 

@@ -1,3 +1,8 @@
+"""Which operations, frames and violations a report shows if not all fit.
+
+The last argument of each `choose_` function is the limit.
+"""
+
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -19,6 +24,7 @@ def numbers(operations):
 
 
 def many(count, **fields):
+    """Return operations with the numbers 1 to `count`, one each second."""
     return [operation(place, float(place), place + 0.5, **fields) for place in range(1, count + 1)]
 
 
@@ -41,6 +47,7 @@ def test_accused_operations_are_chosen_whatever_the_limit():
 
 
 def test_operations_on_the_key_of_a_violation_come_before_others():
+    """The five on that key leave room for two others, which are sampled evenly."""
     operations = [*many(50), *[operation(place, 60.0, 61.0, key="bad") for place in range(51, 56)]]
     chosen = choose_operations(operations, [Violation("convergence", "", "bad")], 7)
     assert numbers(chosen) == [1, 26, 51, 52, 53, 54, 55]

@@ -1,3 +1,5 @@
+"""The figures of a report: latencies, activity over time, and the states of members."""
+
 import math
 
 import pytest
@@ -30,6 +32,7 @@ def test_a_percentile_is_not_exceeded_by_its_share(values, share):
 
 
 def test_latencies_count_what_was_answered():
+    """`latency_ms` has the median, p90, p99 and maximum of the operations that succeeded."""
     operations = [
         operation(1, 1.0, 1.002),
         operation(2, 2.0, 2.004),

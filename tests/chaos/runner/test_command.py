@@ -21,6 +21,8 @@ from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.show import command as swarm_command
 from tests.chaos.kit.playing import DIFFERS, HOLDS
 
+EXIT_HELD, EXIT_VIOLATED, EXIT_USAGE, EXIT_FAILED = 0, 1, 2, 5
+
 ONE_OF_EACH = """
 import contextlib
 from cluster.errors import Timeout
@@ -36,7 +38,7 @@ async def scenario(world):
 @pytest.mark.slow
 def test_the_command_tells_people_what_happened(written, capsys):
     path = written(HOLDS)
-    assert main(["run", path, "--seed", "4"]) == 0
+    assert main(["run", path, "--seed", "4"]) == EXIT_HELD
     told = capsys.readouterr().out
     assert "mine: HELD" in told
     assert "drop 0.05 of frames n* -> n*" in told
@@ -53,7 +55,7 @@ def test_the_command_that_repeats_a_run_can_be_pasted():
 
 @pytest.mark.slow
 def test_the_command_shows_violations_and_where_to_look(written, capsys, tmp_path):
-    assert main(["run", written(DIFFERS), "--trace", str(tmp_path / "kept")]) == 1
+    assert main(["run", written(DIFFERS), "--trace", str(tmp_path / "kept")]) == EXIT_VIOLATED
     told = capsys.readouterr().out
     assert "VIOLATED convergence of key" in told
     assert "The newest version is of the set by c1 at " in told
@@ -64,7 +66,10 @@ def test_the_command_shows_violations_and_where_to_look(written, capsys, tmp_pat
 @pytest.mark.slow
 def test_the_command_writes_json(written, capsys, tmp_path):
     arguments = ["run", written(DIFFERS), "--json", "--trace", str(tmp_path / "kept")]
-    assert main([*arguments, "--replication-factor", "3", "--option", "request_timeout_s=1.5"]) == 1
+    assert (
+        main([*arguments, "--replication-factor", "3", "--option", "request_timeout_s=1.5"])
+        == EXIT_VIOLATED
+    )
     plain = json.loads(capsys.readouterr().out)
     assert plain["scenario"] == "mine"
     assert plain["command"].endswith(
@@ -75,7 +80,7 @@ def test_the_command_writes_json(written, capsys, tmp_path):
 @pytest.mark.slow
 def test_the_command_writes_a_report(written, capsys, tmp_path):
     report = tmp_path / "report.html"
-    assert main(["run", written(HOLDS), "--report", str(report)]) == 0
+    assert main(["run", written(HOLDS), "--report", str(report)]) == EXIT_HELD
     assert "<html" in report.read_text()
     out = capsys.readouterr().out
     assert "HELD" in out
@@ -92,7 +97,7 @@ def test_the_command_writes_a_report(written, capsys, tmp_path):
     ],
 )
 def test_usage_errors_are_one_line(arguments, words, capsys):
-    assert main(arguments) == 2
+    assert main(arguments) == EXIT_USAGE
     captured = capsys.readouterr()
     assert words in captured.err
     assert captured.err.count("\n") == 1
@@ -112,7 +117,7 @@ def test_usage_and_replay_name_the_program_as_it_was_called(written, capsys, mon
         main(["run"])
     assert capsys.readouterr().err.startswith("usage: hypercache chaos run ")
     failing = f"{ONE_OF_EACH}    raise KeyError"
-    assert main(["run", written(failing), "--trace", str(tmp_path / "kept")]) == 5
+    assert main(["run", written(failing), "--trace", str(tmp_path / "kept")]) == EXIT_FAILED
     out = capsys.readouterr().out
     assert "\n    look: hypercache trace " in out
     assert "\n  again: hypercache chaos run " in out
@@ -120,7 +125,7 @@ def test_usage_and_replay_name_the_program_as_it_was_called(written, capsys, mon
 
 
 def test_one_node_operation_or_fault_is_named_in_the_singular(written, capsys):
-    assert main(["run", written(ONE_OF_EACH)]) == 0
+    assert main(["run", written(ONE_OF_EACH)]) == EXIT_HELD
     out = capsys.readouterr().out
     assert ", 1 node, " in out
     assert "\n  1 operation: 1 unknown (1 set)\n  1 fault\n" in out
@@ -133,20 +138,25 @@ def test_a_run_without_any_success_says_that_nothing_was_compared(written, capsy
 
 def test_an_unwritable_output_path_is_reported_before_the_run(written, tmp_path, capsys):
     (tmp_path / "file").touch()
-    assert main(["run", written(HOLDS), "--trace", str(tmp_path / "file")]) == 2
-    assert main(["run", written(HOLDS), "--report", str(tmp_path / "no" / "report.html")]) == 2
+    assert main(["run", written(HOLDS), "--trace", str(tmp_path / "file")]) == EXIT_USAGE
+    assert (
+        main(["run", written(HOLDS), "--report", str(tmp_path / "no" / "report.html")])
+        == EXIT_USAGE
+    )
     captured = capsys.readouterr()
     assert "is a file" in captured.err
     assert "there is no folder" in captured.err
-    assert main(["run", written(HOLDS), "--report", str(tmp_path)]) == 2
+    assert main(["run", written(HOLDS), "--report", str(tmp_path)]) == EXIT_USAGE
     assert "is a folder; name a file" in capsys.readouterr().err
     assert not captured.out
 
 
 def test_a_file_system_for_reading_only_is_noticed_before_the_run(written, tmp_path, capsys):
     with patch("tempfile.TemporaryFile", side_effect=OSError(30, "Read-only file system")):
-        assert main(["run", written(HOLDS), "--trace", str(tmp_path / "new")]) == 2
-        assert main(["run", written(HOLDS), "--report", str(tmp_path / "report.html")]) == 2
+        assert main(["run", written(HOLDS), "--trace", str(tmp_path / "new")]) == EXIT_USAGE
+        assert (
+            main(["run", written(HOLDS), "--report", str(tmp_path / "report.html")]) == EXIT_USAGE
+        )
     traces, report = capsys.readouterr().err.splitlines()
     assert traces == f"chaos: --trace: cannot write {tmp_path}/new: Read-only file system"
     assert report == f"chaos: --report: cannot write {tmp_path}/report.html: Read-only file system"
@@ -176,7 +186,7 @@ async def scenario(world):
     await world.crash("n1")
     await world.settle(timeout=5, idle_s=0)
 """
-    assert main(["run", written(text)]) == 0
+    assert main(["run", written(text)]) == EXIT_HELD
     assert "\n  not looked at: " in capsys.readouterr().out
 
 
@@ -184,7 +194,7 @@ async def scenario(world):
 def test_text_of_users_stays_on_its_line_and_steers_no_terminal(written, capsys):
     text = HOLDS.replace("world.heal()", 'raise ValueError("[red]a\\x1b[2Jb")')
     assert text != HOLDS
-    assert main(["run", written(text)]) == 5
+    assert main(["run", written(text)]) == EXIT_FAILED
     assert r"ValueError: [red]a\e[2Jb" in capsys.readouterr().out
 
 
@@ -192,7 +202,7 @@ def test_text_of_users_stays_on_its_line_and_steers_no_terminal(written, capsys)
 def test_a_report_that_fails_after_the_run_does_not_take_its_verdict_along(written, capsys):
     full = OSError(28, "No space left on device", "report.html")
     with patch("chaos.report.page.write", side_effect=full):
-        assert main(["run", written(HOLDS), "--report", "report.html"]) == 2
+        assert main(["run", written(HOLDS), "--report", "report.html"]) == EXIT_USAGE
     told = capsys.readouterr()
     assert "mine: HELD" in told.out
     assert told.err == "chaos: [Errno 28] No space left on device: 'report.html'\n"
@@ -207,7 +217,10 @@ def test_options_of_the_line_that_make_no_sense_end_with_code_2(capsys):
 
 @pytest.mark.slow
 def test_a_run_in_which_nothing_was_asked_for_does_not_hold(written, capsys):
-    assert main(["run", written("async def scenario(world):\n    await world.crash('n1')\n")]) == 2
+    assert (
+        main(["run", written("async def scenario(world):\n    await world.crash('n1')\n")])
+        == EXIT_USAGE
+    )
     assert "\n  nothing was tested: no client did anything" in capsys.readouterr().out
 
 
@@ -215,9 +228,9 @@ def test_a_run_in_which_nothing_was_asked_for_does_not_hold(written, capsys):
 def test_without_settle_it_is_said_what_that_leaves_out(written, capsys):
     words = "\n  not looked at: final reads, convergence, idle silence (no `world.settle()`)\n"
     text = HOLDS.replace("await world.settle(timeout=20, idle_s=5)", "pass")
-    assert main(["run", written(text)]) == 0
+    assert main(["run", written(text)]) == EXIT_HELD
     assert words in capsys.readouterr().out
-    assert main(["run", written(HOLDS)]) == 0
+    assert main(["run", written(HOLDS)]) == EXIT_HELD
     assert words not in capsys.readouterr().out
 
 
@@ -227,7 +240,7 @@ def test_a_name_that_nobody_has_ends_the_run_with_trace_and_seed_kept(
 ):
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path))
     path = written(HOLDS.replace("world.heal()", "await world.crash('n9')"))
-    assert main(["run", path, "--seed", "7"]) == 2
+    assert main(["run", path, "--seed", "7"]) == EXIT_USAGE
     out = capsys.readouterr().out
     (kept,) = tmp_path.glob("chaos-mine-seed7-*")
     assert "UnknownName: there is no node 'n9'; there are n1, n2, n3\n" in out
@@ -243,7 +256,7 @@ def test_a_usage_error_before_there_are_nodes_leaves_no_folder(
     monkeypatch.setattr(tempfile, "tempdir", str(tmp_path / "temporary"))
     (tmp_path / "temporary").mkdir()
     path = written("async def scenario(world):\n    world.explode('n1')\n")
-    assert main(["run", path, *arguments]) == 2
+    assert main(["run", path, *arguments]) == EXIT_USAGE
     assert "mine: USAGE" in capsys.readouterr().out
     assert not list((tmp_path / "temporary").iterdir())
 
@@ -259,13 +272,13 @@ def test_the_help_of_run_tells_the_exit_codes(capsys):
 
 def test_tasks_that_wait_are_told_once_each_with_the_scenario_first():
     waiting = [f"  /n{node}/a-{task} waits at a.py:1 in a" for node in (1, 2) for task in (1, 2)]
-    others = [f"  {chr(97 + number)} waits at b.py:1 in b" for number in range(26)]
+    others = [f"  {chr(ord('a') + number)} waits at b.py:1 in b" for number in range(26)]
     own = "  actors.testing._virtual._guarded waits at client.py:9 in get"
     first, second, third, *rest = folded("\n".join(["Stuck:", *waiting, own, *others]), "mine")
     assert first == "Stuck:"
     assert second == "  the scenario waits at client.py:9 in get"
     assert third == "  /n*/a-* waits at a.py:1 in a (x 4)"
-    assert len(rest) == 18
+    assert len(rest) == 18, "17 of the 26 other places, and a line that counts the rest"
     assert rest[-1] == "  ... and 9 more places"
     assert folded("", "mine") == []
     assert folded("one\ntwo", "mine") == ["one", "two"]

@@ -16,6 +16,8 @@ from cluster.errors import ClusterError
 from tests.chaos.kit.playing import play
 from tests.kit.walk_through import check_walk_through
 
+EXIT_USAGE, EXIT_FAILED = 2, 5
+
 GUIDE = Path(__file__).parents[3] / "docs" / "chaos" / "scenarios.md"
 
 
@@ -70,14 +72,14 @@ def test_a_failure_names_the_place_in_the_application_and_the_call(run, written)
     code, out = run(
         "import failing_site", "world.cut('n1', 'c1')", "await failing_site.visit(cache)"
     )
-    assert (code, out.splitlines()[0]) == (5, "mine: FAILED")
+    assert (code, out.splitlines()[0]) == (EXIT_FAILED, "mine: FAILED")
     assert 'failing_site.py", line 2, in visit' in out
     assert "c1 incr visits: timeout after " in out
 
 
 def test_code_for_asyncio_is_pointed_to_the_fixture(run):
     code, out = run("import asyncio", "await asyncio.sleep(1)")
-    assert (code, "hypercache_cluster" in out) == (2, True)
+    assert (code, "hypercache_cluster" in out) == (EXIT_USAGE, True)
 
 
 @pytest.mark.slow
@@ -90,7 +92,8 @@ def test_a_seed_that_a_search_finds_fails_alone_in_the_same_way(run, written):
         "assert world.seed != 3, with_state.orders",
     )
     found = json.loads(run(*lines, flags=["--seed", "2", "--seeds", "9", "--json"])[1])
-    again = json.loads(run(*lines, flags=[*found["command"].split()[5:], "--json"])[1])
+    replay_flags = found["command"].split()[5:]  # after "python -m chaos run FILE"
+    again = json.loads(run(*lines, flags=[*replay_flags, "--json"])[1])
     assert (found["seed"], found["verdict"]) == (3, "failed")
     assert (found["error"], found["digest"]) == (again["error"], again["digest"])
 
@@ -135,7 +138,7 @@ def test_hits_are_counted_and_marked_with_their_request_or_round(direct, tmp_pat
 @pytest.mark.parametrize("line", ["with pytest.raises(KeyError): pass", "sys.exit('no')"])
 def test_a_failure_that_is_no_exception_has_a_verdict(run, line):
     code, out = run("import pytest, sys", line)
-    assert (code, out.splitlines()[0]) == (5, "mine: FAILED")
+    assert (code, out.splitlines()[0]) == (EXIT_FAILED, "mine: FAILED")
 
 
 @pytest.mark.process

@@ -21,7 +21,8 @@ from tests.chaos.kit.playing import DIFFERS, HOLDS
 
 
 def test_a_scenario_is_loaded_from_a_file_with_what_it_wants(written):
-    scenario = load(written("NODES = 4\nOPTIONS = {'replication_factor': 2}\n" + HOLDS[10:]))
+    function = HOLDS.removeprefix("\nNODES = 3")
+    scenario = load(written("NODES = 4\nOPTIONS = {'replication_factor': 2}\n" + function))
     assert (scenario.name, scenario.nodes) == ("mine", 4)
     assert scenario.options == {"replication_factor": 2}
 
@@ -169,7 +170,7 @@ def test_the_verdict_is_the_gravest_of_what_was_violated():
     assert verdict_of(violations(LIVENESS, CONVERGENCE)) is Verdict.VIOLATED
     assert verdict_of(violations(CONVERGENCE, NO_CRASH, LIVENESS)) is Verdict.CRASHED
     codes = [each.exit_code for each in Verdict]
-    assert codes == [0, 1, 2, 3, 5, 5]
+    assert codes == [0, 1, 2, 3, 5, 5], "held, violated, usage, not live, crashed, failed"
 
 
 # --------------------------------------------------------------------------- what is left

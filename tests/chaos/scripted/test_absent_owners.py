@@ -1,4 +1,8 @@
-"""The script for a node whose own client ignores the failure detector."""
+"""The script for a node whose own client ignores the failure detector.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from contextlib import contextmanager
 from unittest.mock import patch

@@ -1,4 +1,8 @@
-"""A script for the demand that healthy nodes fail no call, whatever commands meet on a key."""
+"""A script for the demand that healthy nodes fail no call, whatever commands meet on a key.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from unittest.mock import patch
 

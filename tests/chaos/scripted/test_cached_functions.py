@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs of cached functions."""
+"""Scripts for the planted bugs of cached functions.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 import pytest
 
@@ -25,11 +29,11 @@ async def test_a_key_is_invalidated_while_it_is_loaded(world):
     program = CachedProgram(world.now_s, 60)
     async with world.cache() as cache, world.redis_link(world.new_client()) as link:
         by_python = (program.invalidate, program.delete, program.set, program.clear)
-        ways = dict.fromkeys(by_python, cache)
-        for way, by in (ways | {program.redis_delete: link}).items():
-            key = way.__name__
+        client_by_method = dict.fromkeys(by_python, cache)
+        for invalidate, client in (client_by_method | {program.redis_delete: link}).items():
+            key = invalidate.__name__
             async with under_way(program.call, cache, key, 1.0, for_s=0.2):
-                await way(by, key)
+                await invalidate(client, key)
                 await world.sleep(0.4)
                 await program.call(cache, key, 0.0)
     assert len(program.invalidations) == 5

@@ -1,4 +1,8 @@
-"""The scripts for wrong answers of PFCOUNT, DBSIZE and the commands on bits."""
+"""The scripts for wrong answers of PFCOUNT, DBSIZE and the commands on bits.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from unittest.mock import patch
 

@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs of nodes with disks. They cut the power as the swarm does."""
+"""Scripts for the planted bugs of nodes with disks. They cut the power as the swarm does.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 import random
 from functools import partial

@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs of expiry, locks and rate limits."""
+"""Scripts for the planted bugs of expiry, locks and rate limits.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 import random
 

@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs of the near cache."""
+"""Scripts for the planted bugs of the near cache.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from functools import partial
 

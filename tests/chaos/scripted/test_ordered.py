@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs of ordered databases."""
+"""Scripts for the planted bugs of ordered databases.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from contextlib import asynccontextmanager
 from functools import partial

@@ -1,4 +1,8 @@
-"""A script for a planted bug in the numbers of the port of `--resp-ordered`."""
+"""A script for a planted bug in the numbers of the port of `--resp-ordered`.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from unittest.mock import patch
 
@@ -21,7 +25,7 @@ def the_ordered_port_begins_at_17():
 @shows_in_order({the_ordered_port_begins_at_17: SERIALIZABLE}, **ORDERED_PORT)
 async def test_both_ports_lead_to_one_database(world):
     async with clients(world) as (one, other):
-        for _ in range(100):
+        for _ in range(100):  # reconnect until the two clients use different ports
             if other.link.port is one.link.port:
                 await other.link.close()
                 await other.connect("n2")

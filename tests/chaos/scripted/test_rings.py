@@ -1,4 +1,8 @@
-"""Scripts for the planted bugs of ring changes."""
+"""Scripts for the planted bugs of ring changes.
+
+`@shows({bug: property})` is the expectation: with that bug planted, the checkers have to report
+that property as violated. Without a bug, they have to report nothing.
+"""
 
 from contextlib import nullcontext
 from functools import partial

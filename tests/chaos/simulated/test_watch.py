@@ -139,6 +139,7 @@ def test_a_look_meanwhile_counts_what_is_under_way_as_unknown():
 
 
 def test_clocks_are_as_far_apart_as_the_scenario_ever_moved_them(monkeypatch):
+    """Clocks at +200 ms and -500 ms add 0.7 s, also for the check at the end of the run."""
     errors_s = []
 
     def note(_history, *, clock_error_s, evictions, restarts_s, doubts):
@@ -165,7 +166,7 @@ def test_clocks_are_as_far_apart_as_the_scenario_ever_moved_them(monkeypatch):
 
 
 def failing(cls, method, at):
-    """Return the method, with the call of this number raising."""
+    """Return a replacement for the method that raises at its call number `at`, counted from 1."""
     was, calls = getattr(cls, method), iter(range(1, 1_000_000))
 
     def fail(self, *arguments, **options):
@@ -228,10 +229,10 @@ def test_the_trace_of_a_crash_ends_there_and_that_of_a_stop_is_whole(tmp_path, t
         world.cluster["n2"].crash("peers")  # so that the run is kept
 
     ended = run(scenario, trace_dir=tmp_path, trace=trace)
-    crash = next(event.at_s for event in ended.events if event.text == "crash n1")
+    crash_s = next(event.at_s for event in ended.events if event.text == "crash n1")
     with TraceReader(tmp_path / "n1-life1.trace") as reader:
         crashed = list(reader)
-    assert crash - 0.5 < crashed[-1].at <= crash
+    assert crash_s - 0.5 < crashed[-1].at <= crash_s
     assert "stop" not in {record.kind for record in crashed}
     with TraceReader(tmp_path / "n1-life2.trace") as reader:
         stopped = [record.actor for record in reader if record.kind == "stop"]

@@ -1,3 +1,5 @@
+"""A batch of seeds: the order of its tasks, its exit code, and its output."""
+
 import attrs
 import pytest
 
@@ -15,6 +17,7 @@ from cluster.core.rare_branches import Rare
 
 
 def result(seed, *properties, **fields):
+    """Return the result of a run that violates these properties; `done` counts its successes."""
     failures = tuple(Violation(each, f"{each} is broken") for each in properties)
     fields = {"verdict": Verdict.HELD, "done": 500, "digest": "d", "simulated_s": 30.0} | fields
     return RunResult(seed=seed, failures=failures, **fields)
@@ -60,6 +63,7 @@ class World:
 
 
 def play(world, **order):
+    """Play a batch, by default of the seeds 10 to 14. Each task takes one second."""
     order = {"first": 10, "seeds": 5, "kinds": DEFAULT_KINDS} | order
     return Batch(BatchOrder(**order), world, pool=world, clock=lambda: world.now).run()
 
@@ -105,7 +109,7 @@ def test_it_can_end_after_minutes():
 
 
 def test_seeds_that_do_not_do_the_same_again_are_told():
-    digests = iter("abcabX")
+    digests = iter(["a", "b", "c", "a", "b", "X"])  # only the third seed differs the second time
     world = World(lambda seed: result(seed, digest=next(digests)))
     tally = play(world, seeds=3, twice=3)
     assert [task.again for task in world.tasks] == [False] * 3 + [True] * 3
@@ -138,6 +142,10 @@ def test_a_worker_that_hangs_makes_the_batch_not_live():
     ],
 )
 def test_the_exit_code_is_that_of_the_gravest(results, code):
+    """A crash (5) goes before a violation (1), and that before "not live" (3).
+
+    A batch is also not live if most of its runs have too few successes to count.
+    """
     assert Tally(results=results).exit_code == code
 
 

@@ -1,3 +1,5 @@
+"""The command `swarm`. `--only 1/1/-` plays step 1 and load 1 of a plan, and no buggify site."""
+
 import json
 
 import pytest

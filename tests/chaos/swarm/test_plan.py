@@ -1,3 +1,5 @@
+"""The plans that seeds draw, and the options that choose parts of them or kinds of faults."""
+
 import re
 from pathlib import Path
 
@@ -42,29 +44,29 @@ def test_steps_lie_in_the_first_phase_in_order_of_time():
 
 @pytest.mark.slow
 def test_no_more_nodes_end_or_stay_broken_than_every_key_survives():
-    seen = 0
+    plans_with_loss = 0
     for seed in SEEDS:
         plan = draw(seed)
-        spare = (plan.options["replication_factor"] - 1) // 2
+        minority = (plan.options["replication_factor"] - 1) // 2
         broken = {*plan.lost, *([plan.outcast.node] if plan.outcast else [])}
         assert len(broken) == len(plan.lost) + bool(plan.outcast)
-        assert len(broken) <= spare
+        assert len(broken) <= minority
         assert plan.options["replication_factor"] <= plan.nodes
-        seen += bool(plan.lost)
-    assert seen > 20
+        plans_with_loss += bool(plan.lost)
+    assert plans_with_loss > 20
 
 
 @pytest.mark.slow
 def test_memory_is_lost_and_comes_back_unless_it_is_asked_for_otherwise():
-    def returns(kinds):
+    def count_restarts(kinds):
         return sum(
             step.method in ENDS_A_NODE and step.undo == "restart"
             for seed in SEEDS
             for step in draw(seed, kinds).steps
         )
 
-    assert returns(chosen_kinds("-memory_loss,-ring")) == 0
-    assert returns(DEFAULT_KINDS) > 50
+    assert count_restarts(chosen_kinds("-memory_loss,-ring")) == 0
+    assert count_restarts(DEFAULT_KINDS) > 50
 
 
 @pytest.mark.slow
@@ -198,9 +200,11 @@ def test_in_a_third_of_the_plans_nothing_ends_and_in_some_touches_outlive_values
         ]
         kinds = {kind for load in loads for kind in load["mix"]}
         lasting += kinds.isdisjoint({"set_ttl", "touch", "delete", "delete_many"})
-        sets = [load["ttl_s"][1] for load in loads if "set_ttl" in load["mix"]]
-        touches = [load["ttl_s"][0] for load in loads if "touch" in load["mix"]]
-        outliving += bool(sets and touches) and max(touches) >= 2 * min(sets)
+        longest_ttls_s = [load["ttl_s"][1] for load in loads if "set_ttl" in load["mix"]]
+        shortest_touches_s = [load["ttl_s"][0] for load in loads if "touch" in load["mix"]]
+        outliving += bool(longest_ttls_s and shortest_touches_s) and max(
+            shortest_touches_s
+        ) >= 2 * min(longest_ttls_s)
     assert 0.25 < lasting / len(SMALL_SEEDS) < 0.45
     assert outliving > 0.15 * len(SMALL_SEEDS)
 

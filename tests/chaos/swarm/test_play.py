@@ -1,3 +1,8 @@
+"""Playing a plan: the times of its steps, and the verdict.
+
+The "core" is all nodes but the outcast, which stays broken after the other faults have ended.
+"""
+
 import attrs
 import pytest
 
@@ -17,6 +22,7 @@ pytestmark = pytest.mark.swarm
 
 
 def quiet(seed, **options):
+    """Return the plan of a seed for three nodes, without faults and trials."""
     options = {"virtual_nodes": 256, "replication_factor": 3, **options}
     trials = "-spare_memory,-full_cache,-lock_line,-long_absence,-founders"
     plan = draw(seed, chosen_kinds(f"-redis,-ordered,-full_memory,-burst,-uneven,{trials}"))

@@ -1,3 +1,5 @@
+"""The pool of worker processes: results, hanging workers, and cleanup."""
+
 import multiprocessing
 import os
 import sys
@@ -13,6 +15,7 @@ HANG_S = 600
 
 
 def work(task):
+    """Misbehave as the task says, or return (task, pid, hash randomization, hash seed)."""
     if task == "hang":
         time.sleep(HANG_S)
     if task == "spin":
@@ -33,9 +36,9 @@ def test_every_task_is_done_by_processes_of_different_hash_seeds():
     pool = Pool(work, jobs=2, limit_s=lambda _: 60.0, hash_seed=11)
     done = list(pool.run(next_of(range(6))))
     assert sorted(task for task, _ in done) == list(range(6))
-    assert all(result[0] == task for task, result in done)
-    assert {result[3] for _, result in done} <= {"11", "12"}
-    assert all(result[1] != os.getpid() for _, result in done)
+    assert all(echoed == task for task, (echoed, *_) in done)
+    assert {hash_seed for _, (*_, hash_seed) in done} <= {"11", "12"}
+    assert all(pid != os.getpid() for _, (_, pid, *_) in done)
     assert "PYTHONHASHSEED" not in os.environ or os.environ["PYTHONHASHSEED"] not in ("11", "12")
 
 
@@ -67,8 +70,8 @@ def test_the_pool_runs_tasks_added_after_a_result():
 def test_a_batch_that_is_given_up_leaves_no_process():
     pool = Pool(work, jobs=2, limit_s=lambda _: 60.0)
     running = pool.run(next_of(["x", "hang", "y"]))
-    _, result = next(running)
+    _, (_, pid, *_) = next(running)
     started = time.monotonic()
     running.close()
     assert time.monotonic() - started < HANG_S / 2
-    assert result[1] not in [child.pid for child in multiprocessing.active_children()]
+    assert pid not in [child.pid for child in multiprocessing.active_children()]

@@ -1,3 +1,5 @@
+"""Shrinking a plan to the steps, loads and sites that its failure needs."""
+
 import itertools
 
 import attrs
@@ -15,7 +17,7 @@ PLAN = next(
 
 
 class FakePlayer:
-    """Plays a plan: it fails if the plan contains certain parts."""
+    """Plays plans: all violate liveness, and those with all the given parts also durability."""
 
     def __init__(self, steps=(), sites=(), loads=(), *, took_s=1.0):
         self.needed = (set(steps), set(sites), set(loads))

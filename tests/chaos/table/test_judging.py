@@ -29,5 +29,10 @@ FULL_DISK = Handicap("n2", 0.0, serves_keys=True)
     ],
 )
 def test_a_failure_needs_an_upset_or_two_unhealthy_replicas(key, handicaps, upsets, violated):
+    """The call fails from second 100 to 102; the key "" means that it needs disks or unknown keys.
+
+    An upset is a span in which any call may fail. A handicap is a span in which a node is
+    unhealthy.
+    """
     failure = UnservedCall("a write", key, (100.0, 102.0), "Timeout")
     assert [each.property for each in check_calls([failure], handicaps, upsets, OWNERS)] == violated

@@ -45,7 +45,7 @@ def test_owners_that_are_apart_stamp_even_the_writes_of_one_caller_too_low():
 
 @pytest.mark.slow
 def test_messages_share_frames_while_nodes_are_busy():
-    def shared(*, is_stopped):
+    def share_of_joint_frames(*, is_stopped):
         async def scenario(world):
             busy = world.busy_nodes(4)
             if is_stopped:
@@ -56,7 +56,7 @@ def test_messages_share_frames_while_nodes_are_busy():
         among_nodes = [flow for flow in flows if flow.source[0] == flow.target[0] == "n"]
         return sum(len(flow.types) > 1 for flow in among_nodes) / len(among_nodes)
 
-    assert shared(is_stopped=False) > 1.2 * shared(is_stopped=True)
+    assert share_of_joint_frames(is_stopped=False) > 1.2 * share_of_joint_frames(is_stopped=True)
 
 
 @pytest.mark.parametrize("options", [{"ways": ("air",)}, {"mix": {}}, {"calls": 0}, {"size": 1}])

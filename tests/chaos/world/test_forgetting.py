@@ -1,17 +1,25 @@
-"""The span in which a simulated world lets writes be lost is the one that is promised."""
+"""The span in which a simulated world lets writes be lost is the one that is promised.
+
+`Forgetting(1.0)` models nodes with an fsync interval of 1 s. `Doubt(9.0, 10.0)` says that writes
+which were acknowledged between these seconds may be lost.
+"""
 
 from chaos.checkers.power_cuts import Doubt
 from chaos.world.forgetting import Forgetting
+
+MAJORITY = 2
 
 NODES = ("n1", "n2", "n3")
 
 
 def cut(forgetting, at_s, *nodes, is_clean=False):
+    """Cut the power of these nodes, or of all."""
     for node in nodes or NODES:
-        forgetting.ended(node, at_s, 2, is_clean=is_clean)
+        forgetting.ended(node, at_s, MAJORITY, is_clean=is_clean)
 
 
 def doubt(forgetting, *away):
+    """Return what the last crash may have cost if these nodes stay away."""
     return forgetting.doubt(forgetting.crashes[-1], away)
 
 
@@ -58,7 +66,7 @@ def test_a_late_node_beside_a_lost_disk_costs_nothing_that_the_majority_has_kept
     for node in ("n1", "n2"):
         forgetting.recovered(node, 20.0)
     cut(forgetting, 30.0, "n1")
-    forgetting.lost_disk("n1", 30.0, 2)
+    forgetting.lost_disk("n1", 30.0, MAJORITY)
     assert doubt(forgetting) == Doubt(30.0, 30.0)
 
 
@@ -67,7 +75,7 @@ def test_a_crash_is_over_when_less_than_a_majority_still_recovers():
     cut(forgetting, 10.0)
     for at_s, node in enumerate(NODES, 20):
         forgetting.recovered(node, at_s)
-    assert forgetting.crashes[-1].over_s == 21
+    assert forgetting.crashes[-1].over_s == 21, "when the second node has recovered"
 
 
 def test_a_disk_that_has_caught_up_costs_nothing_more():
@@ -81,5 +89,5 @@ def test_a_disk_that_has_caught_up_costs_nothing_more():
 def test_one_lost_disk_costs_no_older_write():
     forgetting = Forgetting(1.0)
     cut(forgetting, 10.0)
-    forgetting.lost_disk("n3", 10.0, 2)
+    forgetting.lost_disk("n3", 10.0, MAJORITY)
     assert doubt(forgetting, "n1").from_s == 9.0

@@ -22,6 +22,8 @@ def sleeping(seconds):
 
 
 def test_calls_arrive_whether_or_not_others_have_ended_and_count_where_they_end():
+    """All calls begin in the first period and end in the second; every tenth one fails."""
+
     async def call(number):
         await trio.sleep(1.0 if number % 2 else 1.5)
         if number % 10 == 0:

@@ -202,13 +202,13 @@ def test_keys_that_are_not_looked_at_are_told():
         for level in ("QUORUM", "ALL")
     }
     used = {each.key for each in run.history.operations}
-    gone, behind = used - finals["QUORUM"], finals["QUORUM"] - finals["ALL"]
-    assert gone
-    assert behind
+    without_quorum, with_owner_down = used - finals["QUORUM"], finals["QUORUM"] - finals["ALL"]
+    assert without_quorum
+    assert with_owner_down
     assert finals["ALL"], "keys whose owners all live are read at ALL though others are gone"
     assert left_out(run) == [
-        f"{len(gone)} of {len(used)} keys: no quorum of their owners is up",
-        f"{len(behind)} of {len(used)} keys at ALL: one of their owners is down",
+        f"{len(without_quorum)} of {len(used)} keys: no quorum of their owners is up",
+        f"{len(with_owner_down)} of {len(used)} keys at ALL: one of their owners is down",
     ]
 
 

@@ -141,24 +141,24 @@ def test_a_bridge_is_reached_by_both_sides_that_do_not_reach_each_other():
 def test_a_paused_node_answers_nothing_and_afterwards_what_was_held():
     async def scenario(world):
         async with world.client(timeout_s=10) as client:
-            pause, again = world.pause("n1"), world.pause("n1")
+            pause, second_pause = world.pause("n1"), world.pause("n1")
             assert world.states["n1"] == "paused"
             assert world.up() == ["n2", "n3"]
             with pytest.raises((Timeout, Unavailable)):
                 await client.set("early", "a", level="ALL", timeout_s=0.5)
-            late = []
+            answered_s = []
 
             async def write():
                 await client.set("late", "b", level="ALL")
-                late.append(world.now_s())
+                answered_s.append(world.now_s())
 
             async with trio.open_nursery() as nursery:
                 nursery.start_soon(write)
                 await world.sleep(1)
                 pause.stop()
                 await world.sleep(1)
-                assert not late
-                again.stop()
+                assert not answered_s
+                second_pause.stop()
             assert world.states["n1"] == "up"
             assert not rules(world)
 
@@ -231,20 +231,20 @@ def test_frozen_slow_and_full_actors():
 @pytest.mark.slow
 def test_clocks_are_set_moved_and_set_back_also_over_lives():
     async def scenario(world):
-        async def wall_ms(node):
+        async def offset_ms(node):
             status = await world.status(node)
             return status["wall_ms"] - round(1_700_000_000_000 + world.now_s() * 1000)
 
         skew = world.skew("n1", 200)
         jump = world.jump("n1", -50)
-        assert abs(await wall_ms("n1") - 150) <= 1
+        assert abs(await offset_ms("n1") - 150) <= 1
         await world.crash("n1")
         await world.restart("n1")
-        assert abs(await wall_ms("n1") - 150) <= 1
+        assert abs(await offset_ms("n1") - 150) <= 1
         skew.stop()
-        assert abs(await wall_ms("n1") + 50) <= 1
+        assert abs(await offset_ms("n1") + 50) <= 1
         jump.stop()
-        assert abs(await wall_ms("n1")) <= 1
+        assert abs(await offset_ms("n1")) <= 1
         assert world.clock_error_ms == 200
 
     play(scenario)
