@@ -1,4 +1,7 @@
-"""After a crash of all nodes, `doctor` names the span in doubt until it is acknowledged."""
+"""After a crash of all nodes, `doctor` names the span in doubt until it is acknowledged.
+
+Exit codes besides 0: 3 (not done, or not in time).
+"""
 
 import json
 

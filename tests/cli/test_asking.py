@@ -1,4 +1,7 @@
-"""Commands reach members at their addresses, or through a target that leads to them."""
+"""Commands reach members at their addresses, or through a target that leads to them.
+
+Exit codes besides 0: 3 (not done, or not in time).
+"""
 
 import json
 from itertools import cycle

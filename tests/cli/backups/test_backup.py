@@ -1,4 +1,8 @@
-"""Export and import from one cluster into another, and what may interrupt them."""
+"""Export and import from one cluster into another, and what may interrupt them.
+
+Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error), 3 (not done, or not in
+time), 4 (not allowed), 130 (Ctrl-C).
+"""
 
 import fcntl
 import gc
@@ -189,6 +193,7 @@ async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, 
 
 @virtual()
 async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeypatch):
+    """The file has five parts of 500 keys. A flipped bit in the middle costs one of them."""
     monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 500)
     file = tmp_path / "backup"
     async with memory_cluster(1) as cluster, cluster.client() as cache:
@@ -402,6 +407,7 @@ async def test_all_that_nodes_can_hold_is_restored(tmp_path, options):
 @pytest.mark.parametrize("options", [[], ["--skip-existing"]])
 @virtual()
 async def test_expiry_is_exact_unless_nodes_are_older(monkeypatch, options, is_old):
+    """Older nodes accept no fixed expiry: the import warns once, and may be 100 ms off."""
     if is_old:
         monkeypatch.setattr(admission, "_FIXED_EXPIRIES", ())
     ends = {b"k%d" % number: 3_000_000_000_000 + number for number in range(50)}
@@ -467,9 +473,9 @@ async def test_skip_existing_undoes_no_write_of_the_same_moment():
                 nursery.start_soon(count, key, number * 0.002)
             ran = await run(cluster, "import", "-", "--skip-existing", stdin=data)
         assert await cache.get_many(keys) == counts
-    first = list(counts.values()).count(1)
-    assert 0 < first < 60, "some counted before the import, and some after it"
-    assert ran.out == b"%d written, %d existing\n" % (60 - first, first)
+    counted_first = list(counts.values()).count(1)
+    assert 0 < counted_first < 60, "some counted before the import, and some after it"
+    assert ran.out == b"%d written, %d existing\n" % (60 - counted_first, counted_first)
 
 
 @virtual()
@@ -504,6 +510,7 @@ async def test_an_export_is_synced_before_its_rename_and_its_folder_after(tmp_pa
     synced = []
 
     def note(descriptor):
+        """Record whether the folder itself is synced, and the files in it at that moment."""
         names = [each.name for each in tmp_path.iterdir()]
         synced.append((os.path.samestat(os.fstat(descriptor), tmp_path.stat()), names))
 

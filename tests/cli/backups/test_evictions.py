@@ -70,7 +70,8 @@ async def test_only_evictions_during_the_import_count_also_while_a_node_is_away(
         assert (ran.code, ran.out, ran.err) == (0, b"1 written\n", "")
         ran = await run(cluster, "import", lines_in(tmp_path))
         assert re.fullmatch(rb"150 written, \d+ evicted\n", ran.out)
-        assert 70 < int(WARNING.search(ran.err)[3]) < 84
+        _written, _evicted, held = map(int, WARNING.search(ran.err).groups())
+        assert 70 < held < 84, "16 MiB have room for at most 83 of these values"
 
 
 @pytest.mark.slow

@@ -1,4 +1,7 @@
-"""`hypercache import redis://...`, from a fake server."""
+"""`hypercache import redis://...`, from a fake server.
+
+Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error).
+"""
 
 import ssl
 
@@ -29,7 +32,11 @@ def encoded(answer):
 
 
 class Redis:
-    """A server with databases of `key: (type, answer to the read, ms to live)`."""
+    """A server with databases of `key: (type, answer to the read, ms to live)`.
+
+    As in PTTL, -1 ms means no expiry, and -2 that the key is gone. `answers` fixes the answers to
+    some commands; a `str` among them is an error.
+    """
 
     def __init__(self, monkeypatch, databases, **answers):
         self.databases, self.answers, self.asked = databases, answers, []

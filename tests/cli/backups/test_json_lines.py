@@ -1,4 +1,8 @@
-"""Export and import as JSON Lines, and with gzip."""
+"""Export and import as JSON Lines, and with gzip.  The first byte of a body names its encoding: 1
+bytes, 2 text, 3 msgpack, 4 a serializer.
+
+Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error).
+"""
 
 import gzip
 import json
@@ -181,5 +185,7 @@ async def test_lines_are_taken_as_scripts_write_them_into_any_database(database)
     string, *others = (found[prefix + each["key"]] for each in lines)
     is_ordered = int(database) == 16
     assert string == {"type": "bytes", "value": "text"} | ({"database": 16} if is_ordered else {})
-    wanted = [lines[at + is_ordered]["value"] for at in (1, 1, 3, 3)]
+    _, hash_map, hash_pairs, zset_map, zset_pairs = (each["value"] for each in lines)
+    a_hash, a_zset = (hash_pairs, zset_pairs) if is_ordered else (hash_map, zset_map)
+    wanted = [a_hash, a_hash, a_zset, a_zset]
     assert [each["value"] for each in others] == wanted

@@ -1,4 +1,7 @@
-"""Ordered databases in exports and imports, and what `status`, `doctor` and INFO say of them."""
+"""Ordered databases in exports and imports, and what `status`, `doctor` and INFO say of them.
+
+Exit codes besides 0: 1 (some keys are missing or left out), 4 (not allowed).
+"""
 
 import json
 from contextlib import asynccontextmanager

@@ -1,4 +1,7 @@
-"""`hypercache import --ordered` numbers the databases as the port of `--resp-ordered` does."""
+"""`hypercache import --ordered` numbers the databases as the port of `--resp-ordered` does.
+
+Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error).
+"""
 
 from actors.testing import virtual
 from tests.cli.backups.test_backup import run

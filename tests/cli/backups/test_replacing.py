@@ -35,6 +35,10 @@ async def test_the_old_file_stays_if_most_keys_are_gone(tmp_path, kind, left):
 
 
 def test_files_of_an_unknown_format_are_kept_by_their_size_up_to_a_limit(tmp_path):
+    """A file is kept if the new one has under half its size.
+
+    Of five, the first two and the last stay.
+    """
     file = tmp_path / "backup"
     for letter in "abcde":
         file.write_text(letter * 100)

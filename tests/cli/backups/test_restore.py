@@ -1,4 +1,7 @@
-"""`hypercache restore` brings back the records that nodes have set aside."""
+"""`hypercache restore` brings back the records that nodes have set aside.
+
+Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error).
+"""
 
 import json
 

@@ -1,4 +1,7 @@
-"""The commands about clients and hot keys: the answers of all nodes, combined."""
+"""The commands about clients and hot keys: the answers of all nodes, combined.
+
+Exit codes besides 0: 3 (not done, or not in time).
+"""
 
 import json
 

@@ -1,4 +1,7 @@
-"""`hypercache clear` deletes what it was asked to, says how much, and refuses what is unclear."""
+"""`hypercache clear` deletes what it was asked to, says how much, and refuses what is unclear.
+
+Exit codes besides 0: 2 (usage error).
+"""
 
 import json
 

@@ -1,4 +1,10 @@
-"""get, set, add, incr and the others: their output, stored values and exit codes."""
+"""get, set, add, incr and the others: their output, stored values and exit codes.
+
+The fake cache holds `key: (value, expiry in seconds or None)`, and its clock stands at 1000.
+
+Exit codes besides 0: 1 (absent key or failed condition), 2 (usage error), 3 (not done, or not in
+time).
+"""
 
 import json
 import math

@@ -1,3 +1,5 @@
+"""`hypercache dev`: its options, its output, and restarts of its nodes."""
+
 import shlex
 import shutil
 import socket

@@ -1,4 +1,7 @@
-"""The doctor: a healthy cluster, and each fault alone."""
+"""The doctor: a healthy cluster, and each fault alone.
+
+Exit codes besides 0: 1 (a problem was found), 3 (not done, or not in time).
+"""
 
 import json
 
@@ -64,6 +67,7 @@ def test_a_slow_node_is_named_unless_one_answer_alone_was_late():
     assert "docs/alerts/HyperCacheNodeSlow.md" in found.advice
 
 
+# By check: a survey that fails only this check, what the doctor sees, and a part of its advice.
 ILL = {
     "targets answer": (
         survey(unreachable=[Answer(SurveyedMember("x:1", "x:1"), None, "refused")]),

@@ -1,4 +1,7 @@
-"""drain: the command retries until the member may stop, and waits until it has stopped."""
+"""drain: the command retries until the member may stop, and waits until it has stopped.
+
+Exit codes besides 0: 2 (usage error), 3 (not done, or not in time).
+"""
 
 import json
 
@@ -14,7 +17,10 @@ NEEDED = "n1 is needed: n2 cannot be reached"
 
 
 class Node:
-    """A node that refuses to stop `refusals` times, and is gone after `looks` further questions."""
+    """A node that refuses to stop `refusals` times, and is gone after `looks` further questions.
+
+    It runs in boot 5. With a `next_boot` other than 0, it is back at once in that boot.
+    """
 
     def __init__(self, refusals=0, looks=2, next_boot=0, reason="n2 cannot be reached"):
         self.refusals, self.looks, self.next_boot = refusals, looks, next_boot

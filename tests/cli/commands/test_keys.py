@@ -1,4 +1,7 @@
-"""`keys` leaves out what was deleted, although some replicas have missed that."""
+"""`keys` leaves out what was deleted, although some replicas have missed that.
+
+Exit codes besides 0: 1 (no key was found), 3 (not done, or not in time).
+"""
 
 import pytest
 

@@ -1,4 +1,7 @@
-"""plan and cancel: the requests to nodes, the output, and how a change is followed."""
+"""plan and cancel: the requests to nodes, the output, and how a change is followed.
+
+Exit codes besides 0: 2 (usage error), 3 (not done, or not in time).
+"""
 
 import json
 
@@ -53,6 +56,7 @@ class Node:
         return self.plan(**wish) | {"committed": True}
 
     def ring(self):
+        """Answer the next poll: the 3rd fails, the 5th and 6th wait for n4, the 8th is the end."""
         self.looks += 1
         if self.looks == 3:
             raise Unavailable("n1 is away for a moment") from ConnectionLost("reset")

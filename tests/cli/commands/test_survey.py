@@ -1,4 +1,7 @@
-"""status, ring, keys: the answers of all nodes, combined."""
+"""status, ring, keys: the answers of all nodes, combined.
+
+Exit codes besides 0: 1 (no key was found), 3 (not done, or not in time).
+"""
 
 import json
 
@@ -26,6 +29,7 @@ RING = {
 
 
 def three_nodes(**keys_of):
+    """Return a world whose nodes list these keys. Its first target, n9, does not exist."""
     ids = ("n1", "n2", "n3")
     members = {"members": [{"id": i, "address": f"{i}:1", "state": "alive"} for i in ids]}
     nodes = {
@@ -95,8 +99,8 @@ async def test_status_of_nodes_of_the_last_release():
     for field in ("keys", "memory_bytes", "partitions", "partitions_without_quorum"):
         del world.nodes["n1:1"]["status"][field]
     line = (await world.run("status")).out.decode().splitlines()[1]
-    assert line.split("\t")[4:6] == ["5", "99"]
-    assert line.split("\t")[9:11] == ["-", "739"]
+    assert line.split("\t")[4:6] == ["5", "99"], "records and bytes"
+    assert line.split("\t")[9:11] == ["-", "739"], "keys and memory"
 
 
 async def test_status_says_who_may_be_restarted():

@@ -1,4 +1,7 @@
-"""sync: the members' reports about comparisons of replicas, combined."""
+"""sync: the members' reports about comparisons of replicas, combined.
+
+Exit codes besides 0: 2 (usage error), 3 (not done, or not in time).
+"""
 
 import json
 

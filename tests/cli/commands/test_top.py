@@ -1,4 +1,7 @@
-"""The live view in a terminal: once in a pipe, sorted, and with nodes that do not answer."""
+"""The live view in a terminal: once in a pipe, sorted, and with nodes that do not answer.
+
+Exit codes besides 0: 3 (not done, or not in time).
+"""
 
 import io
 import json
