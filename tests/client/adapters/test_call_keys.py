@@ -268,6 +268,7 @@ def countdown():
 
 
 def key_of(function):
+    """Return the key of the call `function(1)`; the function must be fit for caching."""
     keys = CallKeys(function)
     assert not keys.flaw
     return keys.key_of(1)
@@ -553,6 +554,10 @@ def span(start=0, end=0, *, step=0):
 
 
 def test_each_spelling_of_a_call_has_its_own_key_below_a_wrapper_that_may_change_it():
+    """Each argument is left out (None), the default or 5, and given by position or by name.
+
+    Invalidating one spelling deletes the keys of all that bind the same values.
+    """
     keys = CallKeys(span)
     calls = []
     for values in product((None, 0, 5), repeat=3):
@@ -589,7 +594,8 @@ def test_the_wrappers_of_one_function_are_told_apart():
     functions += [passed, passed.__wrapped__, passing(passed), passing(cached(None, 60)(passed))]
     functions += [twice(times(rate, cached(None, 60)(report))) for rate in (1, 170)]
     keys = [CallKeys(function).key_of(1) for function in functions]
-    assert keys[7] == keys[8], "a cache changes no result"
+    without_cache, with_cache = keys[7:9]  # the two of `passing` around `passed`
+    assert without_cache == with_cache, "a cache changes no result"
     assert len(set(keys)) == len(keys) - 1
     assert key_of(times(170, report)) == key_of(times(170, report))
 

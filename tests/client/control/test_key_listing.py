@@ -28,7 +28,11 @@ def ring(epoch, names):
 
 
 class Nodes:
-    """Nodes that hold keys. The one that is asked for the ring first stays in the first ring."""
+    """Nodes that hold keys. The one that is asked for the ring first stays in the first ring.
+
+    `held` has the keys of each node, `fails` its error. `later` is a newer ring. `voting` has, for
+    each recovering node, a hexadecimal mask of the partitions in which it votes.
+    """
 
     def __init__(self, held, fails=None, later=None, has_epochs=True):
         self.held, self.fails, self.has_epochs = held, fails or {}, has_epochs
@@ -113,7 +117,7 @@ async def test_recovering_owners_are_enough_if_a_majority_of_each_partition_vote
     nodes = Nodes(dict.fromkeys("abc", KEYS))
     nodes.voting = {"a": "0f", "b": "f0"}
     assert await nodes.listed(poll()) == dict.fromkeys(KEYS, 2)
-    nodes.voting["b"] = "70"
+    nodes.voting["b"] = "70"  # in one partition, only c votes now
     with pytest.raises(Unavailable, match="recovering"):
         await nodes.listed(poll())
 

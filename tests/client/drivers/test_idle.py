@@ -44,7 +44,7 @@ def is_free(address):
         return bool(sock.connect_ex((host, int(port))))
 
 
-def watches():
+def idle_threads():
     return [each for each in threading.enumerate() if each.name == "cluster.client while idle"]
 
 
@@ -62,10 +62,10 @@ def test_a_client_that_nobody_uses_follows_nodes_that_move():
 
 
 def test_a_closed_client_has_no_thread(town):
-    before = watches()
+    before = idle_threads()
     with connect(*town.addresses, timeout=PATIENCE_S):
-        assert len(watches()) == len(before) + 1
-    assert watches() == before
+        assert len(idle_threads()) == len(before) + 1
+    assert idle_threads() == before
 
 
 def test_a_session_begins_where_an_earlier_one_has_found_the_nodes():
@@ -85,13 +85,13 @@ def test_a_forked_process_knows_what_its_parent_has_learnt(town):
 
 def test_no_thread_looks_after_connections_at_the_moment_of_a_fork(town):
     """Python 3.12 and later warn if a process with several threads forks."""
-    before = watches()
+    before = idle_threads()
     with connect(*town.addresses, timeout=PATIENCE_S) as cache:
         blocking._pause_watches()  # as before a fork
         assert cache.set("k", 1)
-        assert watches() == before
+        assert idle_threads() == before
         blocking._resume_watches()  # as after it, in the parent
-        assert len(watches()) == len(before) + 1
+        assert len(idle_threads()) == len(before) + 1
 
 
 def test_a_name_is_looked_up_anew_when_all_nodes_are_lost(town, monkeypatch):
@@ -124,14 +124,14 @@ def test_an_interrupted_start_leaves_one_thread_that_ends(monkeypatch):
         monkeypatch.undo()
         raise KeyboardInterrupt  # as Ctrl-C does while the new thread is awaited
 
-    before, watch = set(watches()), IdleWatch(lambda: 1.0)
+    before, watch = set(idle_threads()), IdleWatch(lambda: 1.0)
     monkeypatch.setattr(threading.Thread, "start", start)
     with pytest.raises(KeyboardInterrupt):
         watch.start()
-    (thread,) = set(watches()) - before
+    (thread,) = set(idle_threads()) - before
     watch.start()
     assert watch.is_running
-    assert set(watches()) - before == {thread}
+    assert set(idle_threads()) - before == {thread}
     watch.end()
     thread.join(PATIENCE_S)
     assert not thread.is_alive()
@@ -139,9 +139,9 @@ def test_an_interrupted_start_leaves_one_thread_that_ends(monkeypatch):
 
 def test_the_thread_does_not_wait_on_a_lock():
     """With Python 3.13 or newer, a child that uWSGI forks meanwhile could crash."""
-    before, watch = set(watches()), IdleWatch(lambda: 1.0)
+    before, watch = set(idle_threads()), IdleWatch(lambda: 1.0)
     watch.start()
-    (thread,) = set(watches()) - before
+    (thread,) = set(idle_threads()) - before
     wait_for(lambda: sys._current_frames()[thread.ident].f_code.co_name == "_is_set_within")
     watch.end()
     thread.join(PATIENCE_S)

@@ -1,4 +1,4 @@
-"""The threads of threads alone. One thread plays all callers, so each order of steps is certain."""
+"""`LeaderFollowers` alone. One thread plays all callers, so each order of steps is certain."""
 
 import sys
 from contextlib import suppress
@@ -47,7 +47,10 @@ def is_awake(operation):
 
 
 def run_with_step(function, at, step):
-    """Call a function, and `step` before its line number `at`; returns whether it got so far."""
+    """Call `function`, and call `step` before the `at`-th line that `LeaderFollowers` executes.
+
+    Returns whether so many lines were executed.
+    """
     lines = 0
 
     def trace(frame, event, _argument):

@@ -72,7 +72,7 @@ def test_a_leader_returns_after_an_interrupted_close(monkeypatch, cache):
         before_once(monkeypatch, driver._threads, "submit_all", interrupt)
         with pytest.raises(KeyboardInterrupt):
             driver.close()
-        monkeypatch.setattr(driver, "_lead", None)  # a second call would be one of endlessly many
+        monkeypatch.setattr(driver, "_lead", None)  # fail at a second call, rather than loop
 
     before_once(monkeypatch, driver, "_lead", close_halfway)
     with pytest.raises(Timeout, match="whether this took effect is unknown"):
@@ -101,7 +101,7 @@ def test_a_leader_whose_signal_handler_forks_does_not_lead_in_the_child(monkeypa
     def become_child(*_):
         driver.watch.end()
         driver.forked()
-        monkeypatch.setattr(driver, "_lead", None)  # as above
+        monkeypatch.setattr(driver, "_lead", None)  # fail at a second call, rather than loop
 
     before_once(monkeypatch, driver, "_lead", become_child)
     with pytest.raises(WrongContext, match="forked"):
@@ -230,7 +230,7 @@ def test_an_answered_thread_is_woken_even_if_its_predecessor_does_not_wake_it(to
             None if isinstance(m, Read) and b"mute" in m.keys else NotImplemented
         )
     with ThreadPoolExecutor(2) as pool:
-        # Of so different deadlines that no request, repeated elsewhere, asks for both keys.
+        # The much longer timeout keeps "mute" and "k" out of one request, also in a retry.
         leading = pool.submit(cache.get, "mute", timeout=2 * PATIENCE_S)
         wait_for(lambda: town.requests(Read))
         absent = [CallingThread() for _ in range(2)]

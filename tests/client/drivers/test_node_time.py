@@ -6,6 +6,7 @@ import pytest
 
 from cluster.client.machine.core import ClientCore
 from cluster.core.storage import record as rec
+from cluster.core.values import COUNTER_BITS
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.handshake import PROTOCOL_VERSION, Welcome
 from tests.client.kit.fakes import WALL_MS, stamp_at
@@ -15,7 +16,7 @@ NODE = "n1:7946"
 
 
 def connected(told_ms, reading_ms):
-    """Return a client that has got a handshake and a frame at second 0."""
+    """Return a client that has got, at second 0, a handshake and a frame with these times."""
     core = ClientCore([NODE], random.Random(1), 0.0)
     welcome = Welcome(PROTOCOL_VERSION, "default", "n1", 1, 256, 9, 9, None, wall_ms=told_ms)
     core.connected(NODE, welcome, 0.0)
@@ -24,7 +25,7 @@ def connected(told_ms, reading_ms):
 
 
 def hear(core, reading_ms, now):
-    core.received(NODE, FrameHeader(reading_ms << 16, 0, 0), [], now)
+    core.received(NODE, FrameHeader(reading_ms << COUNTER_BITS, 0, 0), [], now)
 
 
 def test_readings_that_keep_pace_are_the_time_and_those_that_stand_still_are_in_doubt():
@@ -64,6 +65,7 @@ def test_the_readings_of_a_release_that_tells_no_time_are_believed():
     ],
 )
 def test_the_clock_of_a_majority_counts_or_else_the_lowest(clocks_ms, asked, counts_ms):
+    """`clocks_ms` are the answers so far of `asked` nodes. With None, they decide nothing yet."""
     time = connected(WALL_MS, WALL_MS + HOUR_MS).time
     assert time.told([WALL_MS + each for each in clocks_ms], asked, 0.0) == (counts_ms is not None)
     assert time.wall_ms(0.0) == WALL_MS + (HOUR_MS if counts_ms is None else counts_ms)

@@ -1,4 +1,4 @@
-"""Copies of a client's memory. Two simulated clients are such while they draw the same numbers."""
+"""Copies of a client's memory. Two simulated clients with the same random seed stand for them."""
 
 import asyncio
 import random

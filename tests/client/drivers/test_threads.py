@@ -47,7 +47,7 @@ def cache(town):
 
 
 def only_mute_reads(message):
-    """Answer everything except reads of one key."""
+    """Leave reads of the key "mute" unanswered (None); answer the rest as usual."""
     return None if isinstance(message, Read) and b"mute" in message.keys else NotImplemented
 
 
@@ -61,7 +61,7 @@ def wait_until_at_rest(cache: Cache) -> None:
     wait_for(is_at_rest)
 
 
-def is_alone() -> bool:
+def has_no_background_thread() -> bool:
     """Whether no client has a background thread."""
     return all(thread.name != "cluster.client" for thread in threading.enumerate())
 
@@ -118,7 +118,7 @@ def test_a_caller_whose_node_is_silent_does_not_hold_up_the_others(town, cache):
     for node in town.nodes:
         node.script = only_mute_reads
     with ThreadPoolExecutor(4) as pool:
-        # Of so different deadlines that no request, repeated elsewhere, asks for both keys.
+        # The much longer timeout keeps "mute" and "k" out of one request, also in a retry.
         waiting = [pool.submit(cache.get, "mute", timeout=2 * PATIENCE_S) for _ in range(3)]
         wait_for(lambda: len(town.requests(Read)) >= 3)
         for turn in range(20):
@@ -343,7 +343,7 @@ def test_wherever_a_lock_is_interrupted_nobody_goes_on_to_renew_it(town, use):
             for node in town.nodes:  # it would end by itself, but not so soon
                 node.table.clear()
         assert hit >= 10
-        wait_for(is_alone)
+        wait_for(has_no_background_thread)
     gc.collect()  # as above
 
 
@@ -441,7 +441,7 @@ def test_a_signal_handler_may_call_while_its_thread_waits(town, cache):
 def test_while_a_signal_handler_runs_for_long_another_thread_leads(town, cache, calls):
     for node in town.nodes:
         node.script = only_mute_reads
-    is_served, others = threading.Event(), []
+    is_served, served_during_handler = threading.Event(), []
 
     def call():
         wait_for(lambda: town.requests(Read))
@@ -451,10 +451,10 @@ def test_while_a_signal_handler_runs_for_long_another_thread_leads(town, cache, 
             assert cache.get(f"k{number}") == number
         is_served.set()
 
-    def stop_in_order(*_):
-        others.append(is_served.wait(PATIENCE_S / 2))
+    def wait_in_handler(*_):
+        served_during_handler.append(is_served.wait(PATIENCE_S / 2))
 
-    before = signal.signal(signal.SIGUSR1, stop_in_order)
+    before = signal.signal(signal.SIGUSR1, wait_in_handler)
     calling = threading.Thread(target=call)
     try:
         calling.start()
@@ -463,7 +463,7 @@ def test_while_a_signal_handler_runs_for_long_another_thread_leads(town, cache, 
         calling.join()
     finally:
         signal.signal(signal.SIGUSR1, before)
-    assert others == [True]
+    assert served_during_handler == [True]
     assert cache.set("k", 1)
 
 
@@ -492,7 +492,7 @@ def test_a_lock_that_is_lost_is_told_at_the_end(town, cache):
     wait_for(lambda: not lock.is_held)
     with pytest.raises(LockLost, match="somebody deleted it"):
         held.__exit__(None, None, None)
-    wait_for(is_alone)
+    wait_for(has_no_background_thread)
 
 
 def test_a_loader_that_is_async_is_refused(cache):

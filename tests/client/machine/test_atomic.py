@@ -1,4 +1,8 @@
-"""Level LINEARIZABLE in the client core: receivers, retries and remembered outcomes."""
+"""Level LINEARIZABLE in the client core: receivers, retries and remembered outcomes.
+
+`world.decide` starts an atomic operation. Its outcome for a key is an error or `(stamp, record)`;
+the stamp is empty if the condition has failed.
+"""
 
 import pytest
 
@@ -15,7 +19,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot
-from cluster.core.values import Level
+from cluster.core.values import COUNTER_BITS, Level
 from cluster.errors import InternalError, Timeout, WrongValue
 from tests.client.kit.fakes import WALL_MS, address_of, ring_of, stamp_at
 from tests.client.kit.world import World, cluster, key_of
@@ -23,6 +27,8 @@ from tests.client.machine.test_routing import router_of
 
 NAMES = ("n1", "n2", "n3", "n4", "n5")
 BODY = b"\x01v"
+BY_ONE = b"\x03\x01"
+"""The body of an increment: the number 1 in msgpack."""
 
 
 def five():
@@ -62,47 +68,47 @@ def test_a_late_node_goes_on_coordinating():
     world = five()
     node, key = address_of("n2"), key_of(world.core.view, "n2")
     world.hold_replies = {node}
-    first = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    first = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.hold_writes = {node}
-    unsent = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    unsent = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.advance(0.25)
     link = world.core._links.up["n2"]
     assert link.is_late
     assert not link.is_healthy(world.now)
     world.hold_replies = world.hold_writes = set()
     world.release()
-    third = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    third = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     assert [rec.value_of(each.outcomes[0][1]) for each in (first, unsent, third)] == [
         b"\x01", b"\x02", b"\x03",
     ]  # fmt: skip
     assert [name for name, sent in world.asked(Atomic).items() if sent] == ["n2"]
 
 
-def test_a_node_that_lags_does_not_for_ten_seconds_although_it_answers():
+def test_a_node_that_lags_does_not_coordinate_for_ten_seconds_although_it_answers():
     world = five()
     key = key_of(world.core.view, "n2")
     world.hold_replies = {address_of("n2")}
-    world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.advance(0.35)
     world.hold_replies = set()
     world.release()
     for wait_s, asked in ((9.0, 1), (1.5, 2)):
         world.advance(wait_s)
-        assert world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01").done
+        assert world.decide(AtomicKind.INCREMENT, key, body=BY_ONE).done
         assert len(world.asked(Atomic)["n2"]) == asked
 
 
-def test_a_silent_node_does_not():
+def test_a_silent_node_does_not_coordinate():
     world = five()
     node, key = address_of("n2"), key_of(world.core.view, "n2")
     world.hold_replies = {node}
-    operation = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    operation = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.hold_writes = {node}
-    unsent = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01")
+    unsent = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.advance(1.1)
     assert not operation.done, "the node has it"
     assert unsent.done
-    assert world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01").done
+    assert world.decide(AtomicKind.INCREMENT, key, body=BY_ONE).done
 
 
 def test_outcomes_by_key():
@@ -121,7 +127,7 @@ def test_outcomes_by_key():
 def test_a_key_that_fails_does_not_fail_the_others():
     world = five()
     world.set(b"text")
-    text, number = world.decide(AtomicKind.INCREMENT, b"text", b"number", body=b"\x03\x01").outcomes
+    text, number = world.decide(AtomicKind.INCREMENT, b"text", b"number", body=BY_ONE).outcomes
     assert isinstance(text, WrongValue)
     assert rec.value_of(number[1])[-1] == 1
 
@@ -145,7 +151,7 @@ def test_an_unanswered_operation_is_retried_on_the_same_node_with_the_same_id():
     node = address_of("n2")
     key = key_of(world.core.view, "n2")
     world.hold_replies = {node}
-    operation = world.decide(AtomicKind.INCREMENT, key, body=b"\x03\x01", timeout=20.0)
+    operation = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE, timeout=20.0)
     world.cut(node)
     assert not operation.done
     world.hold_replies = set()
@@ -215,14 +221,14 @@ def stale_at_one():
 @pytest.mark.parametrize("kind", [AtomicKind.ADD, AtomicKind.INCREMENT])
 def test_a_read_at_one_sees_the_sessions_atomic_write(kind):
     world = stale_at_one()
-    ((stamp, _),) = world.decide(kind, b"k", body=b"\x03\x01").outcomes
+    ((stamp, _),) = world.decide(kind, b"k", body=BY_ONE).outcomes
     assert rec.stamp_of(world.get(b"k", level=Level.ONE).outcomes[0]) == stamp
     assert [m.level for sent in world.asked(Read).values() for m in sent].count(Level.QUORUM) == 1
 
 
 def test_a_read_at_one_sees_the_record_that_failed_a_condition():
     world = stale_at_one()
-    held = rec.make(ballot((WALL_MS << 16) + 5, 7), BODY)
+    held = rec.make(ballot((WALL_MS << COUNTER_BITS) + 5, 7), BODY)
     for node in world.nodes.values():
         node.table[b"k"] = held
     assert world.decide(AtomicKind.ADD, b"k", body=BODY).outcomes == [(b"", held)]
@@ -232,7 +238,9 @@ def test_a_read_at_one_sees_the_record_that_failed_a_condition():
 def test_a_key_that_left_the_level_can_be_read_at_one_again():
     world = stale_at_one()
     world.decide(AtomicKind.ADD, b"k", body=BODY)
-    later = rec.make(stamp_at((WALL_MS + 5000) << 16), BODY)  # deleted, purged, written again
+    later = rec.make(
+        stamp_at((WALL_MS + 5000) << COUNTER_BITS), BODY
+    )  # deleted, purged, written again
     for node in world.nodes.values():
         node.table[b"k"] = later
         node.script = None
@@ -247,7 +255,7 @@ def test_an_ordinary_write_is_remembered_in_place_of_a_forgotten_register():
     world = five()
     world.decide(AtomicKind.ADD, b"k", body=BODY)
     world.set(b"k")
-    assert world.core.session.mark_of(b"k")[0] < 0x80
+    assert world.core.session.mark_of(b"k")[0] < 0x80, "only ballots have the highest bit"
     assert len(world.asked(Write)) == len(NAMES)
 
 
@@ -282,7 +290,7 @@ def test_a_new_client_waits_for_the_first_owner():
     assert many.done
 
 
-def test_it_does_not_wait_for_long():
+def test_a_new_client_does_not_wait_for_long():
     world, key = newcomer()
     operation = world.decide(AtomicKind.ADD, key, body=BODY)
     world.advance(0.24)
@@ -292,7 +300,7 @@ def test_it_does_not_wait_for_long():
     assert world.decide(AtomicKind.ADD, key, body=BODY).done
 
 
-def test_it_does_not_wait_for_a_node_that_is_down():
+def test_a_new_client_does_not_wait_for_a_node_that_is_down():
     world, key = newcomer()
     operation = world.decide(AtomicKind.ADD, key, body=BODY)
     world.core.disconnected(address_of("n2"), "connection refused", world.now)

@@ -1,4 +1,8 @@
-"""Seeds, dialling, the ring, and what the client knows about nodes."""
+"""Seeds, dialling, the ring, and what the client knows about nodes.
+
+The clock of a `World` starts at 1000 s. The outcome of a successful write is its stamp, of type
+`bytes`; that of reading an absent key is None.
+"""
 
 from itertools import pairwise
 

@@ -50,9 +50,11 @@ class Client:
         self.coordinators.set_links([each for each in self.links if each.node_id not in away], now)
 
     def asks(self, key):
+        """Return the node that the client chooses as the coordinator of this key."""
         return self.coordinators.of(key, self.view.owners_of(key)).node_id
 
     def first(self, key):
+        """Return the first owner of this key."""
         return self.view.owners_of(key)[0]
 
     def meet(self, keys, now):
@@ -64,6 +66,7 @@ class Client:
 
     @property
     def keeps_one(self):
+        """Whether the client chooses the same coordinator for all keys that it does not share."""
         return len({self.asks(b"another %d" % number) for number in range(50)}) == 1
 
 
@@ -158,20 +161,20 @@ def test_clients_with_keys_of_their_own_take_nothing_over():
 
 
 def test_a_client_that_meets_others_everywhere_tries_again_later_and_later():
-    client, now, took = Client(1), 0.0, []
+    client, now, periods_s = Client(1), 0.0, []
     for _ in range(10):
         names = [b"%d" % number for number in range(CONTENDED_MAX + 1)]
         client.meet(names, now)
         assert not client.keeps_one
-        took.append(client.coordinators.together_until - now)
+        periods_s.append(client.coordinators.together_until - now)
         now = client.coordinators.together_until
         client.set_links(now)
         assert client.keeps_one
         client.meet(names, now + 1)
-        assert client.keeps_one, "it has left these itself"
+        assert client.keeps_one, "its own change of coordinators does not count as contention"
         now += TRACE_S
-    assert took[:3] == [TOGETHER_FIRST_S, 2 * TOGETHER_FIRST_S, 4 * TOGETHER_FIRST_S]
-    assert took[-1] == TOGETHER_MAX_S
+    assert periods_s[:3] == [TOGETHER_FIRST_S, 2 * TOGETHER_FIRST_S, 4 * TOGETHER_FIRST_S]
+    assert periods_s[-1] == TOGETHER_MAX_S
     now += 3 * TOGETHER_MAX_S
     client.meet(names, now)
     assert client.coordinators.together_until - now == TOGETHER_FIRST_S

@@ -26,7 +26,7 @@ def waiting(world):
     return some
 
 
-def test_they_leave_together_once_it_answers():
+def test_waiting_requests_leave_together_once_the_node_answers():
     world, first = busy()
     some = waiting(world)
     address, header, replies = world.held.pop(0)
@@ -41,14 +41,14 @@ def test_they_leave_together_once_it_answers():
     assert all(each.done for each in some)
 
 
-def test_they_leave_with_whatever_does_not_wait():
+def test_waiting_requests_leave_with_whatever_does_not_wait():
     world, _ = busy()
     waiting(world)
     world.set(b"ordinary")
     assert len(world.asked(Write)["n1"]) == GATHERED_FROM + 2
 
 
-def test_they_leave_when_it_is_late_and_the_next_ones_at_once():
+def test_waiting_requests_leave_when_the_node_is_late_and_the_next_ones_at_once():
     world, first = busy()
     for operation in first:  # their callers have left
         world.core.forget(operation)
@@ -63,7 +63,7 @@ def test_they_leave_when_it_is_late_and_the_next_ones_at_once():
     assert all(each.done for each in waiting_now + some)
 
 
-def test_they_leave_when_nobody_waits_for_the_others_any_more():
+def test_waiting_requests_leave_when_nobody_waits_for_the_others_any_more():
     world, first = busy()
     some = waiting(world)
     for operation in first:
@@ -73,7 +73,7 @@ def test_they_leave_when_nobody_waits_for_the_others_any_more():
     assert all(each.done for each in some)
 
 
-def test_many_do_not_wait_for_it():
+def test_waiting_requests_leave_when_their_number_reaches_the_limit():
     world, _ = busy()
     some = [world.set(b"%d" % number, level=STRICT) for number in range(WAITING_MAX - 1)]
     assert len(world.asked(Write)["n1"]) == GATHERED_FROM

@@ -10,9 +10,9 @@ NAMES = ("n1", "n2", "n3")
 
 def say_goodbye(world, name):
     """Let a node send the last message before it stops."""
-    words = Refused(0, FailureCode.DRAINING, f"{name} has stopped: ask another node")
+    goodbye = Refused(0, FailureCode.DRAINING, f"{name} has stopped: ask another node")
     address = address_of(name)
-    world.core.received(address, world.nodes[address].header(), [words], world.now)
+    world.core.received(address, world.nodes[address].header(), [goodbye], world.now)
     world.refused.add(address)
     world.settle()
 
@@ -25,7 +25,7 @@ def started(**options):
 def test_requests_that_a_stopping_node_left_unread_go_to_others_at_once():
     world, key = started()
     node = world.nodes[address_of("n2")]
-    node.script = lambda _message: None  # what arrives after its last look
+    node.script = lambda _message: None  # it no longer reads requests
     view = world.core.view
     counter = next(k for n in range(99) if view.owners_of(k := b"counter%d" % n)[0] == "n2")
     operations = [
@@ -64,7 +64,8 @@ def test_the_last_node_that_says_goodbye_leaves_nothing_in_doubt():
     world = World(cluster("n1"), [address_of("n1")])
     world.nodes[address_of("n1")].script = lambda _message: None
     write = world.set(b"k", timeout=20.0)
+    began = world.now
     say_goodbye(world, "n1")
     world.advance(5.0, until=lambda: write.done)
     assert isinstance(write.outcomes[0], Unavailable)
-    assert world.now < 1003
+    assert world.now < began + 3, "long before the timeout"

@@ -32,6 +32,7 @@ def frames(world):
 
 
 def write_slowly(world, key, took_s):
+    """Write a key, and deliver the answers of nodes only after this time."""
     world.hold_replies = set(world.nodes)
     write = world.set(key)
     world.advance(took_s)

@@ -15,7 +15,7 @@ from tests.client.kit.world import World, cluster
 RING = ring_of("n1", "n2", "n3")
 SHIFT = partition_shift(RING.virtual_nodes)
 KEYS = [b"key %d" % number for number in range(20)]
-IN_ALL = {partition_of(key, SHIFT) for key in KEYS}
+PARTITIONS_OF_KEYS = {partition_of(key, SHIFT) for key in KEYS}
 
 
 class Heard:
@@ -48,6 +48,7 @@ class Heard:
 
 
 def link_to(name, tag=16):
+    """Return a link to a node that knows the requests up to this tag."""
     return ClientLink(f"{name}:1", None, node_id=name, request_tag_max=tag)
 
 
@@ -57,6 +58,7 @@ def heard():
 
 
 def change(key, number):
+    """Return an entry of a `Changed` message: the hash of a key, and its new stamp."""
     return hash_of(key).to_bytes(8, "big") + stamp_at(number)
 
 
@@ -65,7 +67,7 @@ def test_a_partition_is_followed_on_the_first_node_asked_for_its_keys(heard):
     assert heard.asks(first, *KEYS[:10]) == {partition_of(key, SHIFT) for key in KEYS[:10]}
     assert heard.asks(first, *KEYS[:5]) is None
     assert heard.asks(second, *KEYS[:5]) is None, "one node is enough"
-    assert heard.asks(first, *KEYS) == IN_ALL
+    assert heard.asks(first, *KEYS) == PARTITIONS_OF_KEYS
     delete = Delete(2, Level.QUORUM, 1.0, [b"other"])
     assert heard.feed.asks(second, [delete], RING)
 
@@ -82,9 +84,9 @@ def test_a_gap_in_the_numbers_ends_what_is_held(heard):
     heard.feed.heard(link, Changed(2, change(KEYS[0], 2)))
     assert (heard.changes, heard.missed) == ([change(KEYS[0], 1), change(KEYS[0], 2)], [])
     heard.feed.heard(link, Changed(4, change(KEYS[1], 3)))
-    assert heard.missed == [IN_ALL]
+    assert heard.missed == [PARTITIONS_OF_KEYS]
     heard.feed.heard(link, Changed(5, b""))
-    assert heard.missed == [IN_ALL]
+    assert heard.missed == [PARTITIONS_OF_KEYS]
 
 
 @pytest.mark.parametrize("end", ["lost", "dropped", "moved"])
@@ -96,8 +98,8 @@ def test_a_broken_feed_invalidates_its_partitions_and_they_are_followed_again(he
     elif end == "dropped":
         heard.feed.heard(link, Changed(0, b""))
     ring = ring_of("n1", "n2") if end == "moved" else RING
-    assert heard.asks(other, *KEYS, ring=ring) == IN_ALL
-    assert heard.missed == [IN_ALL]
+    assert heard.asks(other, *KEYS, ring=ring) == PARTITIONS_OF_KEYS
+    assert heard.missed == [PARTITIONS_OF_KEYS]
     heard.feed.heard(link, Changed(9, change(KEYS[0], 1)))
     assert heard.changes == [], "of a connection that is over"
     heard.feed.heard(other, Changed(1, change(KEYS[0], 1)))

@@ -91,8 +91,17 @@ class Storm:
         self.world.release()
 
     def step(self) -> None:
-        what = (self.call, self.leave, self.cut, self.restart, self.hold, self.clog, self.heal)
-        self.rng.choices(what, (60, 5, 6, 2, 4, 2, 5))[0]()
+        weights = {
+            self.call: 60,
+            self.leave: 5,
+            self.cut: 6,
+            self.restart: 2,
+            self.hold: 4,
+            self.clog: 2,
+            self.heal: 5,
+        }
+        (act,) = self.rng.choices(list(weights), list(weights.values()))
+        act()
         self.world.advance(self.rng.choice((0.0, 0.01, 0.3)))
 
 
@@ -107,8 +116,6 @@ def test_every_call_ends_and_no_write_is_done_by_two_nodes(seed):
     assert [key for key, boots in storm.done_by.items() if len(boots) > 1] == []
     assert sum(type(each.outcomes[0]) is bytes for each in storm.operations) > STEPS / 10
     flights = storm.world.core._operations
-    assert (flights.active, len(flights.requests._parts), len(flights.requests.bundles)) == (
-        0,
-        0,
-        0,
-    )
+    assert flights.active == 0
+    assert len(flights.requests._parts) == 0
+    assert len(flights.requests.bundles) == 0

@@ -38,6 +38,7 @@ def owners_with(connected):
 
 
 def rest_after_hand_over(choice):
+    """Hand a call over to a coordinator; return how many calls then avoid the direct path."""
     choice.note_hand_over()
     return sum(not choice.choose_direct(0) for _ in range(2 * REST_MAX))
 

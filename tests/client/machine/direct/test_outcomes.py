@@ -76,6 +76,7 @@ def test_a_read_at_one_that_is_older_than_the_session_goes_to_a_coordinator(seen
 
 @pytest.mark.parametrize(("ttl_ms", "is_believed"), [(None, True), (500, True), (501, False)])
 def test_absent_is_believed_only_after_an_own_delete_or_expiry(ttl_ms, is_believed):
+    """The write is stamped at 2000 ms, and the read comes at 2500. None stands for a delete."""
     ends = Ends()
     if ttl_ms is None:
         ends.settle(DeleteOperation(Level.QUORUM, 1.0, [b"k"]), STAMP)

@@ -1,4 +1,9 @@
-"""The direct path: when a client asks the owners itself, and when it hands a call over."""
+"""The direct path: when a client asks the owners itself, and when it hands a call over.
+
+`seen(options, steps)` plays steps and returns the outcome of each call. In `set c1 x Q 1`, client
+c1 writes 1 to key x at QUORUM (A is ALL). `hold a b` holds back frames from a to b until `free a
+b`, and `wait` takes milliseconds.
+"""
 
 import attrs
 import pytest
@@ -182,6 +187,7 @@ def test_a_program_that_writes_batches_soon_asks_owners():
 
 
 def test_only_the_keys_of_a_batch_are_written_again_that_met_something_newer():
+    """`tried[0]` joins the two stamps of the first key: that of the batch, and the second one."""
     caller = Caller()
     for node in caller.world.nodes.values():
         node.table.apply(
@@ -220,12 +226,12 @@ def test_of_a_batch_that_is_given_up_only_those_keys_are_unsent_that_no_owner_wa
 
 def test_a_frame_that_was_held_up_does_not_set_the_clock_back():
     clock = ClusterClock()
-    clock.hear(1_700_000_010_000 << 16, 10.0)
+    clock.hear(1_700_000_010_000 << COUNTER_BITS, 10.0)
     assert clock.wall_ms(10.0) == 1_700_000_010_000
-    clock.hear(1_700_000_010_020 << 16, 10.52)  # on its way for half a second
+    clock.hear(1_700_000_010_020 << COUNTER_BITS, 10.52)  # on its way for half a second
     assert clock.wall_ms(10.52) in range(1_700_000_010_514, 1_700_000_010_521)
     for second in range(11, 400):  # if all nodes agree on a time, it is right
-        clock.hear((1_700_000_000_000 + second * 1000 - 3000) << 16, second)
+        clock.hear((1_700_000_000_000 + second * 1000 - 3000) << COUNTER_BITS, second)
     assert clock.wall_ms(399) == 1_700_000_396_000
 
 

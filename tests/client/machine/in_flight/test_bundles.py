@@ -1,4 +1,8 @@
-"""Bundles: which requests share one, and that every reply reaches its caller."""
+"""Bundles: which requests share one, and that every reply reaches its caller.
+
+Bundles get request ids from 1000 on. A request begins with its id, level and deadline. A reply ends
+with the numbers of owners that were asked and that have answered.
+"""
 
 import itertools
 
@@ -106,7 +110,7 @@ def test_deadlines_close_together_share_the_later_one():
     requests = [write(1, b"a", deadline=2.0), write(2, b"b", deadline=2.1)]
     (packed,) = bundles().pack(parts_of(*requests), 0.0)
     assert packed.deadline == 2.1
-    assert len(bundles().pack(parts_of(*requests), 1.9)) == 2
+    assert len(bundles().pack(parts_of(*requests), 1.9)) == 2, "with little time left, 0.1 s is far"
 
 
 def test_large_requests_leave_by_themselves():

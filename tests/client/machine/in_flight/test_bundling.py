@@ -1,4 +1,8 @@
-"""Bundles under way: retries, refusals, cancelled callers, and cleanup."""
+"""Bundles under way: retries, refusals, cancelled callers, and cleanup.
+
+The outcome of a successful write is its stamp, of type `bytes`. The value of a key is the key
+itself.
+"""
 
 import pytest
 

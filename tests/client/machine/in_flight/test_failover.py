@@ -1,4 +1,7 @@
-"""Retries: the rules that keep a write from taking effect twice."""
+"""Retries: the rules that keep a write from taking effect twice.
+
+The outcome of a successful write is its stamp, of type `bytes`.
+"""
 
 import pytest
 
@@ -39,6 +42,7 @@ def three(**options):
 
 
 def refuse(code, *, retry_after_ms=0, times=10**9):
+    """Return a script for a node that refuses so many reads or writes, and then answers."""
     left = [times]
 
     def script(message):
@@ -51,6 +55,7 @@ def refuse(code, *, retry_after_ms=0, times=10**9):
 
 
 def asked(world, kind=Write):
+    """Return how many requests of this kind each node has got."""
     return {name: len(messages) for name, messages in world.asked(kind).items()}
 
 
@@ -372,7 +377,7 @@ def test_successes_earn_retries():
         node.script = refuse(FailureCode.OVERLOADED, retry_after_ms=10)
     writes = [world.set(b"key%d" % number, timeout=5.0) for number in range(200)]
     refused_at_once = sum(write.done for write in writes)
-    assert refused_at_once == 200 - RETRIES_AT_START - 40
+    assert refused_at_once == 200 - RETRIES_AT_START - 40, "ten successes earn one retry"
 
 
 # --------------------------------------------------------------------------- batches
@@ -384,7 +389,7 @@ def test_only_the_failed_keys_of_a_batch_are_repeated():
     def script(message):
         if not isinstance(message, Write) or len(message.keys) == 1:
             return NotImplemented
-        stamp = bytes(7) + b"\x07" + bytes(8)
+        stamp = bytes(7) + b"\x07" + bytes(8)  # of the batch; the last key gets its own
         failures = [
             Failure(1, FailureCode.UNAVAILABLE, "too few"),
             Failure(2, FailureCode.VALUE_TOO_LARGE, "too large"),
@@ -435,7 +440,7 @@ def test_keys_that_did_not_fit_into_an_answer_are_asked_for_at_once():
     read = world.get(*keys)
     assert read.done
     assert all(type(record) is bytes for record in read.outcomes)
-    assert sum(asked(world, Read).values()) == 51
+    assert sum(asked(world, Read).values()) == 51, "101 keys, two in each answer"
     assert world.core.statistics().retried_keys == 0
 
 

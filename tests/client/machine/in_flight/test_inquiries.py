@@ -30,7 +30,11 @@ def in_turn(*answers):
 
 
 def start(script, *, has_lost, names=("n1", "n2", "n3"), **fields):
-    """Return a world, its node n2, and a key that n2 coordinates."""
+    """Return a world, its node n2, and a key that n2 coordinates.
+
+    With `has_lost`, n2 answers inquiries by saying that it lacks the requests. Otherwise it seems
+    to work on them.
+    """
     nodes = cluster(*names)
     node = nodes[names.index("n2")]
     node.script, node.has_lost = script, has_lost
@@ -41,6 +45,7 @@ def start(script, *, has_lost, names=("n1", "n2", "n3"), **fields):
 
 
 def ids(world):
+    """Return the request ids that each node has got, in order."""
     return {name: [each.request_id for each in got] for name, got in world.asked().items() if got}
 
 
@@ -117,7 +122,8 @@ def test_an_answer_that_crosses_the_inquiry_is_no_loss():
     world.hold_replies = {NODE}
     write = world.set(key)
     world.advance(SILENT_AFTER_S + 0.2)
-    assert world.held[-1][2] == [InquiryReply(node.inquiries[-1].request_id, [1])]
+    _address, _header, last_replies = world.held[-1]
+    assert last_replies == [InquiryReply(node.inquiries[-1].request_id, [1])]
     world.release()
     assert write.done
     assert ids(world) == {"n2": [1]}

@@ -29,6 +29,7 @@ def start(idle_s, names=NAMES):
 
 
 def asked(world):
+    """Return the name of the receiving node for each request."""
     return [name for name, requests in world.asked().items() for _ in requests]
 
 

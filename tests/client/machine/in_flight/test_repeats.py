@@ -51,6 +51,7 @@ def stranded(script, *, timeout=20.0, callers=1, nodes=("n1", "n2", "n3"), aslee
 
 
 def ids(world):
+    """Return the request ids of the writes that each node has got, in order."""
     return {name: [m.request_id for m in sent] for name, sent in world.asked(Write).items()}
 
 
@@ -62,7 +63,7 @@ def test_a_refused_repeat_is_repeated_to_the_same_node_under_the_same_id(code, c
     assert all(type(write.outcomes[0]) is bytes for write in writes)
     asked = ids(world)
     assert (asked["n1"], asked["n3"]) == ([], [])
-    assert len(asked["n2"]) == 5
+    assert len(asked["n2"]) == 5, "the first copy, three refused repeats, and the accepted one"
     assert len(set(asked["n2"])) == 1
     assert world.core.statistics().retried_keys == 0
     assert world.core.actions.wake_at == 1000.0 + HEARTBEAT_S, "nothing else is to come"

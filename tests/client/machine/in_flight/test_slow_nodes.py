@@ -30,7 +30,7 @@ def late_world():
     return world, key
 
 
-def asked(world):
+def requests_at_late_node(world):
     return len(world.nodes[LATE].requests)
 
 
@@ -58,17 +58,17 @@ def test_a_late_node_is_asked_last_for_a_while_and_twice_as_long_if_it_is_late_a
     for avoided_s in (1.0, 2.0, 4.0, 8.0, 8.0):
         began_at = world.now
         assert not world.get(key).done
-        before = asked(world)
+        before = requests_at_late_node(world)
         world.advance(0.1)
         world.release()
         world.advance(began_at + avoided_s - world.now)
         assert world.get(key).done
-        assert asked(world) == before, f"avoided for {avoided_s} s"
+        assert requests_at_late_node(world) == before, f"avoided for {avoided_s} s"
         world.advance(0.1)
     world.hold_replies = set()
-    before = asked(world)
+    before = requests_at_late_node(world)
     assert world.get(key).done
-    assert asked(world) == before + 1
+    assert requests_at_late_node(world) == before + 1
     assert world.core._links.up["n1"].times_late == 0, "it has answered in time"
 
 
@@ -142,6 +142,7 @@ def test_a_client_that_is_always_busy_still_gives_up_a_silent_connection():
 
 
 def link_since(since):
+    """Return a link whose node has owed an answer since this time."""
     link = ClientLink("a:1", RetryDelays(0.1, 1.0, None))
     link.unanswered_since = since
     return link
@@ -240,6 +241,6 @@ def test_after_a_slowdown_of_all_nodes_reads_go_to_their_first_owner_again():
     world.hold_replies = set()
     world.release()
     assert all(link.is_healthy(world.now) for link in world.core._links.up.values())
-    before = asked(world)
+    before = requests_at_late_node(world)
     assert world.get(key).done
-    assert asked(world) == before + 1
+    assert requests_at_late_node(world) == before + 1
