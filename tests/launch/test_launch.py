@@ -141,7 +141,7 @@ async def test_kill_is_sigkill_and_restart_comes_back_at_the_same_address(comman
         assert second.running
         assert second.ws == address
         assert second.pid != pid
-        seeds = second.out_path.read_text().splitlines()[-4]  # the first line of the second start
+        seeds = second.out_path.read_text().splitlines()[-5]  # the first line of the second start
         assert seeds.split()[1:] == [cluster.addresses[0], cluster.addresses[2]]
     assert not any(map(alive, [pid, *cluster.pids]))
 

@@ -92,11 +92,16 @@ async def test_a_second_answer_is_late_and_a_slot_kept_twice_is_a_mistake():
 
         assert await s.ref("a").ask(Script(twice)) == 1
 
+        was_refused = trio.Event()
+
         def tell_only(_, ctx):
             with pytest.raises(NotAnAsk):
                 ctx.take_reply()
+            was_refused.set()
 
         assert s.ref("a").tell(tell_only)
+        with trio.fail_after(1):
+            await was_refused.wait()
 
 
 @virtual()

@@ -170,7 +170,7 @@ def test_the_time_line_of_a_violation():
     lines = violation.timeline(80).splitlines()
     assert lines[0].split() == ["0.100", "s", "2.000", "s"]
     assert lines[1].startswith("c1 set v ttl 0.3 unknown ")
-    assert lines[1].endswith(">" + lines[1].split(">")[1])
+    assert lines[1].count(">") == 1, "a call of unknown outcome has an open end"
     assert "chain 1000000000000000" in lines[1]
     assert lines[2].startswith("c2 get = v ALL ok")
     assert lines[2].endswith("|")

@@ -30,8 +30,9 @@ async def write_by_all(cluster, turns=3):
         async with cluster.only(cluster.names[turn % len(cluster.names)]) as one:
             stamps.append(await one.set("key", turn, consistency=ALL, timeout=QUICK_S))
             assert await one.get("key", timeout=QUICK_S) == turn
-            await one.set(f"new {trio.current_time()}", turn, ttl=2, timeout=QUICK_S)
-            assert await one.get(f"new {trio.current_time()}", timeout=QUICK_S) is None
+            new_key = f"new {trio.current_time()}"
+            await one.set(new_key, turn, ttl=2, timeout=QUICK_S)
+            assert await one.get(new_key, timeout=QUICK_S) == turn
     assert stamps == sorted(stamps), "each write comes after the one before it"
 
 

@@ -57,7 +57,8 @@ class Site:
         async with self.cluster.client("n1", "n2") as cache:
             for page in self.rng.choices(PAGES, WEIGHTS, k=VIEWS):
                 await cache.get_or_load(f"page:{page}", self._render, ttl=2 * HOUR_S)
-            assert await RateLimit(cache, "visits", 5, 60, strict=True).hit(f"visitor:{number}")
+            hit = await RateLimit(cache, "visits", 5, 60, strict=True).hit(f"visitor:{number}")
+            assert hit.is_allowed
             async with cache.lock(f"order:{number}", ttl=10) as lock:
                 assert self.token is None or lock.token > self.token
                 self.token = lock.token

@@ -123,7 +123,7 @@ def test_a_machine_is_replaced_with_only_its_replicas_moved(silent):
     ring = ring_of("abcde")
     plan = planned(ring, ChangeRequest(replace={"c": "x"}), reports_of("abcdex", silent=silent))
     assert plan.target.joining == ("x",)
-    assert (plan.target.removed, plan.target.leaving) == (("c",), ()) if silent else ((), ("c",))
+    assert (plan.target.removed, plan.target.leaving) == ((("c",), ()) if silent else ((), ("c",)))
     loads = {each.node: each for each in plan.loads}
     assert loads["x"].receives == loads["c"].replicas == plan.moves
     assert {each.placement_id for each in plan.target.members} == set("abcde")

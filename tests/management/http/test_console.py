@@ -20,7 +20,7 @@ async def test_the_page_is_there_for_everybody_and_its_data_is_not():
         assert (await get("/cluster/overview")).status == 401
 
 
-async def test_every_file_has_its_type_and_the_policy():
+async def test_every_file_is_served_and_can_be_cached():
     async with served() as (_, get):
         for path in FILES:
             address = "/" if path.name == "index.html" else f"/console/{path.name}"

@@ -344,13 +344,13 @@ async def test_a_refusal_after_a_silence_and_its_end_are_in_log_events_and_story
 async def test_link_down_is_not_lost_to_a_full_mailbox():
     async with linked() as (world, _):
         await world.peers.wait_count(1)
-        world.system.suspend("peers")
+        world.system.suspend("notices")
         await trio.sleep(0.1)
-        while world.system.ref("peers").tell("filler"):
+        while world.system.ref("notices").tell("filler"):
             pass
         world.network.kill("n2")
         await trio.sleep(0.1)
-        world.system.resume("peers")
+        world.system.resume("notices")
         await world.peers.wait_for(lambda m: isinstance(m, LinkDown))
 
 

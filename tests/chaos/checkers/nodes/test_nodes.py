@@ -41,7 +41,7 @@ def test_owners_that_differ(held, behind):
     assert violation.nodes == behind
 
 
-def test_a_replica_without_a_replica_is_reported_as_behind():
+def test_an_owner_without_a_record_is_reported_as_behind():
     held = {"n1": "20", "n2": None}
     (violation,) = convergence.check({"k": held}, CONVERGENCE_AFTER_READS, at_s=9.0)
     assert violation.text == "the owners of 'k' differ: n1 20, n2 nothing; behind: n2."
