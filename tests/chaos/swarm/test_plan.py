@@ -3,6 +3,7 @@
 import re
 from pathlib import Path
 
+import attrs
 import pytest
 
 from chaos.clients.workload import KINDS as KINDS_OF_OPERATIONS
@@ -83,10 +84,16 @@ def test_every_kind_of_fault_is_drawn_and_most_plans_have_several_that_overlap()
 
 
 def test_a_new_kind_leaves_the_draws_of_the_others_as_they_were():
-    for seed in range(50):
-        one = {(s.at_s, str(s.subjects)) for s in draw(seed, ("drop",)).steps}
-        assert len(one) >= 1
-        assert draw(seed, ("drop",)) == draw(seed, ("drop",))
+    def drops(plan):
+        return [attrs.evolve(step, number=0) for step in plan.steps if step.method == "drop"]
+
+    kinds = ("delay", "drop")  # the new kind draws first
+    plans = [plan for seed in range(50) if (plan := draw(seed, kinds)).kinds == kinds]
+    assert plans
+    for plan in plans:
+        before = drops(draw(plan.seed, ("drop",)))
+        assert 0 < len(before) < len(plan.steps)
+        assert drops(plan) == before
 
 
 @pytest.mark.slow

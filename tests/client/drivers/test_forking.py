@@ -86,13 +86,15 @@ def test_the_child_is_told_and_the_parent_goes_on_with_the_same_connections():
                         assert cache.statistics().resent_writes == 0
                 if not child:
                     named = [each.replace("127.0.0.1", "localhost") for each in dialled]
-                    async with connect(*named, timeout=GUARD_S):  # names are looked up in threads
-                        said += " A new client works."
+                    # Names are looked up in threads.
+                    async with connect(*named, timeout=GUARD_S) as fresh:
+                        said += f" A new client reads {await fresh.get('k')}."
                     os.write(writing, said.encode())
                     os._exit(0)
         assert "forked off" in said
         assert "connect in each process, after the fork" in said
         assert "nothing" not in said
+        assert said.endswith(" A new client reads 1.")
 
     run_and_fork(main)
 

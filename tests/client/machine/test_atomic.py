@@ -256,7 +256,9 @@ def test_an_ordinary_write_is_remembered_in_place_of_a_forgotten_register():
     world.decide(AtomicKind.ADD, b"k", body=BODY)
     world.set(b"k")
     assert world.core.session.mark_of(b"k")[0] < 0x80, "only ballots have the highest bit"
-    assert len(world.asked(Write)) == len(NAMES)
+    assert sum(map(len, world.asked(Write).values())) == 1
+    written = world.nodes[address_of("n1")].table[b"k"]
+    assert world.core.session.mark_of(b"k").startswith(rec.stamp_of(written))
 
 
 # ------------------------------------------------------------------------------ a new client

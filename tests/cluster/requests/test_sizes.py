@@ -90,16 +90,18 @@ async def test_writing_back_many_large_values():
 async def test_writing_many_large_values_again_above_a_higher_stamp():
     async with memory_cluster(3, **SMALL) as cluster:
         items = {f"key-{number}": bytes([number]) * 30_000 for number in range(20)}
-        cluster["n1"].node.environment.skew_ms = 400
-        async with cluster.only("n1", timeout=10) as cache:
-            await cache.set_many(dict.fromkeys(items, b"old"), consistency=ALL)
-        replica = cluster["n3"].node
-        async with cluster.only("n2", timeout=10) as cache:
-            before = (await cluster.ask("n2", "stats"))["replicator"]["restamps"]
-            replica.environment.skew_ms = -90
-            await cache.set_many(items, consistency=ALL)
-            assert await cache.get_many(items, consistency=ALL) == items
-            assert (await cluster.ask("n2", "stats"))["replicator"]["restamps"] >= before
+        await trio.sleep(1)  # until all nodes have heard that the replicas of the others vote
+        async with (
+            cluster.only("n1", timeout=10) as ahead,
+            cluster.only("n2", timeout=10) as behind,
+        ):
+            # n2 stamps its writes before any frame can tell it of the clock that is ahead.
+            cluster.network.faults.delay(("n1", "n3"), "n2", 0.05, 0.05)
+            cluster["n1"].node.environment.skew_ms = 200
+            await ahead.set_many(dict.fromkeys(items, b"old"))
+            await behind.set_many(items, consistency=ALL)
+            assert await behind.get_many(items, consistency=ALL) == items
+        assert (await cluster.ask("n2", "stats"))["replicator"]["restamps"] == len(items)
         assert_no_crashes(cluster)
 
 

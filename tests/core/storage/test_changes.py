@@ -116,9 +116,9 @@ def test_a_table_tells_all_that_it_takes(writes):
     table.changes.follow("a", ALL_PARTITIONS)
     for key, number in writes:
         table.apply(key, plain(number))
-    newest = {hash_of(key): table.get(key)[:16] for key, _ in writes if table.get(key) != plain(1)}
+    newest = {hash_of(key): stamp(number) for key, number in sorted(writes)}
     _, found = take_invalidations(table.changes).get("a", (0, {}))
-    assert newest.keys() <= found.keys()
+    assert found == newest
 
 
 def test_reserved_keys_are_not_told():

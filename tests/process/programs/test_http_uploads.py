@@ -29,7 +29,9 @@ async def test_refused_uploads_over_http2_leave_the_node_as_it_is(tmp_path):
         for sent in (1, 100, 60_000):
             async with h2_client(node.http) as client:
                 number = await client.begin("PUT", "/v1/cache/a", last=False)
-                client.h2.send_data(number, bytes(min(sent, 16_384)))
+                frame_bytes = client.h2.max_outbound_frame_size
+                for start in range(0, sent, frame_bytes):
+                    client.h2.send_data(number, bytes(min(sent - start, frame_bytes)))
                 await client.flush()
         assert await cache.get("kept") == "value"
         with trio.fail_after(PATIENCE_S):

@@ -54,9 +54,9 @@ def test_set_and_its_options():
 def test_a_refused_command_leaves_the_key_unchanged(line, answer):
     key = Key()
     key("SET 7 EX 100")
-    before = key.cell
+    before = (key.cell.body, key.cell.expiry_ms)
     assert key(line) == answer
-    assert key.cell == before
+    assert (key.cell.body, key.cell.expiry_ms) == before
 
 
 def test_numbers_are_text():
