@@ -29,6 +29,8 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
+from chaos.simulated.watch import void_members
+from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
 from chaos.swarm.loads.counts import CountLoad
@@ -127,9 +129,14 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         world.heal()
         for node in world.nodes:
             world.resume(node)
+        if isinstance(world, SimulatedWorld) and void_members(world.cluster):
+            # A voiding that has skipped its minute also skips the waits before the return, which
+            # are longer than a run. The table of illnesses plays both with their real times.
+            buggify_sites.resume_site("tender_voids_hastily")
         if any(step.method == CHANGE for step in plan.steps):
             await _end_changes(world)
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
+        buggify_sites.stop()
         await world.demand_one_leader()
         cached_calls.judge()
         for count in counts:
