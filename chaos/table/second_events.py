@@ -201,7 +201,10 @@ async def _replace(case: Case, _load: ThinLoad) -> None:
 
 
 async def _drain_other(case: Case, load: ThinLoad) -> None:
-    """Restart another node if `drain` agrees. The remaining ones then have to serve all keys."""
+    """Restart another node if `drain` agrees. The remaining ones then have to serve all keys.
+
+    Without disks it needs both other replicas to recover, so the illness is ended, too.
+    """
     world = case.world
     since_s = case.world.now_s()
     with suppress(ClusterError):  # beside a dead node it refuses, too
@@ -209,6 +212,7 @@ async def _drain_other(case: Case, load: ThinLoad) -> None:
     if world.states[case.other] == UP:
         return
     handicap = case.handicap(case.other)
+    # Calls may fail for `UPSET_S`, and the last read may take `TIMEOUT_S` of that time.
     why = await load.why_unreadable(within_s=UPSET_S - TIMEOUT_S)
     has_sick_node_crashed = any(from_s >= since_s for from_s, _ in case.upsets)
     if why and not has_sick_node_crashed:

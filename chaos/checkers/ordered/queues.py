@@ -100,7 +100,10 @@ def _is_redeliverable(pop: RecordedTransaction) -> bool:
 
 
 def _follows_records(pop: RecordedTransaction, pops: Sequence[RecordedTransaction]) -> bool:
-    """Whether all tasks that were popped before this one were recorded before it began."""
+    """Whether all tasks that were popped before this one were recorded before it began.
+
+    A worker records a task by a further transaction, the `receipt` of its pop.
+    """
     records = [
         each.receipt
         for each in pops

@@ -37,7 +37,8 @@ def excused_misses(history: KeyHistory) -> set[int]:
     """Return the numbers of the misses whose session may have been ahead of a majority."""
     sessions: dict[str, list[Operation]] = {}
     for one in history.operations:
-        if weight_of(one) == ONE_OWNER and not one.connection:  # READONLY keeps no stamps
+        is_redis_client = one.connection != 0  # these keep no stamps, so they are never ahead
+        if weight_of(one) == ONE_OWNER and not is_redis_client:
             sessions.setdefault(one.client, []).append(one)
     if not sessions:
         return set()

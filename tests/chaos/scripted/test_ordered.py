@@ -92,14 +92,22 @@ async def test_a_new_leader_has_missed_the_writes_of_pages(world):
 
 @shows_in_order({bugs.first_answers_ahead_count: SERIALIZABLE})
 async def test_a_leader_crashes_between_a_large_answer_and_its_commit(world):
-    async def take(client):
+    """n2 has to discard the answer that n1 has sent ahead of a commit that never happens.
+
+    n2 is frozen so that an append through n3 comes first, which makes that answer out of date.
+    """
+
+    async def read_all_and_append(client):
         await append(client, ["text-1"], after=client.keys.read_all())
 
-    async with clients(world) as (one, other), world._ordered_client(one.keys, 10) as third:
+    async with (
+        clients(world) as (one, other),
+        world._ordered_client(one.keys, timeout_s=10) as third,
+    ):
         await write_pages(one)
         await third.connect("n3")
         lose(world, "RegisterAccept", "n1")
-        async with under_way(take, other, for_s=0.1):
+        async with under_way(read_all_and_append, other, for_s=0.1):
             with during(world.freeze_actor("n2", "ordered")):
                 await world.crash("n1")
                 await append(third)

@@ -4,7 +4,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from chaos.simulated.cluster import PATIENCE_S
+from chaos.simulated.cluster import PATIENCE_S, VIRTUAL_NODES_DEFAULT
 from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, empty_cluster, memory_cluster
 
@@ -128,7 +128,8 @@ async def test_after_a_majority_forgot_what_is_left_counts_and_a_loss_is_told():
         assert await cache.get_many(KEYS, consistency=QUORUM) == dict.fromkeys(KEYS, "value")
         lost = {name: cluster[name].counter(LOSSES) for name in cluster.names}
         assert lost["n1"] == 0
-        assert lost["n2"] + lost["n3"] >= 256
+        partitions = VIRTUAL_NODES_DEFAULT
+        assert lost["n2"] + lost["n3"] >= partitions, "each partition counts as a possible loss"
         told = [line for line in cluster.log if "possible loss of data" in line]
         assert len(told) == sum(count > 0 for count in lost.values()), "one line for all partitions"
 

@@ -224,7 +224,8 @@ def test_each_statement_is_passed_on_a_few_times():
 
 
 def test_the_more_agree_the_shorter_a_suspicion():
-    suspicion = Suspicion(0.0, 4.0, 10, {"a": None})
+    """With one accuser it lasts six times `shortest_s`; with three, only `shortest_s`."""
+    suspicion = Suspicion(began=0.0, shortest_s=4.0, members=10, accusers={"a": None})
     ends = [suspicion.ends_at]
     for accuser in ("a", "b", "c", "d"):
         suspicion.confirm(accuser)
@@ -232,7 +233,8 @@ def test_the_more_agree_the_shorter_a_suspicion():
     assert ends[:2] == [24.0, 24.0], "the same one does not count twice"
     assert 10 < ends[2] < 13
     assert ends[3:] == [4.0, 4.0]
-    assert Suspicion(0.0, 4.0, 3, {"a": None}).ends_at == 4.0, "nobody else could agree"
+    among_three = Suspicion(began=0.0, shortest_s=4.0, members=3, accusers={"a": None})
+    assert among_three.ends_at == 4.0, "too few others could agree"
 
 
 @given(st.lists(st.floats(0.0, 3.0), max_size=20))
