@@ -162,7 +162,14 @@ class CallStructure:
         return next((each.outcome for each in keys if each.chain_id == self.chain), "")
 
     def _sort_in(self, event: CallEvent) -> None:
-        """File an event under the faults, the answers, or the work of its place."""
+        """File an event under the faults, the answers, or the work of its place.
+
+        The ids of a note say what it is about; 0 stands for no id.
+
+        * No chain: a replica's answer has arrived. The cause is its round.
+        * No message: work on the round or request that is its cause.
+        * A message other than the chain: that round was sent to the node in `outcome`.
+        """
         record = event.record
         end = self.end.record if self.end else None
         is_note = record.kind == "note"

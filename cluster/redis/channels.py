@@ -265,16 +265,20 @@ class Channels:
     def deliver_in_order(
         self, origin: str, number: int, at_ms: int, channel: bytes, message: bytes
     ) -> int:
-        """Pass on a numbered message, unless it comes again or too late; see `deliver`."""
+        """Pass on a numbered message, unless it comes again or too late; see `deliver`.
+
+        If it is much older than the newest message, which came from another origin, it was
+        overtaken: the listeners are cut off. From the same origin, only the clock was set back.
+        """
         if number <= self.number_of(origin):
             return 0
         self.skip_to({origin: number - 1})
         self._note_number(origin, number)
         newest_ms, newest_origin = self._newest
-        is_overtaken = at_ms <= newest_ms - self._overtaken_ms
-        if is_overtaken and origin != newest_origin:
+        is_much_older = at_ms <= newest_ms - self._overtaken_ms
+        if is_much_older and origin != newest_origin:
             self.cut_off(OVERTAKEN)
-        if is_overtaken or at_ms > newest_ms:  # clocks may have been set back
+        if is_much_older or at_ms > newest_ms:  # clocks may have been set back
             self._newest = at_ms, origin
         return self.deliver(channel, message)
 

@@ -203,7 +203,11 @@ class Importer:
         self._report(f"{quoted_key(key)} is not restored: {why}")
 
     async def write(self, part: ExportPart, retry: Retry) -> None:
-        """Store the keys of one part that are wanted, fit and have not expired."""
+        """Store the keys of one part that are wanted, fit and have not expired.
+
+        Plain keys come as records. Keys of an ordered database come as pieces, each with some
+        consecutive members of one key, such as elements of a list.
+        """
         wall_ms = self.wall_ms()
         value_max = self.value_max
         for key, record in zip(part.keys, part.records, strict=True):

@@ -208,10 +208,20 @@ class KeyListing:
         return await self._control("keys", **arguments)
 
     async def _newer_ring(self, answers: Mapping[str, Any], *, has_gap: bool) -> Any:
-        """Look for a later ring if an answer names one or none (0.1.0), or owners may have left."""
+        """Fetch a later ring if there may be one; None if none is found.
+
+        Args:
+            answers: by node. Release 0.1.0 names no epoch, so such a node may always be ahead.
+            has_gap: whether answers are lacking, perhaps of owners that have left the ring.
+
+        Raises:
+            Unavailable: an answer names a later epoch, but no node has given a later ring.
+        """
         epoch = self._ring["epoch"]
         failure = None
-        ahead = [node for node, each in answers.items() if each.get("epoch", math.inf) > epoch]
+        ahead = [
+            node for node, each in answers.items() if "epoch" not in each or each["epoch"] > epoch
+        ]
         if not ahead and not has_gap:
             return None
         any_node = None

@@ -248,7 +248,7 @@ class Swim:
 
     def _on_ack(self, member: KnownMember, ack: Ack, own_now: float, _wall_ms: int) -> None:
         """Take the answer to a farewell, to this node's probe, or to one for another member."""
-        if self._farewells is not None:
+        if self._farewells is not None:  # this node is leaving
             self._farewells.pop(ack.seq, None)
             return
         indirect = self._indirect_probes.done(ack.seq, member.node_id)

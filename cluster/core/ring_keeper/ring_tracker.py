@@ -413,7 +413,9 @@ class RingTracker:
         with the ring, and a difference is intended.
         """
         view = self.view
-        known = None if view is None or view.founded else view.member(member.id)
+        if view is None or view.founded:  # only later rings name the ring they were founded as
+            return None
+        known = view.member(member.id)
         if known is None or (known.weight, known.zone) == (member.weight, member.zone):
             return None
         return (

@@ -341,7 +341,11 @@ class _ControlEndpoints:
             return Response(media_type=EVENT_STREAM)
         principal: Principal = request.state.principal
         full = _error(Overloaded(f"{STREAMS_MAX} streams of events are open", RETRY_AFTER_S))
-        return self._streams.response(after, principal.tenant, full, lambda: principal.may(()))
+
+        def has_valid_credentials() -> bool:
+            return principal.may(scopes=())
+
+        return self._streams.response(after, principal.tenant, full, has_valid_credentials)
 
     async def openapi(self, _: Request) -> Response:
         """The description of this API."""

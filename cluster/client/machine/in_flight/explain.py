@@ -136,7 +136,7 @@ def too_silent(
     return Unavailable(f"{_shown(operation, indices)}: {why}; nothing was done")
 
 
-def not_known(
+def all_outdated(
     operation: BatchOperation, indices: Sequence[int], nodes: Sequence[str]
 ) -> ClusterError:
     """The error if all connected nodes run a release without this operation."""

@@ -20,9 +20,9 @@ from typing import Final
 
 from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.explain import (
+    all_outdated,
     no_answer,
     no_budget,
-    not_known,
     nowhere_to_ask,
     refused_repeat,
 )
@@ -315,7 +315,7 @@ class OperationsInFlight:
                 by_was_tried.setdefault(index in operation.tried, []).append(index)
         for indices in by_was_tried.values():
             if outdated := self.placement.nodes_if_all_outdated(operation):
-                error = not_known(operation, indices, outdated)
+                error = all_outdated(operation, indices, outdated)
             else:
                 missing = self.fail_fast.missing_nodes()
                 error = nowhere_to_ask(operation, indices, why, self._links.failures(), missing)

@@ -13,7 +13,7 @@ An argument `tried` holds the boots of the nodes that were asked for the keys be
 from collections.abc import Sequence
 from typing import Final
 
-from cluster.client.machine.in_flight.explain import all_away, known_absent, not_known
+from cluster.client.machine.in_flight.explain import all_away, all_outdated, known_absent
 from cluster.client.machine.in_flight.open_operations import OpenOperations
 from cluster.client.machine.in_flight.requests import SWEEP_SLACK, Piece, Requests
 from cluster.client.machine.links import ClientLink, Links
@@ -140,7 +140,14 @@ class KeyPlacement:
     def _why_not_wait(
         self, operation: BatchOperation, indices: Sequence[int]
     ) -> ClusterError | None:
-        """Return the error for keys that would wait for a node in vain; None: a node may come."""
+        """Return the error for keys that would wait for a node in vain; None: a node may come.
+
+        Waiting is in vain in three cases:
+
+        * This client has failed to connect at every address (`all_away`).
+        * It runs inside a node, which cannot reach any member that could answer (`absent`).
+        * All members are connected, but their releases lack the operation.
+        """
         if self._links.all_away:
             return all_away(operation, indices, self._links.failures())
         named = operation.node if isinstance(operation, ControlOperation) else None
@@ -148,7 +155,7 @@ class KeyPlacement:
         if candidates and self.absent.issuperset(candidates):
             return known_absent(operation, indices, candidates)
         if self._links.is_complete and (outdated := self.nodes_if_all_outdated(operation)):
-            return not_known(operation, indices, outdated)
+            return all_outdated(operation, indices, outdated)
         return None
 
     # ---------------------------------------------------------------- nodes

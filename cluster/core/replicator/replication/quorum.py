@@ -470,9 +470,9 @@ class ReadRound(RequestRound):
         return self.message(node)
 
     def message(self, node: NodeId = "") -> ReplicaRead:
-        """The message with the keys that an owner has not answered."""
+        """The message with the keys that an owner has not answered; without `node`, all keys."""
         keys = self.keys
-        after = self.covered(node)
+        after = self.covered(node)  # how many keys, from the first, it has answered
         versions = [
             NO_VERSION if replica is None else version(replica) for replica in self.replicas
         ]

@@ -107,8 +107,8 @@ class Backlog:
         """A heap of the times until which writes may wait, each with the number of its write. Here
         and in the queues a number may outlive its write, and is skipped when it comes first."""
         self._bytes = 0
-        self._begun = 0
-        """Most bytes that the writes take that were begun and are not in the table yet."""
+        self._claimed_bytes = 0
+        """Memory set aside for writes that have begun, until their records are in the table."""
         self._asking: dict[PendingRequest, int] = {}
         """Sets that ask their owners first, with the bytes that stay reserved for each."""
         self._asking_bytes = 0
@@ -149,10 +149,10 @@ class Backlog:
         begins_max = memory_limit.begins_max
         if is_linearizable:
             begins_max -= memory_limit.bytes_max // SPARED_SHARE
-        is_short = memory_limit.taken_bytes + self._begun + grows > begins_max
+        is_short = memory_limit.taken_bytes + self._claimed_bytes + grows > begins_max
         if is_short and memory_limit.evicts:  # a node that has become undersized frees nothing
             return False
-        self._begun += grows
+        self._claimed_bytes += grows
         return True
 
     def _add(self, write: WaitingWrite, memory_limit: MemoryLimit) -> None:
@@ -204,11 +204,11 @@ class Backlog:
         """Give back the memory that was kept for a write, if there was any."""
         grows = self._asking.pop(pending, 0)
         self._asking_bytes -= grows
-        self._begun = max(0, self._begun - grows)
+        self._claimed_bytes = max(0, self._claimed_bytes - grows)
 
     def started(self) -> None:
         """Note that the writes that were begun are in the table, unless they ask first."""
-        self._begun = self._asking_bytes
+        self._claimed_bytes = self._asking_bytes
 
     @property
     def wake_at(self) -> float | None:

@@ -209,7 +209,9 @@ class RecordStore(ClientStore):
             return await super().ask(topic, node, **arguments)
         finally:
             now = trio.current_time()
-            add_steps([(now, "wait", f"the answer of {node or 'a node'}", "", 0, now - since)])
+            awaited = f"the answer of {node or 'a node'}"
+            no_node, no_chain = "", 0
+            add_steps([(now, "wait", awaited, no_node, no_chain, now - since)])
 
     async def execute(
         self, bodies: Mapping[bytes, bytes], conditions: Sequence[bytes] = ()
