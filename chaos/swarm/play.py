@@ -29,6 +29,7 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
+from chaos.simulated.limits import restore_request_limits
 from chaos.simulated.watch import void_members
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.cached_calls import CachedCalls
@@ -114,6 +115,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
 
     async def play(world: World) -> None:
         """Play both phases, then let the cluster come to rest."""
+        assert isinstance(world, SimulatedWorld), "only simulated nodes have buggify sites"
         cached_calls = CachedCalls(world, plan)
         locks = [LockLoad(world=world, **x.options) for x in plan.loads if "lock" in x.options]
         counts = [CountLoad(world, **x.options) for x in plan.loads if _is_counting(x)]
@@ -123,13 +125,14 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         buggify_sites.stop_site("container_is_full")  # a full node rightly refuses writes
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
+        restore_request_limits(world.cluster)
         await _demand_commands(world, plan)
         await _steady_burst(world, plan)
         await _compare_levels(world, plan)
         world.heal()
         for node in world.nodes:
             world.resume(node)
-        if isinstance(world, SimulatedWorld) and void_members(world.cluster):
+        if void_members(world.cluster):
             # A voiding that has skipped its minute also skips the waits before the return, which
             # are longer than a run. The table of illnesses plays both with their real times.
             buggify_sites.resume_site("tender_voids_hastily")

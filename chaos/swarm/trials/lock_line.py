@@ -2,7 +2,7 @@
 
 import itertools
 import math
-from collections.abc import Collection, Mapping
+from collections.abc import Mapping
 from contextlib import AsyncExitStack, suppress
 from typing import Any, Final
 
@@ -24,9 +24,6 @@ SLOW_S: Final = 2.0
 TTL_S: Final = 10.0
 WAIT_S: Final = 60.0
 """Longer than the trial: a line that ends because its callers give up has not been served."""
-FEW_REQUESTS_STRETCH: Final = 3
-"""The trial is so many times as slow where nodes take only two requests at a time, which they do
-for their whole life. Waiters have to back off there, so the lock needs longer to change hands."""
 
 
 def has_quick_locks(options: Mapping[str, Any]) -> bool:
@@ -34,11 +31,8 @@ def has_quick_locks(options: Mapping[str, Any]) -> bool:
     return options.get("fsync_interval_s") != 0
 
 
-async def demand_end_of_line(world: World, sites: Collection[str] = ()) -> None:
+async def demand_end_of_line(world: World) -> None:
     """Let callers queue behind a slow holder, until none waits or the line has had its time."""
-    stretch = FEW_REQUESTS_STRETCH if "replicator_takes_few_requests" in sites else 1
-    block_s = stretch * BLOCK_S
-    slow_s = stretch * SLOW_S
     waits: list[Wait] = []
 
     async def call(cache: Cache) -> None:
@@ -46,24 +40,24 @@ async def demand_end_of_line(world: World, sites: Collection[str] = ()) -> None:
         asked_s = world.now_s()
         waits.append(Wait(asked_s, math.inf))
         with suppress(Contended):  # it counts as still waiting
-            async with cache.lock(NAME, TTL_S, timeout=stretch * WAIT_S):
+            async with cache.lock(NAME, TTL_S, timeout=WAIT_S):
                 waits[number] = Wait(asked_s, world.now_s())
-                await trio.sleep(block_s)
+                await trio.sleep(BLOCK_S)
 
     async def call_until(end_s: float, *, stops_early: bool) -> None:
         while world.now_s() <= end_s:
             if stops_early and all(wait.until_s < math.inf for wait in waits):
                 return
             nursery.start_soon(call, next(caches))
-            await world.sleep(block_s / BUSY_SHARE)
+            await world.sleep(BLOCK_S / BUSY_SHARE)
 
     async with AsyncExitStack() as stack:
         connecting = (world.cache(timeout=TIMEOUT_S) for _ in range(CLIENTS))
         caches = itertools.cycle([await stack.enter_async_context(each) for each in connecting])
         async with trio.open_nursery() as nursery:
             async with next(caches).lock(NAME, TTL_S):
-                await call_until(world.now_s() + slow_s, stops_early=False)
+                await call_until(world.now_s() + SLOW_S, stops_early=False)
                 released_s = world.now_s()
-            await call_until(released_s + lock_lines.allowed_s(slow_s), stops_early=True)
+            await call_until(released_s + lock_lines.allowed_s(SLOW_S), stops_early=True)
             nursery.cancel_scope.cancel()
-    world.found(lock_lines.check(NAME, waits, slow_s, released_s))
+    world.found(lock_lines.check(NAME, waits, SLOW_S, released_s))

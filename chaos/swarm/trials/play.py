@@ -55,7 +55,7 @@ class Trials:
         plan = self._plan
         rng = self._rng
         if LOCK_LINE in plan.kinds and has_quick_locks(plan.options):
-            await demand_end_of_line(world, plan.sites)
+            await demand_end_of_line(world)
         if SPARE in plan.kinds and suits_trial(plan.options):
             await miss_sessions_and_pages(world, rng)
         if FRESH_CLIENTS in plan.kinds:

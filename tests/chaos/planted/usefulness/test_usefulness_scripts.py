@@ -105,15 +105,6 @@ async def test_callers_queue_behind_a_slow_holder(world):
     await demand_end_of_line(world)
 
 
-FEW_REQUESTS = ("replicator_takes_few_requests",)
-
-
-@pytest.mark.nightly
-@shows({bugs.the_first_waiter_sleeps_long: violation.LOCK_LINES}, sites=FEW_REQUESTS)
-async def test_callers_queue_at_nodes_that_take_few_requests(world):
-    await demand_end_of_line(world, FEW_REQUESTS)
-
-
 @pytest.mark.nightly
 @shows(
     {
