@@ -498,7 +498,7 @@ class CommandBatch:
 def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[int, bytes] | None:
     """The time to live and the new value of a key, if they do not depend on the old value.
 
-    In that case, or if the only command fails, this also sets `step.answers`. A time to live of 0
+    In that case, or if the only command fails, this also sets the answers. A time to live of 0
     means none.
     """
     call = step.calls[0]
