@@ -12,6 +12,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.client import Consistency
+from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.frames import frames_in
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
@@ -184,7 +185,8 @@ async def test_copies_from_before_a_change_of_the_ring_are_dropped(holds):
     """n4 is down while others own its keys, which expire; then it owns them again."""
     names = ("n1", "n2", "n3", "n4")
     no_ring, no_vote = PropertyMock(return_value=None), PropertyMock(return_value=())
-    with without(holds, "ring_found", no_ring), without(holds, "vote_found", no_vote):
+    forget_ring = patch.multiple(FoundJournal, ring=no_ring, vote=no_vote, create=True)
+    with nullcontext() if holds else forget_ring:
         async with memory_cluster(4, data_dir="disk") as cluster, cluster.client("n1") as cache:
             await cache.set_many(OLD, consistency=ALL)
             await trio.sleep(SAVED_S)
