@@ -124,15 +124,20 @@ class Invariants(WorldPart):
         if read.caller not in world.clients:
             return
         may_be_purged = any(part.removes_records for part in world.parts)
-        for each in world.history:
-            is_earlier = (each.caller, each.key) == (
-                read.caller,
-                read.key,
-            ) and each.ended < read.began
-            if not is_earlier or each.kind not in ("get", *WRITES):
+        earlier = [
+            each
+            for each in world.history
+            if (each.caller, each.key) == (read.caller, read.key) and each.ended < read.began
+        ]
+        # Ballots are above all ordinary stamps. But a write is newer than what its own client has
+        # seen before, also if it has gone to an owner that did not know of the register yet.
+        reached_writes = [x for x in earlier if x.kind in WRITES and b"" < x.stamp <= read.stamp]
+        for each in earlier:
+            if each.kind not in ("get", *WRITES) or each.stamp <= read.stamp:
                 continue
-            may_be_ordinary_again = may_be_purged and each.stamp >= LOWEST_BALLOT > read.stamp
-            if read.stamp < each.stamp and not may_be_ordinary_again:
+            is_ordinary_after_register = each.stamp >= LOWEST_BALLOT > read.stamp
+            is_overwritten = any(each.ended < write.began for write in reached_writes)
+            if not (is_ordinary_after_register and (may_be_purged or is_overwritten)):
                 raise Broken("a session goes back", read)
 
     def check(self) -> None:

@@ -77,3 +77,10 @@ def test_a_rewritten_delete_is_no_claim_after_clocks_were_set_back():
     schedule = """set n1 y A; rewind 300000; delete n1 x L; claim n1 x; claim n2 x
         gather; delete n1 x L; get n1 x L; store n2 x"""
     assert replay(schedule) is None
+
+
+def test_a_client_may_read_its_own_write_from_an_owner_that_has_missed_the_register():
+    """c1 reads the counter, overwrites it and reads its own value, whose stamp is lower."""
+    schedule = """nodes=4: hold n2 n3; incr n2 x L; lose n2 n3; get c1 x L
+        suspect n3 n1; kill n2; set c1 x O; get c1 x O"""
+    assert replay(schedule) is None
