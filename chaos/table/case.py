@@ -51,8 +51,7 @@ class Illness:
             when the illness ends or all nodes stop, and begins anew after such a stop.
         loses: what of its data the node loses.
         has_two_ends: whether the peer suffers as much, so that either may be made void.
-        hinders_pulls: whether some peer reaches the node, but not all can pull its replicas
-            quickly.
+        slows_pulls: whether peers reach the node, but need many attempts for each page.
         needs_restart: whether a node gets and loses the fault only by a restart.
         needs_disks: whether the nodes need disks for it.
         needs_secrets: whether they need access control for it.
@@ -64,7 +63,7 @@ class Illness:
     course: Callable[["Case"], Awaitable[None]] = keep_running
     loses: Loss = Loss.NOTHING
     has_two_ends: bool = False
-    hinders_pulls: bool = False
+    slows_pulls: bool = False
     needs_restart: bool = False
     needs_disks: bool = False
     needs_secrets: bool = False

@@ -33,10 +33,6 @@ TWO_HAVE_LOST_WRITES: Final = (
     "so the keys of both wait for the dead one"
 )
 """Why a cell cannot hold: no cluster could serve these keys without the risk of a wrong result."""
-MAY_HAVE_LAST_WRITES: Final = (
-    "the sick node runs, and may have the only replica of the last writes before the power cut; "
-    "so its keys wait until each replica has pulled from it"
-)
 
 
 @attrs.frozen
@@ -73,11 +69,14 @@ class TableCell:
     @property
     def limit(self) -> str:
         """Why some keys cannot be served after the second event; empty if all have to be."""
-        if self.illness.hinders_pulls and self.event is SECOND_EVENTS["early_power_cut"]:
-            return MAY_HAVE_LAST_WRITES
         loss = self.illness.loses
         has_lost = loss is Loss.WRITES or (loss is Loss.MEMORY and not self.has_disks)
         return TWO_HAVE_LOST_WRITES if has_lost and self.event.is_fatal else ""
+
+    @property
+    def waits_for_slow_pulls(self) -> bool:
+        """Whether service returns late, since only the sick node may have the last writes."""
+        return self.illness.slows_pulls and self.event is SECOND_EVENTS["early_power_cut"]
 
     @property
     def options(self) -> dict[str, Any]:

@@ -112,14 +112,12 @@ _ALL: Final = (
         "the node and one peer get no frames from each other",
         lambda case: case.world.partition(case.sick, case.peer).stop,
         has_two_ends=True,
-        hinders_pulls=True,
     ),
     Illness(
         "one_way_link",
         "one peer gets no frames from the node",
         lambda case: case.world.cut(case.sick, case.peer).stop,
         has_two_ends=True,
-        hinders_pulls=True,
     ),
     Illness("no_peers", "the node is cut off from all nodes, but not from clients", _cut_off),
     Illness(
@@ -134,7 +132,7 @@ _ALL: Final = (
         "loss_50",
         "50 % of the frames to and from the node are lost",
         partial(_lose_frames, 0.5),
-        hinders_pulls=True,
+        slows_pulls=True,
     ),
     Illness(
         "slow",

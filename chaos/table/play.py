@@ -129,6 +129,8 @@ async def _play_event(case: Case, cell: TableCell, load: ThinLoad, operator: Ope
     number = world.event("phase", cell.event.text, lasting=True)
     await cell.event.happen(case, load)
     world.event_over(number)
+    if cell.waits_for_slow_pulls:
+        case.upsets.append((world.now_s(), world.now_s() + RECOVERY_S))
     if case.repairs:
         await world.sleep(BOTH_S)
         await case.cure()
@@ -136,11 +138,7 @@ async def _play_event(case: Case, cell: TableCell, load: ThinLoad, operator: Ope
         return
     world.event("phase", f"{NOT_LOOKED_AT}service after the second event: {cell.limit}")
     await world.sleep(UPSET_S)
-    if case.repairs:
-        await operator(case)
-    else:
-        await case.cure()
-        case.upset()
+    await operator(case)
 
 
 async def _demand_purges(case: Case, load: ThinLoad) -> None:

@@ -130,11 +130,17 @@ def _written(field: "attrs.Attribute[Any]", owner: str) -> str:
     value, kind = f"{owner}.{field.name}", field.type
     if kind is float and field.name != DEADLINE_FIELD:
         return f"float({value})"  # an int would be read as an int
+    if kind is not None and attrs.has(kind):
+        return _written_object(kind, value)
     (item,) = get_args(kind) if get_origin(kind) is list else (None,)
     if item is None or not attrs.has(item):
         return value
-    row = ", ".join(_written(each, "item") for each in attrs.fields(item))
-    return f"[[{row}] for item in {value}]"
+    return f"[{_written_object(item, 'item')} for item in {value}]"
+
+
+def _written_object(kind: type[Any], value: str) -> str:
+    """The expression for an object within a message: the list of its fields."""
+    return f"[{', '.join(_written(each, value) for each in attrs.fields(kind))}]"
 
 
 def _compile(name: str, source: str, **names: Any) -> Callable[[Any], Any]:

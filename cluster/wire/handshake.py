@@ -30,7 +30,9 @@ REQUEST_TAG_MAX: Final = 19
 """The highest tag of client requests that this release knows."""
 POPULAR_KEYS_TAG: Final = 94
 """The tag of a message between nodes that release 0.4.0 does not know."""
-PEER_TAG_MAX: Final = 94
+RELAYED_REPLY_TAG: Final = 96
+"""Nodes whose `Hello.tag_max` is lower take no part in pulls through a relay."""
+PEER_TAG_MAX: Final = 96
 """The highest tag of messages between nodes that this release knows."""
 
 NONCE_BYTES: Final = 32

@@ -23,7 +23,14 @@ from cluster.core.messages import paxos as register
 from cluster.core.messages.channels import Published, PublishedReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.popularity import PopularKeys
-from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
+from cluster.core.messages.transfer import (
+    RelayedRead,
+    RelayedReply,
+    TransferRead,
+    TransferReply,
+    WarmBits,
+    WarmBitsHeard,
+)
 from cluster.core.ring import messages as ring
 from cluster.wire.client_messages import CLIENT_MESSAGES, RingRequest, RingState
 
@@ -58,6 +65,8 @@ ToPeer: TypeAlias = (
     | digests.Compared
     | TransferRead
     | TransferReply
+    | RelayedRead
+    | RelayedReply
     | WarmBits
     | WarmBitsHeard
     # For clients of Redis.
@@ -101,6 +110,8 @@ NODE_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         92: Published,
         93: PublishedReply,
         94: PopularKeys,
+        95: RelayedRead,
+        96: RelayedReply,
     }
 )
 """Types of the messages that only nodes exchange, by their tags on the wire."""

@@ -97,6 +97,8 @@ def test_tags_and_fields_are_part_of_the_protocol():
         92: "Published",
         93: "PublishedReply",
         94: "PopularKeys",
+        95: "RelayedRead",
+        96: "RelayedReply",
     }  # fmt: skip
 
 

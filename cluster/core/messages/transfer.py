@@ -107,6 +107,42 @@ class TransferReply:
 
 
 @attrs.frozen
+class RelayedRead:
+    """A request for a page that a third node passes on, since the direct link is broken.
+
+    Attributes:
+        puller: the node that asks.
+        boot: its boot.
+        epoch: the epoch of its ring.
+        digest: the digest of that ring.
+        source: the owner that it asks.
+        request: its request.
+    """
+
+    puller: str
+    boot: int
+    epoch: int
+    digest: int
+    source: str
+    request: TransferRead
+
+
+@attrs.frozen
+class RelayedReply:
+    """The answer to a `RelayedRead`, which goes back the same way.
+
+    Attributes:
+        puller: the node that has asked.
+        source: the owner that answers.
+        reply: its answer.
+    """
+
+    puller: str
+    source: str
+    reply: TransferReply
+
+
+@attrs.frozen
 class WarmBits:
     """Tells a peer which partitions the sender is recovering, and which boots it knows.
 

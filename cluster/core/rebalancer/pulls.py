@@ -16,6 +16,10 @@ A page belongs to the boot of the source that sent it. If a source turns out to 
 earlier pages no longer count, and it is asked again. The merged records stay, since merging does no
 harm. Answers from an earlier epoch of the ring do not count either.
 
+While replicas lack their votes, a source whose link is broken is asked through a *relay*: another
+source, whose pages say that it reaches the first. After a power cut, both ends of the link would
+otherwise wait for each other.
+
 This module does not decide whether a replica may vote: it reports the answers of the sources to
 `VotingReplicas.try_complete`.
 """
@@ -28,6 +32,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.messages.replicas import DiskReport
 from cluster.core.messages.transfer import (
     PAGE_BYTES_MAX,
     PAGE_KEYS_MAX,
@@ -210,8 +215,30 @@ class Pulls:
         self._source(node).on_up(now)
 
     def peer_down(self, node: NodeId) -> None:
-        """Note that a node is unreachable."""
+        """Note that a node is unreachable, and with it the sources whose relay it is."""
         self._source(node).on_down()
+        for source in self._sources.values():
+            if source.relay == node:
+                source.on_down()
+
+    def relay_of(self, node: NodeId) -> NodeId | None:
+        """Return the linked peer through which a source is asked; None if by its own link."""
+        return self._source(node).relay
+
+    def _learn_relays(self, peer: NodeId, report: DiskReport, now: float) -> None:
+        """Use a linked peer as the relay of the unreachable sources that it reports to reach."""
+        unreached = {node for node, _, _ in report.absent}
+        for node, source in self._sources.items():
+            if node in unreached or is_fence(source.boot):
+                if source.relay == peer:
+                    source.on_down()
+            elif not source.is_up:
+                source.on_up(now, relay=peer)
+
+    def _end_relays(self) -> None:
+        for source in self._sources.values():
+            if source.relay is not None:
+                source.on_down()
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
         """Note the boot of a node. Partitions that its older boots have sent are queued again."""
@@ -229,17 +256,21 @@ class Pulls:
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the unreachable or fenced sources, if replicas may vote without them."""
+        """Return the unlinked or fenced sources, if replicas may vote without them."""
         if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
-            node for node, each in self._sources.items() if not each.is_up or is_fence(each.boot)
+            node
+            for node, each in self._sources.items()
+            if not each.is_linked or is_fence(each.boot)
         }
 
     # ------------------------------------------------------------------ asking
 
     def requests(self, now: float) -> list[tuple[NodeId, TransferRead]]:
         """Return the requests to send now, new and unanswered ones, each with its source."""
+        if not self._wanted.urgent:
+            self._end_relays()  # a ring change waits for the link, as its writes do
         self._ask_again(now)
         free_places = self._free_places()
         requests: list[tuple[NodeId, TransferRead]] = []
@@ -371,6 +402,8 @@ class Pulls:
             source.fail(now)
             return None
         source.accept(reply)
+        if reply.disk and source.is_linked:
+            self._learn_relays(node, reply.disk[0], now)
         return reply
 
     def merged(self, node: NodeId, now: float, *, ok: bool, is_idle: bool = False) -> list[Pulled]:

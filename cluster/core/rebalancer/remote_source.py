@@ -16,7 +16,7 @@ import attrs
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.transfer import TransferRead, TransferReply
 from cluster.core.rebalancer.source_queue import SourceQueue
-from cluster.core.values import BootId
+from cluster.core.values import BootId, NodeId
 
 ASKED_MAX: Final = 256
 """Most partitions named in one request. If all of them are the same here, one page completes
@@ -78,6 +78,7 @@ class RemoteSource:
 
     Attributes:
         boot: its latest known boot.
+        relay: the peer through which it is reachable; None if by its own link, or not at all.
         queue: the partitions that it still has to send.
         state: how far the current request has got. Only a reachable source is `AwaitingPage`.
         due_at: when to send the next request, or to resend the open one.
@@ -88,6 +89,7 @@ class RemoteSource:
     def __init__(self, page_bytes: int) -> None:
         self._page_bytes: Final = page_bytes
         self.boot: BootId = 0
+        self.relay: NodeId | None = None
         self.queue = SourceQueue()
         self.state: NoRequest | AwaitingPage | MergingPage = NoRequest()
         self.due_at = 0.0
@@ -103,6 +105,11 @@ class RemoteSource:
     def is_up(self) -> bool:
         """Whether the source is reachable."""
         return self._contact is not _Contact.DOWN
+
+    @property
+    def is_linked(self) -> bool:
+        """Whether the source is reachable by its own link."""
+        return self.is_up and self.relay is None
 
     @property
     def is_busy(self) -> bool:
@@ -133,8 +140,9 @@ class RemoteSource:
         self.due_at = 0.0
         self._failures = 0
 
-    def on_up(self, now: float) -> None:
-        """Note a new connection, on which the source may be asked at once."""
+    def on_up(self, now: float, relay: NodeId | None = None) -> None:
+        """Note a new connection, or a relay, by which the source may be asked at once."""
+        self.relay = relay
         self._contact = _Contact.UNPROVEN
         self._failures = 0
         self.due_at = now
@@ -142,6 +150,7 @@ class RemoteSource:
 
     def on_down(self) -> None:
         """Note that the source is unreachable."""
+        self.relay = None
         self._contact = _Contact.DOWN
         self._drop_unanswered()
 

@@ -12,6 +12,7 @@ from cluster.core.messages.ordered import OrderedPart
 from cluster.net.dial_causes import DialCause
 from cluster.services.messages.link import Outgoing
 from cluster.wire.client_messages import FrameHeader
+from cluster.wire.handshake import RELAYED_REPLY_TAG
 
 STATE_ALIVE: Final = "alive"
 
@@ -33,6 +34,11 @@ class PeerUp:
     """See `Hello`."""
     knows_void: bool = True
     """Whether it purges and recovers without the replicas of void members."""
+
+    @property
+    def knows_relayed_pulls(self) -> bool:
+        """Whether its release knows `RelayedRead` and `RelayedReply`."""
+        return self.tag_max >= RELAYED_REPLY_TAG
 
 
 @attrs.frozen

@@ -28,7 +28,13 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.messages.popularity import PopularKeys
-from cluster.core.messages.transfer import TransferRead, WarmBits, WarmBitsHeard
+from cluster.core.messages.transfer import (
+    RelayedRead,
+    RelayedReply,
+    TransferRead,
+    WarmBits,
+    WarmBitsHeard,
+)
 from cluster.core.owners.known_boots import BootRows
 from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
@@ -39,10 +45,17 @@ from cluster.wire.client_messages import FrameHeader
 # --------------------------------------------------------------------------- frames
 
 RecoveryMessage: TypeAlias = TransferRead | WarmBits | WarmBitsHeard
+RelayedMessage: TypeAlias = RelayedRead | RelayedReply
 RegisterMessage: TypeAlias = RegisterPrepare | RegisterPromise | RegisterAccept | RegisterAccepted
 RepairMessage: TypeAlias = DigestRequest | RecordsRequest | DirectMissed
 PeerMessage: TypeAlias = (
-    ReplicaRequest | ReplicaReply | RegisterMessage | RepairMessage | RecoveryMessage | PopularKeys
+    ReplicaRequest
+    | ReplicaReply
+    | RegisterMessage
+    | RepairMessage
+    | RecoveryMessage
+    | RelayedMessage
+    | PopularKeys
 )
 
 

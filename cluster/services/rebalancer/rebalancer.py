@@ -17,6 +17,7 @@ import attrs
 
 from actors import Behaviour, Context
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.messages.transfer import RelayedRead, TransferRead
 from cluster.core.rebalancer.pace import MovePace
 from cluster.core.rebalancer.pulls import SOURCES_MAX, Pulls
 from cluster.core.rebalancer.wanted import Pulled
@@ -161,7 +162,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Send the requests that are due now, and set the timer for the next ones."""
         now = ctx.now()
         for node, request in self._pulls.requests(now):
-            self._peers.send(node, Outgoing(self._ring.header, [request]))
+            self._send_request(node, request)
         self._submit_for_verdict(ctx, self._pulls.to_report_again(now))
         if to_look_up := self._pulls.to_look_up(now):
             look_up = LookUpRoots(ctx.ref, tuple(to_look_up))
@@ -275,6 +276,17 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         return took_s * left / done if done > 0 else 0.0
 
     # ------------------------------------------------------------------ pages
+
+    def _send_request(self, source: str, request: TransferRead) -> None:
+        """Send a request for a page by the link to its source, or through the source's relay."""
+        header = self._ring.header
+        relay = self._pulls.relay_of(source)
+        if relay is None:
+            self._peers.send(source, Outgoing(header, [request]))
+        elif self._peers.up[relay].knows_relayed_pulls:
+            own = self._node
+            read = RelayedRead(own.node_id, own.boot, header.epoch, header.digest, source, request)
+            self._peers.send(relay, Outgoing(header, [read]))
 
     def _on_heard(self, ctx: _Context, message: TransferHeard) -> None:
         """Take the answer of a source, and have the replicator merge its page, if it has one."""

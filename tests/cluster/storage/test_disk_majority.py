@@ -8,6 +8,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.errors import ClusterError, ConfigError, Unavailable
+from cluster.wire import handshake
 from tests.chaos.planted import disk_bugs
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, memory_cluster
 from tests.cluster.kit.ring_changes import ring_of
@@ -359,3 +360,38 @@ async def test_all_nodes_serve_after_a_clean_stop_although_one_link_is_broken():
         await back(cluster, *NAMES)
         for name in NAMES:
             assert await read(cluster, name) == OLD
+
+
+async def power_cut_beside_a_broken_link(cluster):
+    """Leave the last writes only on the disk of n3, whose link to n1 breaks."""
+    await write(cluster, OLD)
+    await only_n3_saves(cluster, NEW)
+    cut(cluster)
+    for disk in cluster.disks.values():
+        disk.failure = None
+    cluster.network.faults.partition("n1", ["n3"])
+
+
+@pytest.mark.slow
+@virtual(horizon_s=200)
+async def test_both_ends_of_a_broken_link_pull_through_the_third_node_after_a_power_cut():
+    async with with_disks() as cluster:
+        await power_cut_beside_a_broken_link(cluster)
+        await back(cluster, *NAMES)
+        for name in NAMES:
+            assert await read(cluster, name) == NEW
+        assert (await cluster.ask("n2", "stats"))["replicator"]["transfer_relayed"] > 0
+        assert not any(disk.aside for disk in cluster.disks.values())
+
+
+@pytest.mark.slow
+@virtual(horizon_s=200)
+async def test_nodes_of_an_earlier_release_get_no_relayed_pulls(monkeypatch):
+    monkeypatch.setattr(handshake, "PEER_TAG_MAX", handshake.POPULAR_KEYS_TAG)
+    async with with_disks() as cluster:
+        await power_cut_beside_a_broken_link(cluster)
+        await start(cluster, *NAMES)
+        await trio.sleep(BACK_S)
+        with pytest.raises(ClusterError, match="being recovered at n1, n3"):
+            await read(cluster, "n2")
+        assert (await cluster.ask("n2", "stats"))["replicator"]["transfer_relayed"] == 0

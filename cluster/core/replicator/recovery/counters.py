@@ -13,6 +13,8 @@ class RecoveryCounters:
         transfer_partitions_same: partitions not sent because the other node already has the same
             records.
         transfer_refused: requests for pages that were refused.
+        transfer_relayed: requests for pages, and their answers, that were passed on between two
+            nodes whose link is broken.
         transfer_records_invalid: pulled pages that were not merged because of malformed records.
         transfer_records_skewed: pulled pages that were not merged because of stamps too far ahead.
         warm_bits_told: messages to peers about partitions being recovered and known boots.
@@ -35,6 +37,7 @@ class RecoveryCounters:
     transfer_keys_given: int = 0
     transfer_partitions_same: int = 0
     transfer_refused: int = 0
+    transfer_relayed: int = 0
     transfer_records_invalid: int = 0
     transfer_records_skewed: int = 0
     warm_bits_told: int = 0

@@ -2,7 +2,7 @@
 
 This is the part that runs next to the record table. `Recovery` follows the ring, drops the replicas
 that no longer count, and passes each change of a replica on to the rest of the node. Its parts
-merge, judge and give pages, and exchange news with peers. `pulling`, elsewhere in the node, decides
+merge, judge and give pages, and exchange news with peers. `pulls`, elsewhere in the node, decides
 what to pull from which owner. `voting_replicas` explains why all this is enough.
 
 Invariant: routes, replica, watermarks and announcements agree with `VotingReplicas` about the

@@ -13,13 +13,16 @@ from cluster.core.messages.paxos import (
     RegisterPromise,
 )
 from cluster.core.messages.popularity import PopularKeys
+from cluster.core.messages.transfer import RelayedRead, RelayedReply, TransferReply
 from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.services.hops import work_on_missed
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.rebalancer import TransferHeard
 from cluster.services.messages.replicator import (
     PeerBatch,
     RecoveryMessage,
+    RelayedMessage,
     RepairMessage,
 )
 from cluster.services.messages.ring_keeper import FrameObserved
@@ -31,6 +34,7 @@ from cluster.services.replicator.messaging.popularity_reports import PopularityR
 from cluster.services.replicator.messaging.readiness import Readiness
 from cluster.services.replicator.replica_recovery import RecoveryTimer, ReplicaRecovery
 from cluster.services.replicator.request_spans import RequestSpans
+from cluster.wire.client_messages import FrameHeader
 
 _REPLIES: Final = (ReplicaWriteReply, ReplicaReadReply, RegisterPromise, RegisterAccepted)
 
@@ -80,6 +84,8 @@ class PeerFrames:
             if isinstance(message, _REPLIES):
                 ctx.note(type(message).__name__, cause=message.round_id, outcome=sender)
                 self._coordinator.on_reply(sender, message)
+            elif isinstance(message, NodeRequest):
+                self._serve_round(ctx, sender, message, same_ring=same_ring)
             elif isinstance(message, RepairMessage):
                 self._serve_repair(ctx, batch, message, same_ring=same_ring)
             elif isinstance(message, RecoveryMessage):
@@ -88,7 +94,7 @@ class PeerFrames:
             elif isinstance(message, PopularKeys):
                 self._popular.take(message)
             else:
-                self._serve_round(ctx, sender, message, same_ring=same_ring)
+                self._take_relayed(ctx, sender, message)
 
     def _serve_round(
         self,
@@ -123,6 +129,38 @@ class PeerFrames:
             work_on_missed(self._node.trace.hops, ctx.path, records)
         else:
             self._digests.ask(ctx, batch.sender, message, batch.header.digest)
+
+    def _take_relayed(
+        self, ctx: Context[DigestTimer | RecoveryTimer], sender: str, message: RelayedMessage
+    ) -> None:
+        """Take a part of a pull that goes around a broken link, at its relay or at its end."""
+        receiver = message.source if isinstance(message, RelayedRead) else message.puller
+        if receiver != self._node.node_id:
+            self._relay(receiver, message)
+        elif isinstance(message, RelayedRead):
+            self._serve_relayed_read(ctx, sender, message)
+        else:
+            self._node.refs.rebalancer.tell(TransferHeard(message.source, message.reply))
+
+    def _relay(self, receiver: str, message: RelayedMessage) -> None:
+        """Pass a message on if its receiver can take it. If not, the puller asks again."""
+        peer = self._mail.peers.up.get(receiver)
+        if peer is not None and peer.knows_relayed_pulls:
+            self._dispatcher.recovery.counters.transfer_relayed += 1
+            self._mail.answer(receiver, message)
+
+    def _serve_relayed_read(
+        self, ctx: Context[DigestTimer | RecoveryTimer], relay: str, read: RelayedRead
+    ) -> None:
+        """Serve a request as if it had come from the puller itself, and answer through `relay`."""
+        header = FrameHeader(clock=0, epoch=read.epoch, digest=read.digest)
+        same_ring = header.digest == self._mail.ring.header.digest
+        if not self._dispatcher.hear(read.puller, read.boot, header.clock, same_ring):
+            return  # the puller is fenced
+        batch = PeerBatch(read.puller, read.boot, header, [read.request], size_bytes=0)
+        (reply,) = self._recovering.on_peer(ctx, batch, read.request, same_ring=same_ring)
+        assert isinstance(reply, TransferReply), "that is the answer to a request for a page"
+        self._mail.answer(relay, RelayedReply(read.puller, read.source, reply))
 
     def peer_up(self, peer: PeerUp) -> None:
         """Use the link to a peer that has become reachable; it may complete a quorum."""
