@@ -21,6 +21,11 @@ RESTARTING_FOR_OPTIONS: Final = (
     "restart only the node that has it wrong, and only for an option, since nodes reload "
     "certificates and secrets"
 )
+RATES_OF_A_LEADER: Final = (
+    "with many workers, plan for about 55 tasks of Celery, 250 jobs of Sidekiq or 210 changed "
+    "sessions a second, which is half of what a test machine with two cores has served "
+    "(docs/queues.md#how-many-jobs-a-second)"
+)
 
 
 def joined(*parts: str) -> str:
@@ -104,8 +109,7 @@ def for_load(situation: Situation, busy: Iterable[str]) -> str:
     return (
         f"one core of the leader ({named(leaders, ', ')}) executes all commands of an ordered "
         "database, so more nodes do not help with these: use a faster core, keep caches at the "
-        "cache port, or send fewer commands (docs/queues.md#how-many-jobs-a-second); "
-        f"for other load, {general}"
+        f"cache port, or send fewer commands; {RATES_OF_A_LEADER}; for other load, {general}"
     )
 
 

@@ -146,7 +146,7 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
                 seen.append(f"{node.id} has {count:.0f} of {limit:.0f} of kind {kind}")
     advice = (
         "let programs keep one client for each process, add nodes, or let these open more files "
-        "(docs/operating/sizing.md#memory)"
+        "(docs/operating/sizing.md#connections-and-open-files)"
     )
     headline = "Connection slots are running out"
     return _warning("there is room for connections", seen, advice, "at all nodes", headline)

@@ -3,6 +3,7 @@
 import attrs
 import pytest
 
+from cluster.management.diagnosis.advice import RATES_OF_A_LEADER
 from cluster.management.diagnosis.answers import Answer, SurveyedMember
 from cluster.management.diagnosis.checks import diagnose
 from cluster.management.diagnosis.findings import Survey
@@ -107,6 +108,7 @@ def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
     advice = finding(led_by("n2", asked), check).advice
     assert advice.startswith("one core of the leader (n2) executes all commands")
     assert "more nodes do not help" in advice
+    assert RATES_OF_A_LEADER in advice
     for other in (asked, led_by("n1", asked)):
         advice = finding(other, check).advice
         assert "leader" not in advice

@@ -1,0 +1,52 @@
+"""The pages and the doctor advise the rates that follow from the benchmark of capacity."""
+
+import re
+from pathlib import Path
+
+import pytest
+
+from cluster.management.diagnosis.advice import RATES_OF_A_LEADER
+
+ROOT = Path(__file__).parents[2]
+LOAD = "(tasks of Celery|jobs of Sidekiq|changed sessions|read sessions)"
+RATE = r"(\d[\d,.]*)"
+ROUNDING = 0.02
+QUOTING_PAGES = "README.md", "docs/is-it-for-me.md"
+
+
+def number(text):
+    return float(text.replace(",", ""))
+
+
+def planned_rates():
+    """Return the rates to plan for by load: with few workers, and with many."""
+    page = (ROOT / "docs/queues.md").read_text()
+    rows = re.findall(rf"\| {LOAD} \| {RATE} \| {RATE} \|", page)
+    return {load: [number(few), number(many)] for load, few, many in rows}
+
+
+def check_quoted_rates(text):
+    """Demand that a text quotes rates, and that they are those for many workers."""
+    quoted = re.findall(f"{RATE} {LOAD}", " ".join(text.split()))
+    assert quoted
+    for rate, load in quoted:
+        _, with_many_workers = planned_rates()[load]
+        assert number(rate) == with_many_workers, load
+
+
+def test_the_rates_to_plan_for_are_half_of_the_measured_ones():
+    benchmarks = (ROOT / "docs/benchmarks.md").read_text()
+    assert len(planned_rates()) == 4
+    for load, planned in planned_rates().items():
+        highest = re.findall(rf"\| {load} \| \d+ \| three nodes \| {RATE}", benchmarks)
+        halves = [number(each) / 2 for each in highest]
+        assert planned == pytest.approx(halves, rel=ROUNDING), load
+
+
+@pytest.mark.parametrize("page", QUOTING_PAGES)
+def test_a_page_quotes_the_rates_to_plan_for(page):
+    check_quoted_rates((ROOT / page).read_text())
+
+
+def test_the_doctor_quotes_the_rates_to_plan_for():
+    check_quoted_rates(RATES_OF_A_LEADER)
