@@ -70,7 +70,7 @@ class Kind(enum.StrEnum):
     CALL = "call"
     """A call has ended; `took` is the time that its caller saw."""
     ATTEMPT = "attempt"
-    """A call was sent to the node in `outcome`, in the request whose chain is `message_id`."""
+    """A call was sent to the node in `outcome`, in the request whose trace id is `message_id`."""
     ANSWER = "answer"
     """The node in `outcome` has answered the request `cause_id`; `type` says how."""
     WAIT = "wait"

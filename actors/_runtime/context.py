@@ -69,19 +69,19 @@ class Context(Generic[M_contra]):
 
     @property
     def chain(self) -> int:
-        """The chain of the message being handled; 0 if it has none."""
+        """The trace id of the message being handled; 0 if it has none."""
         return origin()[1]
 
     # Sending.
 
     def tell(self, ref: Ref[T], message: T, *, chain: int | None = None) -> bool:
-        """Send like `Ref.tell`, with the current chain unless one is given."""
+        """Send like `Ref.tell`, with the current trace id unless one is given."""
         return ref.tell(message, chain=self.chain if chain is None else chain)
 
     async def ask(
         self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
-        """Ask like `Ref.ask`, with the chain, and end no later than the ask being handled."""
+        """Ask like `Ref.ask`, with the trace id, and end no later than the ask being handled."""
         envelope = ACTIVE.get().in_hand
         if envelope is None:
             return await ref.ask(request, timeout_s=timeout_s)
@@ -215,10 +215,10 @@ class Context(Generic[M_contra]):
         outcome: str = "",
         bytes: int = 0,  # noqa: A002  # the name of the field
     ) -> None:
-        """Trace one `note` for each chain of a batch, more cheaply than by calls of `note`.
+        """Trace one `note` for each trace id of a batch, more cheaply than by calls of `note`.
 
-        With `cause` 0, the cause of each note is the first message of its chain. With `message_id`
-        None, each note itself begins its chain: the id of the chain is its message id.
+        With `cause` 0, the cause of each note is the first message with its trace id. With
+        `message_id` None, each note is itself the first: the trace id is its message id.
         """
         append, next_seq, now = self._trace.append, self._trace.next_seq, self.now()
         path, incarnation = self.path, self.incarnation

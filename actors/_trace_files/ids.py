@@ -9,8 +9,8 @@ ID_MAX: Final = (1 << 64) - 1
 def ids_of(text: str) -> tuple[int, ...]:
     """Return the possible meanings of an id, the likeliest first; empty if it is none.
 
-    Traces show ids in hexadecimal, sometimes as `chain=...`. A program that prints the chain of a
-    client's last request shows a decimal number, which may look like a hexadecimal one.
+    Traces show ids in hexadecimal, sometimes as `chain=...`. A program that prints the trace id of
+    a client's last request shows a decimal number, which may look like a hexadecimal one.
     """
     digits = text.strip().removeprefix("chain=")
     found = []

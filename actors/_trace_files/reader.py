@@ -43,7 +43,7 @@ class TraceHeader:
     anchor_s: float
     """Wall clock minus the clock of the records, in seconds."""
     is_sampled: bool = False
-    """Whether the file has only a share of all chains."""
+    """Whether the file has only a share of all trace ids."""
 
 
 class Decoder:

@@ -18,7 +18,7 @@ _GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
 
 
 def sampled(chain: int, share: float) -> bool:
-    """Whether a chain belongs to the sample. All nodes agree, as it depends on the id alone.
+    """Whether a trace id belongs to the sample. All nodes agree, as it depends on the id alone.
 
     The id 0 always belongs to it.
     """

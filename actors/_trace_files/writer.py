@@ -69,7 +69,7 @@ class TraceWriter:
         Args:
             path: The file.
             trace: The log to write.
-            sample: The share of chains and other messages to write, 0 to 1. Slow and failed
+            sample: The share of trace ids and other messages to write, 0 to 1. Slow and failed
                 calls are always written.
             buffer_max: How many records may wait.
             file_bytes_max: Most bytes of the file.

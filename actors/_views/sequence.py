@@ -34,11 +34,11 @@ Place = tuple[str, str]  # node and actor
 
 
 def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[str]:
-    """Return the lines of the diagram of one chain.
+    """Return the lines of the diagram of one trace id.
 
     Args:
-        entries: The entries of the chain and of its carriers.
-        chain: Its id.
+        entries: The entries with that id, and those of the messages that carried its requests.
+        chain: The trace id.
         nodes: The nodes whose records are complete. If one of them has no record of a message, the
             message did not arrive there.
     """

@@ -26,7 +26,7 @@ class RegisterPrepare:
         settles: whether this is to clear an abandoned promise
             (`replicator.upkeep.abandoned_promises`). Even an owner with as many open promises as it
             may have does not refuse that.
-        traces: the span of each of the chains; see `operations.ReplicaWrite`.
+        traces: the span for each of these trace ids; see `operations.ReplicaWrite`.
     """
 
     round_id: int
@@ -77,7 +77,7 @@ class RegisterAccept:
         records: the records; their stamps are the ballots.
         ancestries: the ancestries of the records, see `ancestry`.
         chains: the trace ids of the client requests that this serves.
-        traces: the span of each of the chains; see `operations.ReplicaWrite`.
+        traces: the span for each of these trace ids; see `operations.ReplicaWrite`.
     """
 
     round_id: int
