@@ -209,14 +209,21 @@ class Pulls:
 
     # ------------------------------------------------------------------ sources
 
-    def peer_up(self, node: NodeId, boot: BootId, now: float) -> None:
-        """Note that a node is reachable in this boot."""
+    def peer_up(self, node: NodeId, boot: BootId, now: float, *, can_relay: bool = False) -> None:
+        """Note that a node is reachable in this boot, and whether its release can be a relay."""
         self.learn_boot(node, boot)
-        self._source(node).on_up(now)
+        source = self._source(node)
+        source.can_relay = can_relay
+        source.on_up(now)
+        if not can_relay:
+            self._give_up_relay(node)
 
     def peer_down(self, node: NodeId) -> None:
         """Note that a node is unreachable, and with it the sources whose relay it is."""
         self._source(node).on_down()
+        self._give_up_relay(node)
+
+    def _give_up_relay(self, node: NodeId) -> None:
         for source in self._sources.values():
             if source.relay == node:
                 source.on_down()
@@ -234,6 +241,8 @@ class Pulls:
                     source.on_down()
             elif not source.is_up:
                 source.on_up(now, relay=peer)
+            elif source.relay is not None and source.is_silent:
+                source.relay = peer  # the request stays open, since its page may only be slow
 
     def _end_relays(self) -> None:
         for source in self._sources.values():
@@ -402,7 +411,7 @@ class Pulls:
             source.fail(now)
             return None
         source.accept(reply)
-        if reply.disk and source.is_linked:
+        if reply.disk and source.is_linked and source.can_relay:
             self._learn_relays(node, reply.disk[0], now)
         return reply
 

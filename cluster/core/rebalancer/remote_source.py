@@ -79,6 +79,7 @@ class RemoteSource:
     Attributes:
         boot: its latest known boot.
         relay: the peer through which it is reachable; None if by its own link, or not at all.
+        can_relay: whether its release passes requests on to other sources.
         queue: the partitions that it still has to send.
         state: how far the current request has got. Only a reachable source is `AwaitingPage`.
         due_at: when to send the next request, or to resend the open one.
@@ -90,6 +91,7 @@ class RemoteSource:
         self._page_bytes: Final = page_bytes
         self.boot: BootId = 0
         self.relay: NodeId | None = None
+        self.can_relay = False
         self.queue = SourceQueue()
         self.state: NoRequest | AwaitingPage | MergingPage = NoRequest()
         self.due_at = 0.0
@@ -112,9 +114,14 @@ class RemoteSource:
         return self.is_up and self.relay is None
 
     @property
+    def is_silent(self) -> bool:
+        """Whether several requests in a row have brought no page."""
+        return self._failures >= SILENT_FAILURES
+
+    @property
     def is_busy(self) -> bool:
         """Whether a page is probably under way or being merged. A silent source is not busy."""
-        return not isinstance(self.state, NoRequest) and self._failures < SILENT_FAILURES
+        return not isinstance(self.state, NoRequest) and not self.is_silent
 
     def about_to_send(self, here: Container[int]) -> list[int]:
         """Return the partitions whose records will probably come from this source next.

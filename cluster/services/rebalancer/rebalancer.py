@@ -145,7 +145,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
                 self._on_judged(ctx, message)
             case PeerUp():
                 self._peers.add(message)
-                self._pulls.peer_up(message.node_id, message.boot, ctx.now())
+                can_relay = message.knows_relayed_pulls
+                self._pulls.peer_up(message.node_id, message.boot, ctx.now(), can_relay=can_relay)
             case PeerDown() | PeersReset():
                 for node in self._peers.remove(message):
                     self._pulls.peer_down(node)
@@ -283,7 +284,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         relay = self._pulls.relay_of(source)
         if relay is None:
             self._peers.send(source, Outgoing(header, [request]))
-        elif self._peers.up[relay].knows_relayed_pulls:
+        else:
             own = self._node
             read = RelayedRead(own.node_id, own.boot, header.epoch, header.digest, source, request)
             self._peers.send(relay, Outgoing(header, [read]))
