@@ -53,6 +53,7 @@ SECOND_OUTAGE_SHARE: Final = 0.25
 PARTIAL_OUTAGE_SHARE: Final = 0.5
 OUTAGE_WITH_BAD_DISKS_SHARE: Final = 0.4
 OUTAGE_IN_CHANGE_SHARE: Final = 0.4
+OUTAGE_WITH_BROKEN_LINK_SHARE: Final = 0.2
 EMPTIED_DISK_SHARE: Final = 0.4
 WHOLE_FRAMES_SHARE: Final = 0.6
 LOSS_WITHOUT_CUT_SHARE: Final = 0.3
@@ -393,11 +394,8 @@ def _outage(scene: Scene) -> list[PlanStep]:
     nodes: tuple[str, ...] = ()  # empty for all nodes
     if rng.random() < SECOND_OUTAGE_SHARE:
         options["again_s"] = scene.span(0.0, 7.0)
-    clocks = rng.choice(("", "", "", "", "moved", "moved", "ahead"))
-    if clocks == "moved":
-        options["clocks_ms"] = rng.choice((-60_000, -60_000, -3_000, 60_000))
-    elif clocks == "ahead":
-        options["ahead"] = scene.node()
+    clocks = _clocks_after_outage(scene)
+    options |= clocks
     if fate := rng.choice(("", "", "", LATE, LATE, NEVER, EMPTY, OLD)):
         options |= {"victim": scene.victim, "fate": fate}
     elif not clocks and rng.random() < PARTIAL_OUTAGE_SHARE:
@@ -410,7 +408,17 @@ def _outage(scene: Scene) -> list[PlanStep]:
         steps += _change_just_before(scene)
     if fate == LATE and rng.random() < EMPTIED_DISK_SHARE:
         options["emptied"] = rng.choice([name for name in names if name != scene.victim])
+    if rng.random() < OUTAGE_WITH_BROKEN_LINK_SHARE:
+        options["broken"] = sorted(rng.sample(names, 2))
     return [*steps, PlanStep(method="outage", subjects=nodes, options=options)]
+
+
+def _clocks_after_outage(scene: Scene) -> dict[str, Any]:
+    """Return the options of an outage that move clocks; mostly there are none."""
+    clocks = scene.rng.choice(("", "", "", "", "moved", "moved", "ahead"))
+    if clocks == "moved":
+        return {"clocks_ms": scene.rng.choice((-60_000, -60_000, -3_000, 60_000))}
+    return {"ahead": scene.node()} if clocks == "ahead" else {}
 
 
 def _change_just_before(scene: Scene) -> list[PlanStep]:

@@ -4,7 +4,7 @@ The cut waits for nothing. The nodes come back in any order, maybe with other cl
 power fails again meanwhile. One of them may come late, never, with an empty disk or an old one.
 The keys that were written last are read before a late node returns, and after that: so its disk
 cannot bring a lost write back unseen. It may return beside a node that has just lost its disk, and
-reach that one first.
+reach that one first. The link between two nodes may be broken until they have had time to serve.
 """
 
 import random
@@ -29,6 +29,9 @@ BACK_S: Final = 15.0
 ALONE_S: Final = 6.0
 """Time for restarted nodes to do harm while other owners are out of their reach."""
 
+BROKEN_S: Final = 10.0
+"""How long a link stays broken after the last start. Loaded replicas give no page for 7 s."""
+
 LOOK_S: Final = 0.2
 READ_BACK_S: Final = 2.0
 """The keys that were written within this time before a cut are read after it."""
@@ -49,6 +52,7 @@ class Outage:
         victim: the node with the `fate`.
         fate: one of `FATES`; empty: the victim comes back like the others.
         emptied: a node that restarts with an empty disk when the late one returns; empty: none.
+        broken: two nodes whose link is broken when they come back; empty: none.
     """
 
     down_s: float
@@ -59,6 +63,7 @@ class Outage:
     victim: str = ""
     fate: str = ""
     emptied: str = ""
+    broken: Sequence[str] = ()
 
 
 async def play_outage(
@@ -89,10 +94,16 @@ async def play_outage(
         world.restore_disk(outage.victim)
     back = [node for node in down if node != outage.victim or fate not in (LATE, NEVER)]
     await world.sleep(outage.down_s)
+    broken = world.partition(*outage.broken) if outage.broken else None
     await _start(world, back, outage, rng)
     if outage.again_s is not None:
         await world.sleep(outage.again_s)
         await _start(world, await world.power_cut(*nodes), outage, rng)
+    if broken is not None:
+        await world.sleep(BROKEN_S)
+        with trio.move_on_after(READ_BACK_S):
+            await _read_back(world, cut_s)
+        broken.stop()
     if fate == LATE:
         await _wait_until_serving(world, is_calm)
         await _read_back(world, cut_s)
