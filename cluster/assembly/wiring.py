@@ -118,6 +118,7 @@ class Wiring:
         return NodeContext(
             node_id=self.config.node_id,
             boot=self.boot,
+            journal_ends=tuple(zip(self.journal_boots, self.journal_ends_ms, strict=True)),
             environment=self.environment,
             registry=self.registry,
             refs=NodeRefs.found_by(self._find_actor, self.absent),

@@ -28,6 +28,7 @@ class NodeContext:
     Attributes:
         node_id: id of this node.
         boot: id of its current boot.
+        journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
         environment: clocks, randomness and network.
         registry: the node's metrics.
         refs: the other actors.
@@ -44,6 +45,7 @@ class NodeContext:
 
     node_id: NodeId
     boot: BootId
+    journal_ends: tuple[tuple[BootId, int], ...] = ()
     environment: NodeClock
     registry: Registry
     refs: NodeRefs

@@ -117,6 +117,7 @@ class RelayedRead:
         digest: the digest of that ring.
         source: the owner that it asks.
         request: its request.
+        journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
     """
 
     puller: str
@@ -125,6 +126,7 @@ class RelayedRead:
     digest: int
     source: str
     request: TransferRead
+    journal_ends: list[tuple[int, int]]
 
 
 @attrs.frozen
@@ -135,11 +137,13 @@ class RelayedReply:
         puller: the node that has asked.
         source: the owner that answers.
         reply: its answer.
+        journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
     """
 
     puller: str
     source: str
     reply: TransferReply
+    journal_ends: list[tuple[int, int]]
 
 
 @attrs.frozen

@@ -285,8 +285,15 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         if relay is None:
             self._peers.send(source, Outgoing(header, [request]))
         else:
-            own = self._node
-            read = RelayedRead(own.node_id, own.boot, header.epoch, header.digest, source, request)
+            read = RelayedRead(
+                puller=self._node.node_id,
+                boot=self._node.boot,
+                epoch=header.epoch,
+                digest=header.digest,
+                source=source,
+                request=request,
+                journal_ends=list(self._node.journal_ends),
+            )
             self._peers.send(relay, Outgoing(header, [read]))
 
     def _on_heard(self, ctx: _Context, message: TransferHeard) -> None:

@@ -24,17 +24,49 @@ async def counted(cluster, name, counter):
     return (await cluster.ask(name, "stats"))["replicator"][counter]
 
 
+async def disk_with_purged_keys(cluster):
+    """Return a copy of the disk of n3, whose keys have expired and were purged since."""
+    async with cluster.client() as cache:
+        await cache.set_many(OLD, consistency=ALL)
+        await trio.sleep(SAVED_S)
+        copy = cluster.disks["n3"].after_crash(random.Random(1))
+        await cache.set_many(dict.fromkeys(KEYS, "new"), ttl=1, consistency=ALL)
+    await trio.sleep(PURGED_S)
+    return copy
+
+
+@pytest.mark.slow
+@virtual(horizon_s=1000)
+async def test_no_page_of_an_old_journal_is_taken_from_a_relay_that_has_just_recovered():
+    """n2 votes, but has not compared its replicas with those of n3 since it lost its disk."""
+    async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
+        copy = await disk_with_purged_keys(cluster)
+        cluster.kill("n2")
+        del cluster.disks["n2"]
+        await cluster.start("n2", seeds=NAMES, data_dir="disk")
+        await cluster.serving()
+        cluster.kill("n1")
+        cluster.kill("n3")
+        cluster.disks["n3"] = copy
+        broken = cluster.network.faults.partition("n1", ["n3"])
+        for name in ("n1", "n3"):
+            await cluster.start(name, seeds=NAMES, data_dir="disk")
+        await trio.sleep(BACK_S)
+        assert await counted(cluster, "n2", "transfer_relayed") > 0
+        for fault in broken:
+            fault.stop()
+        await trio.sleep(BACK_S)
+        async with cluster.client() as cache:
+            assert await cache.get_many(KEYS, consistency=QUORUM) == {}
+            assert await cache.get_many(KEYS, consistency=ALL) == {}
+
+
 @pytest.mark.slow
 @virtual(horizon_s=1000)
 async def test_an_old_journal_gets_no_vote_through_a_relay_that_has_lost_its_disk():
     """Only n1 can tell that the journal of n3 is old."""
     async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
-        async with cluster.client() as cache:
-            await cache.set_many(OLD, consistency=ALL)
-            await trio.sleep(SAVED_S)
-            copy = cluster.disks["n3"].after_crash(random.Random(1))
-            await cache.set_many(dict.fromkeys(KEYS, "new"), ttl=1, consistency=ALL)
-        await trio.sleep(PURGED_S)
+        copy = await disk_with_purged_keys(cluster)
         cluster.kill("n2")
         cluster.kill("n3")
         del cluster.disks["n2"]
@@ -57,7 +89,9 @@ async def pages_given_to_n1(cluster, boot, *, in_same_ring=True):
     """Let n2 pass a request of n1 on to n3 twice, and return how many pages n3 gives."""
     view = await ring_of(cluster, "n3")
     digest = view.digest if in_same_ring else view.digest ^ 1
-    read = RelayedRead("n1", boot, view.epoch, digest, "n3", TransferRead(1, [0], [], b"", 4096))
+    read = RelayedRead(
+        "n1", boot, view.epoch, digest, "n3", TransferRead(1, [0], [], b"", 4096), []
+    )
     header = FrameHeader(0, view.epoch, view.digest)
     before = await counted(cluster, "n3", "transfer_pages_given")
     for _ in range(2):

@@ -298,9 +298,6 @@ class DiskRecovery:
         fence = superseded_by(present.values()).get(self._own)
         if fence is not None and self.replicas.superseded_at(fence) >> partition & 1:
             return False  # it is discarded once that is announced
-        are_all_linked = all(node == self._own or self._is_present(node) for node in present)
-        if not are_all_linked and self.is_held_back(partition):
-            return False  # an owner behind a relay has not checked whether this journal is old
         assert self._routes.view is not None, "partitions are of a ring"
         owners = len(self._routes.view.holders[partition])
         doubtful = [each for each in present.values() if may_have_forgotten(each)]

@@ -16,6 +16,7 @@ from cluster.core.messages.popularity import PopularKeys
 from cluster.core.messages.transfer import RelayedRead, RelayedReply, TransferReply
 from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.replicator.dispatch import Dispatcher
+from cluster.core.values import NO_BOOT
 from cluster.services.hops import work_on_missed
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import TransferHeard
@@ -137,10 +138,21 @@ class PeerFrames:
         receiver = message.source if isinstance(message, RelayedRead) else message.puller
         if receiver != self._node.node_id:
             self._relay(receiver, message)
+        elif self._is_from_old_journal(message):
+            self._dispatcher.recovery.counters.transfer_refused += 1
         elif isinstance(message, RelayedRead):
             self._serve_relayed_read(ctx, sender, message)
         else:
             self._node.refs.rebalancer.tell(TransferHeard(message.source, message.reply))
+
+    def _is_from_old_journal(self, message: RelayedMessage) -> bool:
+        """Whether a handshake with this node would refuse the journal of the message's origin."""
+        if isinstance(message, RelayedRead):
+            origin, boot = message.puller, message.boot
+        else:
+            origin, boot = message.source, message.reply.boot
+        known_boots = self._coordinator.routes.known_boots
+        return known_boots.without_journal(origin, boot, dict(message.journal_ends)) != NO_BOOT
 
     def _relay(self, receiver: str, message: RelayedMessage) -> None:
         """Pass a message on if its receiver can take it. If not, the puller asks again."""
@@ -160,7 +172,8 @@ class PeerFrames:
         batch = PeerBatch(read.puller, read.boot, header, [read.request], size_bytes=0)
         (reply,) = self._recovering.on_peer(ctx, batch, read.request, same_ring=same_ring)
         assert isinstance(reply, TransferReply), "that is the answer to a request for a page"
-        self._mail.answer(relay, RelayedReply(read.puller, read.source, reply))
+        journal_ends = list(self._node.journal_ends)
+        self._mail.answer(relay, RelayedReply(read.puller, read.source, reply, journal_ends))
 
     def peer_up(self, peer: PeerUp) -> None:
         """Use the link to a peer that has become reachable; it may complete a quorum."""
