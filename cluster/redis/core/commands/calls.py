@@ -335,10 +335,12 @@ def command_in_script(words: Sequence[bytes], *, writes: bool) -> RedisCommand |
         return Problem(
             "ERR Unknown Redis command called from script", cause=ErrorCause.UNKNOWN_COMMAND
         )
-    if not command.takes(len(words)) or misuse_of(command.name, words, 1):
+    if not command.has_arity(len(words)) or misuse_of(command.name, words, 1):
         return Problem("ERR Wrong number of args calling Redis command from script")
     if (command.is_write or Trait.PUBLISHES in command.traits) and not writes:
         return Problem("ERR Write commands are not allowed from read-only scripts.")
+    if not command.takes(len(words)):
+        return Problem(f"ERR wrong number of arguments for '{command.name}' command")
     return command
 
 
