@@ -10,7 +10,7 @@ The driver finishes the change when every target member has reported, in its cur
 has all its replicas, also on its disk if it has one. It cancels the change when a joining node has
 been unreachable for `AWAY_S`. If the change makes a member void, that holds for every other member,
 too, and for its disk: writes need all remaining owners of their key, though the one to be void may
-be back.
+be back. The same goes for a change by which a node of release 0.5.0 brings a void member back.
 """
 
 from math import inf
@@ -162,7 +162,8 @@ class ChangeDriver:
     def _ending(self, ring: RingSpec, now: float) -> RingSpec | None:
         """The ring that cancels or finishes the change; None while the change has to go on."""
         watched = {each.id for each in ring.target if not each.is_void}
-        if len(watched) == len(ring.target):  # no target member is void: watch only joining nodes
+        is_about_absence = any(each.is_void or each.id in ring.void for each in ring.target)
+        if not is_about_absence:  # watch only joining nodes
             watched.difference_update(each.id for each in ring.members)
         elif any(now - since >= STUCK_DISK_S for since in self._saving_since.values()):
             return cancel(ring)

@@ -329,6 +329,17 @@ def test_the_driver_cancels_a_voiding_that_has_lost_another_member():
     assert driver.next_ring(5.0 + AWAY_S) == cancel(voiding.spec)
 
 
+@pytest.mark.parametrize("lost", ["n2", "n3"])
+def test_the_driver_cancels_a_return_in_the_way_of_0_5_0_that_has_lost_a_member(lost):
+    returning, driver = begun(voided(ring(), "n3")), ChangeDriver("n1", 1)
+    driver.up("n2", boot=1)
+    driver.up("n3", boot=1)
+    driver.enter(returning.spec, "n1", 0.0)
+    driver.down(lost, 5.0)
+    assert driver.next_ring(4.0 + AWAY_S) is None
+    assert driver.next_ring(5.0 + AWAY_S) == cancel(returning.spec)
+
+
 def test_a_return_changes_only_the_name_and_earlier_releases_agree():
     void = voided(ring(5), "n3")
     back = returned(void, "n3", 7)
