@@ -55,10 +55,10 @@ class Machines:
         return self.folder / "earlier"
 
     @asynccontextmanager
-    async def cluster_of_this_release(self, *options):
+    async def cluster_of(self, source, *options):
         folder = self.folder
         for node_id in ("n1", "n2", "n3"):
-            install(ROOT, folder, node_id)
+            install(source, folder, node_id)
         command = (*python_with(folder / "{node}"), "-m", "cluster.node")
         disk = ("--data-dir", str(folder / "{node}-data"), "--fsync-interval", "0")
         async with launch_cluster(
@@ -77,15 +77,19 @@ class Machines:
         endings = {each.suffix for each in (self.folder / f"{node.id}-data").iterdir()}
         assert endings.isdisjoint({".old", ".damaged"})
 
+    async def change(self, source, cluster, node, *drain_options):
+        """Drain a node, and start it with the release in `source`."""
+        ran = await drain(cluster, node, drain_options)
+        assert ran.returncode == 0, ran.stderr
+        assert await node.wait() == 0
+        await self.start_with(source, node)
+
     async def change_one_by_one(self, source, cluster, users):
-        """Drain each node and start it with the release in `source`, while the users go on."""
+        """Change each node to the release in `source`, while the users go on."""
         first, second, _ = cluster.nodes
         for node in cluster.nodes:
             users.redis_node = second if node is first else first
-            ran = await drain(cluster, node)
-            assert ran.returncode == 0, ran.stderr
-            assert await node.wait() == 0
-            await self.start_with(source, node)
+            await self.change(source, cluster, node)
             await trio.to_thread.run_sync(users.wait_for_turns)
 
 
@@ -150,7 +154,7 @@ async def test_the_last_release_opens_the_disks_of_crashed_nodes_and_a_backup(
     machines, name, options
 ):
     backup = machines.folder / name
-    async with machines.cluster_of_this_release(*options) as cluster:
+    async with machines.cluster_of(ROOT, *options) as cluster:
         first = cluster.nodes[0]
         hyperloglogs = await store_everything(first)
         await export(first, backup)
@@ -162,7 +166,7 @@ async def test_the_last_release_opens_the_disks_of_crashed_nodes_and_a_backup(
 
 @pytest.mark.nightly
 async def test_nodes_go_back_one_by_one_under_load_and_are_upgraded_again(machines):
-    async with machines.cluster_of_this_release() as cluster:
+    async with machines.cluster_of(ROOT) as cluster:
         first = cluster.nodes[0]
         hyperloglogs = await store_everything(first)
         with Users(cluster, python_with(machines.earlier)) as users:
