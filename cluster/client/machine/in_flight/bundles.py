@@ -64,7 +64,7 @@ class Bundle:
     first: Any
     """The message of the first member: a `ClientRequest`."""
     deadline: float
-    """The latest deadline of all members, so that no member ends before its own."""
+    """The latest deadline of all members, so that none loses time to an earlier one."""
     request_id: int = 0
     members: list[NodePart] = attrs.field(factory=list)
     keys: list[bytes] = attrs.field(factory=list)

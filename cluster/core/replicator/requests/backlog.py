@@ -63,17 +63,20 @@ SPARED_SHARE: Final = 40
 """1/`SPARED_SHARE` of the limit is left to writes at other levels than LINEARIZABLE."""
 
 LEAD_S: Final = 0.1
-"""How long before its deadline a waiting write is refused, so that its client gets the answer."""
+"""How long before its deadline a request stops waiting, so that its client gets the answer."""
 
 LEAD_SHARE: Final = 10
-"""If a write has little time left, it is refused 1/`LEAD_SHARE` of that time before its
-deadline.
-"""
+"""The lead is at most 1/`LEAD_SHARE` of the time that a request has left."""
 
 
 _HEAD_BYTES: Final = HEADER_BYTES + EXPIRY_BYTES - ENCODING_BYTES
 """Header of a record with a time to live, without the encoding, which is part of the request's
 body."""
+
+
+def answer_by(deadline: float, now: float) -> float:
+    """Return when to answer a request, so that its client has the answer before the deadline."""
+    return deadline - min(LEAD_S, (deadline - now) / LEAD_SHARE)
 
 
 @attrs.frozen(eq=False)
@@ -159,11 +162,10 @@ class Backlog:
         """Let a write wait, and the evictor know how much memory it needs."""
         request = write.request
         is_linearizable = request.level == Level.LINEARIZABLE
-        lead_s = min(LEAD_S, (request.deadline - self._time.now) / LEAD_SHARE)
         number = next(self._numbers)
         self.waiting[number] = write
         self._queues.setdefault((write.session.session_id, is_linearizable), deque()).append(number)
-        heapq.heappush(self._ends, (request.deadline - lead_s, number))
+        heapq.heappush(self._ends, (answer_by(request.deadline, self._time.now), number))
         self._bytes += write.size
         memory_limit.wanted += write.grows
         if is_linearizable:

@@ -94,6 +94,7 @@ from cluster.core.replicator.replication.follow_ups import (
 from cluster.core.replicator.replication.mixed_reads import MixedReadRound
 from cluster.core.replicator.replication.quorum import ReadRound, Round, WriteRound
 from cluster.core.replicator.replication.verdict import WriteKind
+from cluster.core.replicator.requests.backlog import answer_by
 from cluster.core.replicator.requests.boot_gossip import BootGossip
 from cluster.core.replicator.requests.direct import may_continue
 from cluster.core.replicator.requests.invariants import check_invariants
@@ -227,6 +228,8 @@ class Coordinator:
         """Begin the first stage of a request that came at the time `since`."""
         op, stage = _BEGINNINGS[type(request)]
         deadline = min(request.deadline, self.time.now + self.settings.timeout_max_s)
+        if len(request.keys) > 1:  # If some keys time out, the client still gets the others.
+            deadline = answer_by(deadline, self.time.now)
         pending = PendingRequest(
             op,
             session.session_id,
