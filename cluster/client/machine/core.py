@@ -220,6 +220,7 @@ class ClientCore:
             resent_writes=operations.resent,
             inquiries=self._inquiries.budget.taken,
             lost_requests=self._inquiries.lost,
+            overload_pauses=operations.pause.count,
             ring_epoch=ring.epoch if ring is not None else 0,
             ring_conflicts=self._connector.ring_conflicts,
             clock=self.session.clock,
@@ -321,6 +322,7 @@ class ClientCore:
             now: seconds on the client's clock.
         """
         self._operations.absent = absent
+        self._operations.pause.is_allowed = False
         for link in list(self._links.up.values()):
             if link.boot < boots.get(link.node_id, link.boot):
                 self._connector.close(link, f"node {link.node_id} has restarted")

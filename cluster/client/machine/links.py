@@ -137,6 +137,8 @@ class ClientLink:
     """The members that the last request for the ring has named; see `Links.unreached`."""
     failed_at: float = -inf
     """When a request last timed out at the node, or the node reached too few owners for one."""
+    busy_until: float = -inf
+    """Until when the word of the node holds that it is busy."""
     is_degraded: bool = False
     """Whether the node has said in its last frame that most peers answer it late."""
     is_shunned: bool = False
@@ -287,8 +289,14 @@ class Links:
         was_degraded = link.is_degraded
         link.is_degraded = bool(health_flags & DEGRADED)
         if health_flags & BUSY:
-            self.busy_until = now + BUSY_S
+            link.busy_until = now + BUSY_S
+            self.busy_until = link.busy_until
         return link.is_degraded != was_degraded or (link.is_shunned and now < self.busy_until)
+
+    def are_most_busy(self, now: float) -> bool:
+        """Whether a node has said that it is busy, and most connected ones have said so or lag."""
+        busy = sum(now < max(link.busy_until, link.lagging_until) for link in self.up.values())
+        return now < self.busy_until and 2 * busy > len(self.up)
 
     def shun_degraded(self, now: float) -> None:
         """Avoid the degraded nodes, unless they are most, or load may be the cause."""

@@ -115,6 +115,7 @@ class Statistics:
         failed_watch_reads: reads of `watch` that have failed, and were repeated.
         inquiries: how often a node was asked whether it has the requests that waited long.
         lost_requests: requests that were sent again after that, as they or their answers were lost.
+        overload_pauses: how often this client has paused after a refusal by an overloaded cluster.
     """
 
     in_flight: int
@@ -137,6 +138,7 @@ class Statistics:
     failed_watch_reads: int = 0
     inquiries: int = 0
     lost_requests: int = 0
+    overload_pauses: int = 0
 
 
 def of_link(link: "ClientLink") -> LinkStatistics:

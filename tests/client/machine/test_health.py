@@ -65,15 +65,61 @@ def test_a_silent_node_is_given_up_later_while_others_are_busy():
     assert [address for address, _ in world.closed] == [N1]
 
 
-def test_a_refusal_holds_up_no_other_call():
-    world, key = start(BUSY, BUSY, BUSY)
+def refuse_a_write(world, key, took_s=1.1):
+    """Let a write be refused after this time. Later requests are served at once."""
     for node in world.nodes.values():
         node.script = lambda asked: Refused(asked.request_id, FailureCode.OVERLOADED, "busy", 1000)
-    for _ in range(3):
-        assert type(write_slowly(world, key, 1.1).error) is Overloaded
+    assert write_slowly(world, key, took_s).error
     world.hold_replies = set()
     for node in world.nodes.values():
         node.script = None
+
+
+@pytest.mark.parametrize("took_s", [1.1, 2.1], ids=["in time", "too late"])
+def test_after_a_refusal_a_lone_call_without_time_for_the_pause_is_not_sent(took_s):
+    world, key = start(BUSY, BUSY, BUSY)
+    refuse_a_write(world, key, took_s)
+    write = world.set(key, timeout=1)
+    world.advance(0.99)
+    assert not write.done
+    world.advance(0.02)
+    assert type(write.error) is Overloaded
+    assert frames(world) == 1
+    world.advance(write.error.retry_after_s + 0.01)
+    write = world.set(key, timeout=1)
+    world.advance(0.01)
+    assert type(write.outcomes[0]) is bytes
+
+
+def test_after_a_refusal_a_lone_call_with_enough_time_is_sent_after_the_pause():
+    world, key = start(BUSY, BUSY, BUSY)
+    refuse_a_write(world, key)
+    write = world.set(key, timeout=10)
+    world.advance(1.99)
+    assert not write.done
+    world.advance(2.02)
+    assert type(write.outcomes[0]) is bytes
+    assert world.core.statistics().overload_pauses == 1
+
+
+def test_a_refusal_holds_up_no_callers_that_share_a_client():
+    world, key = start(BUSY, BUSY, BUSY)
+    refuse_a_write(world, key)
+    writes = [world.set(key), world.set(b"other")]
+    world.advance(0.01)
+    assert [type(write.outcomes[0]) for write in writes] == [bytes, bytes]
+
+
+def test_a_refusal_of_the_only_busy_node_holds_up_no_call():
+    world, key = start(BUSY, 0, 0)
+    refuse_a_write(world, key)
+    assert type(world.set(key).outcomes[0]) is bytes
+
+
+def test_a_refusal_holds_up_no_call_of_the_own_client_of_a_node():
+    world, key = start(BUSY, BUSY, BUSY)
+    world.core.follow(frozenset(), {}, world.now)
+    refuse_a_write(world, key)
     assert type(world.set(key).outcomes[0]) is bytes
 
 

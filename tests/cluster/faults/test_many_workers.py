@@ -13,7 +13,9 @@ from cluster.errors import ClusterError
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
 
 CORE_SHARE = 0.1
-"""As in the benchmarks. With half of that, 512 workers send more than the nodes can even refuse."""
+"""As in the benchmarks."""
+SLOW_CORE_SHARE = 0.04
+"""512 workers that never pause send more than such nodes can even refuse."""
 KEYS = [f"c{number}" for number in range(5000)]
 AFTER_ERROR_S = 0.1
 
@@ -49,23 +51,29 @@ class Workers:
 
 
 @pytest.mark.nightly
-@pytest.mark.parametrize("count", [128, 256, 512])
+@pytest.mark.parametrize(
+    ("counts", "share"),
+    [([128], CORE_SHARE), ([256], CORE_SHARE), ([512], CORE_SHARE), ([128, 512], SLOW_CORE_SHARE)],
+    ids=["128", "256", "512", "512 after 128 at slower nodes"],
+)
 @virtual()
-async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(count):
+async def test_the_excess_is_refused_without_effect_and_the_rest_is_served(counts, share):
+    clients = max(counts)
     async with memory_cluster(**QUIET) as cluster, AsyncExitStack() as stack:
         caches = []
-        for _ in range(count):  # one after the other, so that their heartbeats do not coincide
+        for _ in range(clients):  # one after the other, so that their heartbeats do not coincide
             caches.append(await stack.enter_async_context(cluster.client(timeout=2)))
-            await trio.sleep(HEARTBEAT_S / count)
+            await trio.sleep(HEARTBEAT_S / clients)
         processors = [cluster.network.processor(name) for name in cluster.names]
         for processor in processors:
-            processor.share = CORE_SHARE
+            processor.share = share
         workers = Workers(caches)
 
         capacity = (await workers.run(16, 1.5))["ok"]
-        crowded = await workers.run(count, 7)
-        assert crowded["ok"] >= 0.7 * capacity
-        assert crowded["ok"] + crowded["Overloaded"] >= 0.95 * crowded.total()
+        for count in counts:
+            crowded = await workers.run(count, 7)
+            assert crowded["ok"] >= 0.7 * capacity
+            assert crowded["ok"] + crowded["Overloaded"] >= 0.95 * crowded.total()
 
         await trio.sleep(4)
         assert (await workers.run(16, 1.5)).keys() == {"ok"}

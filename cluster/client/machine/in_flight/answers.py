@@ -106,6 +106,7 @@ class Answers:
             if request_id == GOODBYE_ID:
                 self._on_goodbye(link, reply, now)
                 return
+            self._operations.pause.note_refusal(reply, now)
             if reply.code in BEFORE_A_LOOK:
                 parts = self._requests.parts_of(request_id)
                 refusal = refusal_of(index=0, reply=reply)

@@ -7,7 +7,7 @@ is in exactly one place at any time:
 * waiting for any node to be connected (`placement`),
 * in a part that waits in a link's outbox or was sent (`requests`, `inquiries`),
 * stranded: sent, but the connection to that node broke (`resends`),
-* put off: refused or hopeless, to be tried later (`retries`, `fail_fast`).
+* put off: refused, paused or hopeless, to be tried later (`retries`, `fail_fast`).
 
 There is one exception: reads that a late node has are sent to another node as well. Of these the
 first successful answer counts, and a refusal only if it is the last answer. A control request that
@@ -33,7 +33,7 @@ from cluster.client.machine.in_flight.placement import KeyPlacement
 from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, Requests
 from cluster.client.machine.in_flight.resends import WriteResends
-from cluster.client.machine.in_flight.retries import KeyRetries
+from cluster.client.machine.in_flight.retries import KeyRetries, OverloadPause
 from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
@@ -81,7 +81,7 @@ class OperationsInFlight:
         self._links: Final = links
         self._delayed: Final[DelayedRetries[Delayed]] = DelayedRetries(rng, actions.wake_by)
         self._unchecked: list[BatchOperation] = []
-        """Background retries, and operations that were started while nodes were silent."""
+        """Background retries, and operations that were started in a silence or a pause."""
         self.wake_by: Final = actions.wake_by
         self.budget: Final = RetryBudget(now)
         self.requests: Final = Requests(actions, session_id)
@@ -92,6 +92,7 @@ class OperationsInFlight:
         self.inquiries: Final = Inquiries(
             links, self.requests, self.resends, slow_nodes, self.budget, now
         )
+        self.pause: Final = OverloadPause(links, self.open, rng)
         self.retries: Final = KeyRetries(
             self.placement,
             self.open,
@@ -115,7 +116,8 @@ class OperationsInFlight:
         keys = operation.keys
         if operation.meets_others:
             self._router.coordinators.share(keys)
-        if (self.fail_fast.is_alert or operation.is_retry) and not self._links.all_away:
+        needs_check = self.fail_fast.is_alert or self.pause.is_on or operation.is_retry
+        if needs_check and not self._links.all_away:
             self._unchecked.append(operation)
             self.wake_by(AT_ONCE)  # The check needs the time, which only `tick` gets.
             return
@@ -241,6 +243,9 @@ class OperationsInFlight:
 
     def tick(self, now: float) -> float:
         """Check new operations, send due retries, fail overdue ones; returns when to tick next."""
+        if self.pause.is_on:
+            for operation, indices in self.pause.release(now):
+                self._place_unless_hopeless(operation, indices, now)
         unchecked = self._unchecked
         self._unchecked = []
         for operation in unchecked:
@@ -253,7 +258,7 @@ class OperationsInFlight:
                 self._give_up(operation, "the deadline passed")
             self.placement.sweep()
         self.inquiries.tick(now)
-        return min(self.open.check_at, self._delayed.at, self.inquiries.at)
+        return min(self.open.check_at, self._delayed.at, self.inquiries.at, self.pause.due_at)
 
     def _note_timeout(self, operation: BatchOperation, now: float) -> None:
         """Note at which nodes an operation has waited in vain."""
@@ -263,10 +268,12 @@ class OperationsInFlight:
                     part.link.failed_at = now
 
     def _check_and_start(self, operation: BatchOperation, now: float) -> None:
-        """Send a new operation, unless it lacks retry budget or has to wait for signs of life."""
+        """Send a new operation, unless it lacks retry budget or has to wait."""
         indices = range(len(operation.keys))
         if operation.is_retry and not operation.done and not self.budget.take(now):
             self.open.fail_keys(operation, indices, no_budget())
+        elif self.pause.hold(operation, indices):
+            return
         elif self.fail_fast.hopeless_keys(operation, indices, now):
             check_again_at = self.fail_fast.begin_last_chance(now)
             self._delayed.put(check_again_at, (operation, indices))
@@ -278,9 +285,8 @@ class OperationsInFlight:
         for due in self._delayed.due(now):
             if isinstance(due, list):
                 self.resends.end_pause(due)
-            else:
-                operation, indices = due
-                self._place_unless_hopeless(operation, indices, now)
+            elif not self.pause.hold(*due):
+                self._place_unless_hopeless(*due, now)
 
     def _place_unless_hopeless(
         self, operation: BatchOperation, indices: Sequence[int], now: float

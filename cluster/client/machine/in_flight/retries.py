@@ -2,9 +2,13 @@
 
 A step can be impossible at the moment, for want of a node, of time or of retry budget. Then the key
 takes its next step; the last one is always to fail. Keys that take the same step share requests.
+
+For a busy node, a worker's next call after a refusal is a retry, too. `OverloadPause` delays it.
 """
 
+import random
 from collections.abc import Collection, Sequence
+from math import inf
 from typing import Final
 
 from cluster.client.machine.coordinators import Coordinators
@@ -13,10 +17,24 @@ from cluster.client.machine.in_flight.explain import error_of
 from cluster.client.machine.in_flight.open_operations import OpenOperations
 from cluster.client.machine.in_flight.placement import KeyPlacement
 from cluster.client.machine.in_flight.refusals import NextStep, RefusedKey, next_steps, refusal_of
-from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, Requests
-from cluster.client.machine.operation import OPEN, BatchOperation, NodePart
+from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, Piece, Requests
+from cluster.client.machine.links import Links
+from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
 from cluster.core.messages.operations import FailureCode, Refused
-from cluster.core.values import Level
+from cluster.core.values import MS_PER_S, Level
+
+PAUSE_RATIOS: Final = (2.0, 4.0)
+ASKED_MAX_S: Final = 1.0
+"""A pause lasts between these multiples of what a node asks for, of which this much counts."""
+
+NEEDED_RATIO: Final = 2.0
+"""The time that a call needs after a pause, as such a multiple. A node asks for as long as requests
+wait there, and refuses them after half of their time."""
+
+PAUSED: Final = (
+    "the cluster is overloaded, and has just refused a request of this client: nothing was done; "
+    "make fewer calls, or try again later"
+)
 
 
 class KeyRetries:
@@ -132,6 +150,79 @@ class KeyRetries:
                 part.elsewhere -= hedged
                 returned |= hedged
         return returned
+
+
+class OverloadPause:
+    """Lets a client with one call at a time pause after a refusal, while most nodes are busy.
+
+    Such clients are the workers of a server, and there may be hundreds. A request that comes alone
+    costs a node nearly as much to refuse as to serve. If each worker went on after its refusal,
+    slow nodes would only refuse, and even that too late.
+
+    A call waits for the end of the pause even if it then has to fail. Otherwise its worker would
+    take, and fail, the jobs that others could have done. A second call ends the pause, so that the
+    threads which share a client are not held up.
+
+    Attributes:
+        count: how many pauses have begun.
+        is_on: whether a pause may still last, so that new operations have to be checked.
+        is_allowed: False in a node's own client, whose callers have had their turns already.
+    """
+
+    def __init__(self, links: Links, operations: OpenOperations, rng: random.Random) -> None:
+        self.count = 0
+        self.is_on = False
+        self.is_allowed = True
+        self._links: Final = links
+        self._operations: Final = operations
+        self._rng: Final = rng
+        self._until = -inf
+        self._needed_s = 0.0
+        self._held: list[Piece] = []
+
+    @property
+    def due_at(self) -> float:
+        """When to call `release`, apart from new calls and deadlines."""
+        return self._until if self._held else inf
+
+    def note_refusal(self, refusal: Refused, now: float) -> None:
+        """Begin a pause if a refusal calls for one, even if its caller has left."""
+        if refusal.code is not FailureCode.OVERLOADED or (self.is_on and now < self._until):
+            return
+        if self.is_allowed and self._operations.count <= 1 and self._links.are_most_busy(now):
+            asked_s = min(refusal.retry_after_ms / MS_PER_S, ASKED_MAX_S)
+            self.count += 1
+            self.is_on = True
+            self._until = now + self._rng.uniform(*PAUSE_RATIOS) * asked_s
+            self._needed_s = NEEDED_RATIO * asked_s
+
+    def hold(self, operation: BatchOperation, indices: Sequence[int]) -> bool:
+        """Let keys wait if there is a pause; returns whether they do."""
+        if not self.is_on or type(operation) is ControlOperation:
+            return False
+        self._held.append((operation, indices))
+        return True
+
+    def release(self, now: float) -> list[Piece]:
+        """End the pause if that is due, and fail keys without time; returns the keys to send."""
+        is_shared = self._operations.count > 1
+        self.is_on = now < self._until and not is_shared
+        needed_s = 0.0 if self.is_on or is_shared else self._needed_s
+        kept: list[Piece] = []
+        for operation, indices in self._held:
+            if operation.done:
+                continue
+            if now + needed_s < operation.deadline:
+                kept.append((operation, indices))
+            else:
+                self._refuse(operation, indices, now)
+        self._held = kept if self.is_on else []
+        return [] if self.is_on else kept
+
+    def _refuse(self, operation: BatchOperation, indices: Sequence[int], now: float) -> None:
+        left_s = max(0.0, self._until - now)
+        _fail(operation, [RefusedKey(at, FailureCode.OVERLOADED, PAUSED, left_s) for at in indices])
+        self._operations.complete_if_ready(operation)
 
 
 def _fail(operation: BatchOperation, refusals: list[RefusedKey]) -> None:
