@@ -106,6 +106,14 @@ class _Partition:
                 self.equal[leaf] = max(each.ended_ms, self.equal[leaf])
         self.unread.clear()
 
+    def pop_settled(self, settled_ms: int) -> set[Leaf]:
+        """Remove and return the leaves that have been equal at all other owners since this time."""
+        settled = {leaf for leaf, equal_ms in self.equal.items() if equal_ms <= settled_ms}
+        settled.difference_update(*self.apart.values())
+        for leaf in settled:
+            del self.equal[leaf]
+        return settled
+
 
 class RetiredRegisterGc:
     """Removes the retired registers of one table; see the module."""
@@ -173,17 +181,16 @@ class RetiredRegisterGc:
         """
         known = self._known.setdefault(partition, _Partition())
         known.read()
-        settled_ms = self._settled_ms(known, others, wall_ms)
+        settled = known.pop_settled(self._settled_ms(known, others, wall_ms))
         table, leaf_of = self._table, self._table.digests.leaf_of
-        apart = frozenset[Leaf]().union(*known.apart.values())
         retired = table.retired_registers.in_partition(partition)
         recovered: list[bytes] = []
         for key, _ in retired:
             leaf = leaf_of(hash_of(key)) % LEAVES
-            if leaf not in known.equal:
-                recovered.append(key)
-            elif known.equal[leaf] <= settled_ms and leaf not in apart:
+            if leaf in settled:
                 table.retired_registers.forget(key)
+            elif leaf not in known.equal:
+                recovered.append(key)
         if recovered:
             self.note_retired(partition, recovered, others, wall_ms)
         if partition not in table.retired_registers.partitions:

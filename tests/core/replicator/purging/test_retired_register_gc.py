@@ -4,9 +4,13 @@ Lists have an item for each of n1, n2 and n3. `compare(ms)` lets that time pass 
 compare. `work` lets the named owners purge, or all of them.
 """
 
+import tracemalloc
+
 from cluster.core.messages.operations import Origin
+from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterGc
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS
 from tests.core.replicator.purging.three_owners import KEY, NAMES, ThreeOwners
 
@@ -149,3 +153,26 @@ def test_a_copy_that_comes_late_meets_no_acknowledged_write():
         stage.work()
     stage.bring("n3", stage.marker, Origin.REPAIR)
     assert stage.write() == [False] * 3
+
+
+def test_a_partition_that_always_has_retired_registers_keeps_nothing_of_the_removed_ones():
+    table = RecordTable(1)
+    purge = RetiredRegisterGc(table, lambda _node, _boot: True)
+
+    def retire_one_a_minute(minutes):
+        for minute in minutes:
+            key, wall_ms = b"lock:%d" % minute, minute * 60_000
+            table.retired_registers.note(key, ballot(wall_ms << COUNTER_BITS, 1))
+            purge.note_retired(0, [key], ["n2"], wall_ms)
+            purge.compared("n2", 1, wall_ms + 1, wall_ms + 2, [0], [])
+            purge.work(0, ["n2"], wall_ms + 3)
+            assert 1 <= table.retired_registers.count <= 4
+
+    retire_one_a_minute(range(1, 10))
+    tracemalloc.start()
+    try:
+        retire_one_a_minute(range(10, 500))
+        kept_bytes, _ = tracemalloc.get_traced_memory()
+    finally:
+        tracemalloc.stop()
+    assert kept_bytes < 6_000
