@@ -29,7 +29,6 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.simulated.limits import restore_request_limits
 from chaos.simulated.watch import void_members
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.cached_calls import CachedCalls
@@ -125,7 +124,6 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         buggify_sites.stop_site("container_is_full")  # a full node rightly refuses writes
         await _liveness(world, plan, watcher)
         buggify_sites.stop()
-        restore_request_limits(world.cluster)
         await _demand_commands(world, plan)
         await _steady_burst(world, plan)
         await _compare_levels(world, plan)

@@ -1,6 +1,7 @@
 """Options of the replicator, and the unusual but legal limits that buggify gives it."""
 
 from collections.abc import Callable
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -61,9 +62,15 @@ def buggified(settings: Settings, environment: Environment) -> Settings:
         changes["reply_bytes_max"] = BUGGIFIED_BYTES_MAX
         changes["client_reply_bytes_max"] = BUGGIFIED_BYTES_MAX
     if environment.buggify("replicator_takes_few_requests"):
-        changes["requests_max"] = BUGGIFIED_REQUESTS_MAX
+        changes["requests_max"] = partial(_requests_max, settings, environment)
     if environment.buggify("replicator_hedges_at_once"):
         changes["hedge_max_s"] = BUGGIFIED_RESEND_S
     if environment.buggify("replicator_small_repairs"):
         changes["repair_keys"] = 1
     return attrs.evolve(settings, **changes) if changes else settings
+
+
+def _requests_max(usual: Settings, environment: Environment) -> int:
+    """Return the low limit of requests until its site is stopped, and then the usual one."""
+    is_site_on = environment.buggify("replicator_takes_few_requests", 1.0)
+    return BUGGIFIED_REQUESTS_MAX if is_site_on else usual.requests_max()

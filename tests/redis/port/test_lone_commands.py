@@ -56,7 +56,7 @@ def refusing_all_requests(life):
     """Let the coordinator of a node act as if it were overloaded. No option sets this limit."""
     settings = life.node._replicator.replica_reader._coordinator.settings
     usual = settings.requests_max
-    object.__setattr__(settings, "requests_max", 0)
+    object.__setattr__(settings, "requests_max", lambda: 0)
     yield
     object.__setattr__(settings, "requests_max", usual)
 

@@ -16,7 +16,7 @@ class Settings:
         node_id: this node.
         boot: the boot of this node.
         value_max: longest new value of a client, in bytes; held values may be longer.
-        requests_max: most client requests that may be pending; further ones fail as `OVERLOADED`.
+        requests_max: says how many client requests may be pending now; more fail as `OVERLOADED`.
         round_bytes_max: most bytes of keys and records in one round, at most half a frame. Larger
             batches are split; only a single key may exceed it.
         timeout_max_s: longest time until the deadline of a client's request.
@@ -37,7 +37,7 @@ class Settings:
     node_id: NodeId
     boot: BootId
     value_max: int = 1 << 20
-    requests_max: int = 20_000
+    requests_max: Callable[[], int] = lambda: 20_000
     round_bytes_max: int = 1 << 20
     timeout_max_s: float = 60.0
     reply_bytes_max: int = 1 << 21

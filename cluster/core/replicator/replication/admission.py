@@ -87,7 +87,7 @@ class Admission:
             self._counters.requests_unavailable += 1
             text = f"{node} takes no requests: {doubt}; ask another node"
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
-        if pending >= self._settings.requests_max:
+        if pending >= self._settings.requests_max():
             self._counters.requests_overloaded += 1
             text = f"{node} has {pending} requests pending: try again later"
             return Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
