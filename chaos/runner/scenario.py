@@ -188,7 +188,8 @@ def awaited(path: str) -> Iterator[None]:
     failure: Exception | None = None
     with warnings.catch_warnings(record=True) as caught:
         warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
-        sys.set_coroutine_origin_tracking_depth(1)
+        if file is not None:  # origins make every coroutine dearer
+            sys.set_coroutine_origin_tracking_depth(1)
         try:
             yield
         except Exception as error:  # noqa: BLE001 - raised below, unless it is explained

@@ -144,15 +144,14 @@ class Life:
 
     def total(self, name: str) -> float:
         """Return the sum of a metric without labels over all boots; 0 where there is none."""
-        families = (
-            each for node in (*self.earlier, self.node) for each in node.registry.families()
-        )
-        series = (one for each in families if each.name == name for one in each.series.values())
+        families = (node.registry.find(name) for node in (*self.earlier, self.node))
+        series = (one for each in families if each is not None for one in each.series.values())
         return sum(one.value for one in series if not isinstance(one, Histogram))
 
     def counter(self, name: str, **labels: str) -> float:
         """Return the sum over all series of a metric that have these labels."""
-        family = next(each for each in self.node.registry.families() if each.name == name)
+        family = self.node.registry.find(name)
+        assert family is not None, f"the node has no metric {name}"
         total = 0.0
         for values, series in family.series.items():
             assert not isinstance(series, Histogram), f"{name} is no number"

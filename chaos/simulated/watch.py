@@ -175,9 +175,9 @@ def sample_of(cluster: SimulatedCluster, name: str, *, quiet: bool = False) -> G
 def memory_of(cluster: SimulatedCluster, name: str) -> MemorySample:
     """Sample the metrics of one node's memory. Those of actors that have not started count as 0."""
     life, fields = cluster[name], dict[str, float]()
-    for family in life.node.registry.families():
-        if field := MEMORY_METRICS.get(family.name):
-            fields[field] = fields.get(field, 0.0) + life.counter(family.name)
+    for metric, field in MEMORY_METRICS.items():
+        if life.node.registry.find(metric) is not None:
+            fields[field] = fields.get(field, 0.0) + life.counter(metric)
     return MemorySample(at_s=cluster.clock.current_time(), node=name, **fields)
 
 
