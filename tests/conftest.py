@@ -5,8 +5,10 @@ cases, run it by hand: `pytest --hypothesis-profile=default -n auto tests/core`.
 """
 
 import gc
+import os
 import re
 import signal
+import sys
 import zlib
 
 import hypothesis
@@ -20,6 +22,11 @@ from actors.testing import seeded_scheduler
 # process that a test starts would inherit that: tests that interrupt one would wait for ever.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
+
+# Many containers forbid keeping bytecode. Then each worker, and each node or command that a test
+# starts, would compile all that it imports.
+os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
+sys.dont_write_bytecode = False
 
 hypothesis.settings.register_profile(
     "repeatable",
