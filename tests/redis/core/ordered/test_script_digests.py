@@ -127,7 +127,7 @@ def play(seed):
     assert len(set(log)) == len(log), "a script was executed twice"
     for each in done:
         ((command, source, _, token),) = each["commands"]
-        assert each["answers"] == [source[:1]]
+        assert each["answers"] == [source[:1]], each["answers"]
         assert (token in log) == (command == b"eval")
     return world.counts
 
