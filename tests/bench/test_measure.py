@@ -23,6 +23,7 @@ def test_nearest_rank(values, share, expected):
     assert percentile(values, share) == expected
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(), min_size=1), st.floats(0.001, 1.0))
 def test_a_percentile_is_the_least_value_that_enough_do_not_exceed(values, share):
     values.sort()

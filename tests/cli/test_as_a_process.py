@@ -49,6 +49,7 @@ def test_a_reader_that_has_left_is_no_error():
         assert process.wait(GUARD_S) == 0
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/dev/full").exists(), reason="needs /dev/full")
 def test_a_full_disk_is_told():
     with Path("/dev/full").open("wb") as full, start("--version", stdout=full) as process:

@@ -60,6 +60,7 @@ async def test_a_function_is_called_once_for_each_call(town):
         assert len(calls) == 3
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_result_in_use_is_renewed_before_it_ends_and_nobody_waits(town):
     async with town.client("a") as one, town.client("b") as other:

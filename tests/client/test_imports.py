@@ -106,6 +106,7 @@ def test_a_client_without_trio_imports_neither_trio_nor_the_server(world):
     assert ("asyncio" in found) == (world == "asyncio")
 
 
+@pytest.mark.slow
 def test_shared_client_types_are_imported_without_trio():
     found = loaded("from cluster.client import Cache, Consistency, Entry, Lock, Stamp", after="")
     assert [name for name in OTHERS if name in found] == []

@@ -140,6 +140,7 @@ def test_a_node_ignores_the_variable():
     assert load([], {"HYPERCACHE_URL": "hypercaches://t@a"}) == load([], {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", ["trio", "asyncio", "threads"])
 async def test_every_client_connects_with_tls_by_the_variable(kind, monkeypatch):
     files, connecting = local_files(), WORLDS.get(kind, connect)

@@ -118,6 +118,7 @@ def test_a_value_of_another_type_is_refused_with_advice(value, advice):
         ValueCodec().encode(value)
 
 
+@pytest.mark.slow
 @given(st.lists(KEYS, max_size=5) | st.lists(st.text(max_size=4), max_size=5))
 def test_a_batch_of_keys_is_each_key_by_itself(keys):
     expected = outcome_of(lambda: [encode_key(key) for key in keys])
@@ -352,6 +353,7 @@ def test_an_invalid_consistency_level_is_refused(level):
     assert check_level(Consistency.ALL) is Consistency.ALL
 
 
+@pytest.mark.slow
 @given(st.binary(min_size=16, max_size=16), st.binary(min_size=16, max_size=16))
 def test_stamps_print_compare_and_come_back(one, other):
     a, b = Stamp(one), Stamp(other)

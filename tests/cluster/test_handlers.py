@@ -88,6 +88,7 @@ async def test_a_set_has_all_its_handlers_and_none_of_the_calls_beside_it(traces
     assert traces.ways(chain) == {"n1": coordinator, "n2": REPLICA, "n3": REPLICA}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [False, True])
 @virtual()
 async def test_a_refusal_is_shown_with_its_reason(traces, monkeypatch, direct):
@@ -164,6 +165,7 @@ async def test_a_write_leads_to_the_comparison_that_repairs_it(traces, node, men
         assert {"(reader) DigestRequest", "replicator _Answer"} <= set(ways[repair["peer"]])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_write_leads_to_its_read_repair(traces):
     async with (

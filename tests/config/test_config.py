@@ -312,6 +312,7 @@ def test_a_mistake_of_ours_is_none_of_the_user():
         structured(Broken, {"size": (["1"], "--size")})
 
 
+@pytest.mark.slow
 def test_a_client_command_that_checks_variables_does_not_load_cattrs():
     loaded = "import cluster.config, sys; sys.exit('cattrs' in sys.modules)"
     assert subprocess.run([sys.executable, "-c", loaded], check=False).returncode == 0

@@ -2,6 +2,8 @@
 
 import random
 
+import pytest
+
 from cluster.core.reserved_keys import PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.storage.table import RecordTable
@@ -10,6 +12,7 @@ PARTITIONS = 4
 KEYS = [start + b"%d" % number for start in (PREFIX, b"a", b"\xff\xff") for number in range(10)]
 
 
+@pytest.mark.slow
 def test_the_count_follows_every_kind_of_change():
     rng, table = random.Random(1), RecordTable(PARTITIONS)
     for now in range(1, 2000):

@@ -11,6 +11,7 @@ SIMULATED = 2
 """The number of runs of a simulated cluster, each with many cases."""
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("parser", PARSERS.values(), ids=list(PARSERS))
 def test_bad_input_is_understood_or_refused(parser):
     tally = play(parser, 0, range(SIMULATED if parser in rooms.PARSERS else CASES))

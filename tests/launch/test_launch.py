@@ -192,6 +192,7 @@ async def test_a_paused_node_stands_still_and_ends_all_the_same(command):
         node.resume()
 
 
+@pytest.mark.slow
 async def test_a_node_is_added_and_ended_with_the_others(command, tmp_path):
     async with launch_cluster(2, command=command, log_dir=tmp_path) as cluster:
         first_two = cluster.addresses
@@ -208,6 +209,7 @@ async def test_a_node_that_ignores_sigterm_is_killed_after_the_grace(command):
         assert await cluster.nodes[0].terminate(grace_s=0.05) == -signal.SIGKILL
 
 
+@pytest.mark.slow
 async def test_a_failure_in_the_block_ends_the_nodes_and_is_itself(command):
     pids = []
 
@@ -222,6 +224,7 @@ async def test_a_failure_in_the_block_ends_the_nodes_and_is_itself(command):
     assert not any(map(alive, pids))
 
 
+@pytest.mark.slow
 async def test_a_cancelled_block_ends_the_nodes(command):
     with trio.CancelScope() as scope:
         async with launch_cluster(2, command=command) as cluster:
@@ -276,6 +279,7 @@ async def wait_for_end(pid):
         os.close(descriptor)
 
 
+@pytest.mark.slow
 async def test_dev_says_which_nodes_end_and_ends_after_the_last(command, capsys):
     logger.remove()
     log = logger.add(sys.stderr, format="{message}")

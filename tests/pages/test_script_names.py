@@ -11,6 +11,7 @@ from tests.pages.script_names import faults_in
 MODULE = "export const shown = 1; const hidden = 2; export function draw() { const inner = 3; }"
 
 
+@pytest.mark.slow
 def test_the_script_of_the_report():
     _, script = Page(render(sample_run(10))).texts["script"]
     assert faults_in({"report": script}) == []

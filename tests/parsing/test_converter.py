@@ -85,6 +85,7 @@ VALUES = {
 }  # fmt: skip
 
 
+@pytest.mark.slow
 @given(st.sampled_from([bool, int, float, str, bytes, Size, list[int]]), st.data())
 def test_a_value_is_taken_as_it_is_or_not_at_all(wanted, data):
     kind = data.draw(st.sampled_from(list(VALUES)))

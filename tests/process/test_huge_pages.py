@@ -2,6 +2,8 @@
 
 import mmap
 
+import pytest
+
 from cluster.process.huge_pages import MOVED_BYTES_MAX, PAGE_BYTES, use_huge_pages, used_ranges
 
 SMAPS = """\
@@ -39,6 +41,7 @@ def test_only_memory_without_a_file_that_is_in_use_is_moved():
     ]
 
 
+@pytest.mark.slow
 def test_memory_keeps_its_content():
     with mmap.mmap(-1, 4 * PAGE_BYTES, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as memory:
         content = bytes(range(256)) * (len(memory) // 256)
@@ -48,6 +51,7 @@ def test_memory_keeps_its_content():
         assert memory[:] == content
 
 
+@pytest.mark.slow
 def test_no_more_than_a_limit_is_moved():
     size = 2 * MOVED_BYTES_MAX
     with mmap.mmap(-1, size, flags=mmap.MAP_PRIVATE | mmap.MAP_ANONYMOUS) as memory:

@@ -5,6 +5,7 @@ import logging
 import sys
 from contextlib import contextmanager
 
+import pytest
 from loguru import logger
 
 from actors.testing import virtual
@@ -45,6 +46,7 @@ def test_a_level_of_a_librarys_own_is_a_number(capsys):
     assert (line["module"], line["level"]) == ("library", "level 35")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_lines_about_a_peer_name_it_apart_from_the_text():
     lines = []

@@ -270,6 +270,7 @@ async def test_a_node_of_release_0_1_gets_single_messages(monkeypatch):
         assert [message for _, _, message in await heard(listener)] == [b"a", b"b"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_of_releases_without_channels_count_for_the_majority(monkeypatch):
     as_release_0_2(monkeypatch, "n1", "n2")
@@ -317,6 +318,7 @@ async def test_many_publishers_learn_together_that_the_majority_is_gone():
         assert trio.current_time() - began < 4
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_that_leave_together_fit_the_smallest_frame():
     async with ports(value_max_bytes=30_000, frame_max_bytes=65_536) as (cluster, connect):
@@ -359,6 +361,7 @@ async def test_a_batch_is_sent_again_and_heard_once(lost):
         assert [message for _, _, message in await heard(listener)] == [b"a", b"b"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_late_reply_confirms_no_later_message():
     async with redis_cluster(2) as cluster:

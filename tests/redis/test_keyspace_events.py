@@ -157,6 +157,7 @@ async def test_a_message_to_a_channel_of_events_cuts_off_no_other_subscriber():
         assert await heard(tenant) == ["own news"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_transaction_that_is_undone_or_runs_again_has_its_events_once_at_most():
     async with watched(nodes=1) as (_, writer, subscriber):
@@ -167,6 +168,7 @@ async def test_a_transaction_that_is_undone_or_runs_again_has_its_events_once_at
         assert await heard(subscriber) == ["__keyspace@0__:c set"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_read_whose_answer_is_lost_misses_once():
     async with watched("Km", nodes=2) as (cluster, _, subscriber):

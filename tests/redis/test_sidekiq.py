@@ -37,6 +37,7 @@ async def transaction(say, *lines):
     return answers
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_worker_starts_beats_and_gets_a_signal():
     async def beat():

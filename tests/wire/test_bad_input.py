@@ -212,6 +212,7 @@ def test_limits_of_the_frame():
 LONG_LIST = b"\xdc" + struct.pack(">H", 65_000)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "item", [b"\x90", b"\x80", b"\x00", b"\xa1x", b"\xc0"], ids=lambda item: item.hex()
 )

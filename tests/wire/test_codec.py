@@ -25,6 +25,7 @@ def both(test):
     return pytest.mark.parametrize("codec", CODECS.values(), ids=list(CODECS))(test)
 
 
+@pytest.mark.slow
 @both
 @settings(max_examples=40, deadline=None)
 @given(header=HEADERS, messages=st.lists(MESSAGES, max_size=4))
@@ -148,6 +149,7 @@ def test_a_frame_without_clock_has_no_age():
 # --------------------------------------------------------------------------- sizes
 
 
+@pytest.mark.slow
 @both
 @settings(deadline=None)
 @given(

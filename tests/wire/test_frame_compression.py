@@ -84,6 +84,7 @@ def counted(monkeypatch):
     return seen
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_and_clients_pack_what_they_say_to_each_other(monkeypatch):
     seen = counted(monkeypatch)

@@ -18,6 +18,7 @@ def histogram(values):
     return times
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(1e-9, 1e11), min_size=1), st.sampled_from(SHARES))
 def test_a_percentile_is_right_to_one_percent(values, share):
     times = histogram(values)
@@ -27,6 +28,7 @@ def test_a_percentile_is_right_to_one_percent(values, share):
     assert times.total_s == pytest.approx(sum(values))
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(-1e11, 1e11)))
 def test_no_value_is_lost_and_the_buckets_are_few(values):
     times = histogram(values)

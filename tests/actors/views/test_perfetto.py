@@ -125,6 +125,7 @@ def test_the_trace_of_a_rough_world(capsys, tmp_path, monkeypatch, kept):
     assert {"X", "i", "C", "s", "f", "M"} == {e["ph"] for e in events}
 
 
+@pytest.mark.slow
 def test_any_order_of_records_makes_a_good_file(capsys, tmp_path):
     rng = random.Random(1)
     kinds = ("send", "deliver", "handle", "drop", "fail", "note", "timer", "stop", "dead")

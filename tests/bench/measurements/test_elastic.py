@@ -36,6 +36,7 @@ def test_a_bound_may_be_the_least():
         assert Figure(name="rate", value=value, bound=60.0, is_least=True).met is met
 
 
+@pytest.mark.slow
 def test_tables_are_made_in_steps():
     whole, longest = measure_table(members=40, partitions=512, bound_ms=60.0)
     assert 0.0 < longest.value < whole.value

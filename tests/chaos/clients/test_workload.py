@@ -111,6 +111,7 @@ def test_atomic_operations_are_recorded_with_what_they_came_to():
     assert not run.violations
 
 
+@pytest.mark.slow
 def test_increments_from_a_unique_stored_number_are_no_violation():
     async def scenario(world):
         async with world.client() as client, world.client() as other:
@@ -262,6 +263,7 @@ def test_a_batch_has_an_outcome_for_each_of_its_keys():
     play(scenario, nodes=5)
 
 
+@pytest.mark.slow
 def test_an_operation_that_is_cancelled_is_unknown():
     async def scenario(world):
         async with world.client(timeout_s=5) as client:
@@ -274,6 +276,7 @@ def test_an_operation_that_is_cancelled_is_unknown():
     assert operation.error == "Cancelled: the caller stopped waiting"
 
 
+@pytest.mark.slow
 def test_values_are_text_and_never_written_twice():
     async def scenario(world):
         async with world.client() as client:

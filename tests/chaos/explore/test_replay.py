@@ -46,6 +46,7 @@ def test_a_majority_never_loses_its_memory():
     assert "n2" not in world.nodes
 
 
+@pytest.mark.slow
 def test_shrinking_drops_needless_steps_and_settings():
     short = Schedule.parse(MUTANTS["marks-are-dropped-silently"]["schedule"])
     long = Schedule.parse(f"ttl_ms=90000: refuse n3; {short}; get n3 y; wait 3")

@@ -130,6 +130,7 @@ def test_it_needs_nothing_from_elsewhere(page):
         assert not [name for name in attributes if name.startswith("on")]
 
 
+@pytest.mark.slow
 def test_the_policy_lets_our_style_and_script_run_and_nothing_else(page):
     (policy,) = [
         attributes["content"]

@@ -3,6 +3,7 @@
 The last argument of each `choose_` function is the limit.
 """
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -58,6 +59,7 @@ def test_operations_that_did_not_succeed_come_before_those_that_did():
     assert numbers(choose_operations(operations, [], 2)) == [1, 51]
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers()), st.integers(min_value=-1, max_value=50))
 def test_thinning_keeps_the_order_and_the_limit(items, limit):
     places = thinned(list(enumerate(items)), limit)

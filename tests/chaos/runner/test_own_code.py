@@ -67,6 +67,7 @@ def test_the_real_client_is_enough_and_a_fault_without_hits_is_reported(run):
     assert out.count("warning:") == out.count("no frame was hit by drop 1 of Touch") == 1
 
 
+@pytest.mark.slow
 def test_a_failure_names_the_place_in_the_application_and_the_call(run, written):
     written("async def visit(cache):\n await cache.incr('visits')", "failing_site")
     code, out = run(

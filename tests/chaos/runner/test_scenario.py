@@ -127,6 +127,7 @@ def test_tasks_that_never_rest_end_as_not_live(written):
     assert "mine.py:3 in scenario" in run.error
 
 
+@pytest.mark.slow
 def test_an_error_in_a_task_beside_the_scenario_is_told_too():
     async def scenario(world):
         async def fail():

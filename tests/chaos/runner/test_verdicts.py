@@ -98,6 +98,7 @@ def test_a_fault_that_was_not_healed_is_named_and_violates_no_promise():
     assert skipped_checks(run) == [f"idle silence: faults have not ended: {fault}"]
 
 
+@pytest.mark.slow
 def test_a_cluster_without_a_quorum_for_the_keys_of_the_application_has_not_recovered():
     async def scenario(world):
         await write(world)

@@ -138,6 +138,7 @@ def test_a_look_meanwhile_counts_what_is_under_way_as_unknown():
     assert play(scenario).outcomes == {"ok": 2}
 
 
+@pytest.mark.slow
 def test_clocks_are_as_far_apart_as_the_scenario_ever_moved_them(monkeypatch):
     """Clocks at +200 ms and -500 ms add 0.7 s, also for the check at the end of the run."""
     errors_s = []

@@ -27,6 +27,7 @@ def test_two_of_the_seeds_of_ci_have_twelve_nodes_and_one_of_these_has_redis_cli
     assert any(load.options.get("key_prefix") == "rwide" for plan in large for load in plan.loads)
 
 
+@pytest.mark.slow
 def test_large_clusters_have_several_sizes_and_all_kinds_of_faults():
     plans = [draw(seed) for seed in range(7, 600, 10)]
     assert {plan.nodes for plan in plans} == {8, 10, 12}

@@ -139,6 +139,7 @@ def is_cold(load):
     return load.options.get("key_prefix") == "cold" or load.options.get("lock") == "token"
 
 
+@pytest.mark.slow
 def test_in_half_of_the_plans_locks_counters_and_sessions_expire():
     loads = [load.options for seed in range(100) for load in draw(seed).loads]
     assert 35 < sum(load.get("lock") == "job" for load in loads) < 65
@@ -339,6 +340,7 @@ def test_unknown_kinds_and_none_at_all_are_refused(text):
 # ---------------------------------------------------------------------- bursts
 
 
+@pytest.mark.slow
 def test_every_plan_has_bursts_and_most_have_one_on_a_key_of_a_node_that_is_away():
     plans = [draw(seed, ORDINARY) for seed in range(100)]
     bursts = [[step.options for step in plan.steps if step.method == "burst"] for plan in plans]

@@ -59,6 +59,7 @@ def test_messages_share_frames_while_nodes_are_busy():
     assert share_of_joint_frames(is_stopped=False) > 1.2 * share_of_joint_frames(is_stopped=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{"ways": ("air",)}, {"mix": {}}, {"calls": 0}, {"size": 1}])
 def test_a_burst_that_makes_no_sense_is_refused(options):
     async def scenario(world):

@@ -80,6 +80,7 @@ def test_hints_that_do_not_drain_are_told():
     assert took[1] == 0.0  # there is no wait for a node that has ended
 
 
+@pytest.mark.slow
 def test_without_any_node_nothing_is_live():
     async def scenario(world):
         for node in world.nodes:
@@ -176,6 +177,7 @@ def test_a_cluster_of_which_nothing_can_be_looked_at_does_not_hold():
     assert violation.text.endswith("only n3")
 
 
+@pytest.mark.slow
 def test_without_any_key_there_is_nothing_to_miss():
     async def scenario(world):
         await world.crash("n1")

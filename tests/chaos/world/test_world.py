@@ -27,6 +27,7 @@ async def reaches(world, node):
 # --------------------------------------------------------------------------- names and handles
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "call",
     [
@@ -54,6 +55,7 @@ def test_a_name_that_nobody_has_is_refused_and_named(call):
     play(scenario)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("call", "words"),
     [
@@ -82,6 +84,7 @@ def test_invalid_fault_and_workload_arguments_are_refused_with_a_reason(call, wo
     play(scenario)
 
 
+@pytest.mark.slow
 def test_faults_add_up_and_each_ends_by_its_own_handle():
     async def scenario(world):
         one = world.drop("n1", "n*", 0.5)
@@ -105,6 +108,7 @@ def test_faults_add_up_and_each_ends_by_its_own_handle():
     assert first.end_s == second.end_s == pytest.approx(second.at_s + 1)
 
 
+@pytest.mark.slow
 def test_patterns_hold_for_those_who_join_later():
     async def scenario(world):
         world.cut("c*", "n1")
@@ -125,6 +129,7 @@ def test_patterns_hold_for_those_who_join_later():
     play(scenario)
 
 
+@pytest.mark.slow
 def test_a_bridge_is_reached_by_both_sides_that_do_not_reach_each_other():
     async def scenario(world):
         world.bridge("n2", {"n1"}, {"n3"})
@@ -377,6 +382,7 @@ def test_a_power_cut_ends_a_node_that_is_still_shutting_down():
     assert run.verdict is Verdict.HELD, run.violations
 
 
+@pytest.mark.slow
 def test_of_two_power_cuts_that_wait_for_evictions_only_one_ends_a_node():
     async def scenario(world):
         async def cut():

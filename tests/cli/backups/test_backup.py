@@ -191,6 +191,7 @@ async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, 
         assert (ran.code, ran.out) == (0, b"2500 written\n")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeypatch):
     """The file has five parts of 500 keys. A flipped bit in the middle costs one of them."""
@@ -312,6 +313,7 @@ async def test_a_file_of_format_1_opens_for_ever():
         assert (await cache.get_entry("late")).expires_at == 4_000_000_000.0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_values_that_are_too_large_are_named_and_all_others_stored(tmp_path):
     file = tmp_path / "backup"
@@ -342,6 +344,7 @@ async def test_fewer_values_are_read_together_if_they_take_too_long(tmp_path, mo
         assert ran.err == "hypercache: trying again: the values are large\n"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_full_disk_ends_an_export_and_the_old_file_stays(tmp_path):
     file = tmp_path / "backup"
@@ -478,6 +481,7 @@ async def test_skip_existing_undoes_no_write_of_the_same_moment():
     assert ran.out == b"%d written, %d existing\n" % (60 - counted_first, counted_first)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_compressed_file_gives_what_is_readable(tmp_path):
     rng, file = random.Random(1), tmp_path / "backup.gz"

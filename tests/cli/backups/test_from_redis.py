@@ -189,6 +189,7 @@ async def test_a_queue_moves_into_an_ordered_database(monkeypatch, answers):
         assert await call(cluster, *map(str.split, looks)) == [*looks.values()]
 
 
+@pytest.mark.slow
 def test_the_url_says_how_a_certificate_is_checked():
     def checks(query):
         url = parse_url(f"rediss://old?{query}")

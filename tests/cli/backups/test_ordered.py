@@ -153,6 +153,7 @@ async def test_a_file_of_format_2_stays_readable():
     assert lines[-1].startswith("9 of 9 keys")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_only_a_file_with_ordered_keys_has_format_2():
     async with with_queue() as cluster:
@@ -244,6 +245,7 @@ async def test_a_key_that_lacks_a_piece_is_not_stored(missing):
         assert await call(cluster, ["llen", "queue"]) == [1]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_full_cluster_ends_the_import_at_the_beginning_of_a_key():
     big = {"database": 16, "key": "big", "type": "list", "value": ["." * 1000] * 600}

@@ -3,6 +3,8 @@
 Exit codes besides 0: 1 (some keys are missing or left out), 2 (usage error).
 """
 
+import pytest
+
 from actors.testing import virtual
 from tests.cli.backups.test_backup import run
 from tests.cli.backups.test_from_redis import URL, Redis
@@ -11,6 +13,7 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.redis.port.talk import ORDERED_PORT
 
 
+@pytest.mark.slow
 @virtual()
 async def test_databases_keep_their_numbers_at_that_port(monkeypatch):
     Redis(monkeypatch, {n: {b"k": (b"string", b"%d" % n, -1)} for n in (0, 15, 16)})

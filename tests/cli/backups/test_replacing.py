@@ -11,6 +11,7 @@ from tests.cluster.kit.memory_cluster import memory_cluster
 ITEMS = {f"k{number}": number for number in range(40)}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", FORMATS)
 @pytest.mark.parametrize("left", [0, 19, 20])
 @virtual()

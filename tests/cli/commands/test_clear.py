@@ -19,6 +19,7 @@ async def left(cache):
     return sorted([key async for key in cache.keys("")])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_prefix_then_a_redis_database_then_all():
     async with memory_cluster(1) as cluster, cluster.client() as cache:

@@ -36,6 +36,7 @@ def over_tls(check):
     return test
 
 
+@pytest.mark.slow
 @over_tls
 async def test_values_of_all_sizes_cross_it_side_by_side(town):
     values = {f"{size}": bytes([size % 251]) * size for size in (0, 1, 16_000, 70_000, 900_000)}
@@ -53,6 +54,7 @@ async def test_values_of_all_sizes_cross_it_side_by_side(town):
         assert await cache.get_many(list(values)) == values
 
 
+@pytest.mark.slow
 @over_tls
 async def test_another_node_takes_over_when_one_ends(town):
     async with town.connect() as cache:

@@ -66,6 +66,7 @@ def has_no_background_thread() -> bool:
     return all(thread.name != "cluster.client" for thread in threading.enumerate())
 
 
+@pytest.mark.slow
 def test_requests_of_many_threads_share_frames(town, cache):
     barrier = threading.Barrier(THREADS)
 
@@ -269,6 +270,7 @@ class Interrupter:
         return self
 
 
+@pytest.mark.slow
 @may_be_noisy
 @pytest.mark.parametrize("start", range(10))
 def test_wherever_a_call_is_interrupted_the_next_ones_work(town, cache, start):

@@ -149,6 +149,7 @@ def test_clients_that_share_more_keys_than_they_remember_all_ask_first_owners():
     assert town.taken_over < 0.05 * town.writes
 
 
+@pytest.mark.slow
 def test_clients_with_keys_of_their_own_take_nothing_over():
     rng = random.Random(1)
     town = Cluster([Client(rng.getrandbits(64)) for _ in range(4)])

@@ -45,6 +45,7 @@ def states(world):
     return {link.node_id: link.state for link in world.core.statistics().links if link.node_id}
 
 
+@pytest.mark.slow
 def test_an_idle_client_asks_each_node_now_and_then_and_sleeps_otherwise():
     world = Counted(cluster(*NAMES), [address_of("n1")])
     world.advance(3600.0)
@@ -63,6 +64,7 @@ def test_a_connection_that_takes_nothing_wakes_nobody_until_it_is_given_up():
     assert [address for address, _ in world.closed] == [address_of("n1")]
 
 
+@pytest.mark.slow
 def test_nodes_that_are_used_are_not_asked():
     world = Counted(cluster(*NAMES), [address_of("n1")])
     for _ in range(100):
@@ -141,6 +143,7 @@ def test_an_address_at_which_another_node_answers_is_left_alone_for_a_while():
     assert set(states(world)) == {"n1", "n2"}
 
 
+@pytest.mark.slow
 def test_a_member_that_is_away_for_long_costs_a_question_now_and_then():
     world = Counted(cluster(*NAMES), [address_of("n1")])
     world.cut(address_of("n2"))

@@ -105,6 +105,7 @@ class Storm:
         self.world.advance(self.rng.choice((0.0, 0.01, 0.3)))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(50, 60))
 def test_every_call_ends_and_no_write_is_done_by_two_nodes(seed):
     storm = Storm(seed)

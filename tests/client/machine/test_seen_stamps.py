@@ -310,6 +310,7 @@ def test_a_read_of_an_expiring_key_is_remembered_with_its_expiry():
 EVENT_KINDS = st.sampled_from(["write", "read", "delete"])
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(0, 30), st.integers(1, 50), EVENT_KINDS)))
 def test_the_last_keys_are_remembered_with_their_highest_stamp(events):
     """The model keeps the highest stamp of each key until 8 other keys were noted after it."""

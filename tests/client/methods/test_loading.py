@@ -133,6 +133,7 @@ async def test_processes_do_not_queue_for_a_value_that_is_too_large_to_be_kept(t
         assert len(calls) == 2 * len(clients)
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_value_without_a_copy_delays_nobody_by_more_than_one_loader(town):
     async with AsyncExitStack() as stack:
@@ -181,6 +182,7 @@ async def test_waiting_callers_get_the_value_of_an_overdue_loader(town):
         assert results == [{"load": 1}] * (CALLERS - 1), "all but the one that has taken over"
 
 
+@pytest.mark.slow
 @in_time
 async def test_an_overdue_loader_that_fails_leaves_the_claim_to_its_successor(town):
     async def hang():

@@ -46,6 +46,7 @@ STAMP = b"\x80" * 16
 """The stamp of every write to the fake keys in this file."""
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_one_holder_at_a_time_and_rising_tokens(town):
     tokens = []
@@ -232,6 +233,7 @@ def test_wherever_a_signal_handler_raises_the_lock_is_free_and_the_exception_its
     assert at > 5, "several lines were interrupted before a run got through"
 
 
+@pytest.mark.slow
 @in_time
 async def test_it_is_renewed_while_the_block_runs(town):
     async with town.client("a") as one, town.client("b") as other:

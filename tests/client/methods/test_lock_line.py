@@ -213,6 +213,7 @@ async def test_the_line_ends_after_a_slow_holder(town, clients):
     assert median(in_order[-20:]) < 0.05
 
 
+@pytest.mark.slow
 @in_time_with((0.4,), (0.6,))
 async def test_a_lock_with_a_line_is_hardly_unused(town, block_s):
     waits = {}

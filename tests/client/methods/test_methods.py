@@ -86,6 +86,7 @@ async def test_of_two_spellings_of_one_key_the_last_value_is_written(town):
         assert [message.keys for message in town.requests(Write)] == [[b"k"]]
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_a_large_batch_of_large_values_travels_in_many_frames(town):
     async with town.connect() as cache:
@@ -236,6 +237,7 @@ async def test_the_deadline_is_kept_and_told(town):
             await cache.get("k", consistency=Consistency.ALL, timeout=0.5)
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_goes_on_when_a_node_dies_and_finds_it_again(town):
     async with town.connect(*town.addresses) as cache:

@@ -153,6 +153,7 @@ class NeverEnds(NearStore):
         pass
 
 
+@pytest.mark.slow
 def test_a_lease_that_counts_from_the_answer_is_found():
     with pytest.raises(AssertionError, match="older than its lease"):
         play(SEEDS, kind=CountsFromTheAnswer)
@@ -217,6 +218,7 @@ def check_invalidations(seeds=200, **options):
             telling.step()
 
 
+@pytest.mark.slow
 def test_once_a_node_was_heard_nothing_is_held_that_is_older():
     check_invalidations()
 

@@ -81,6 +81,7 @@ async def test_all_callers_get_objects_of_their_own_from_one_run(town):
         assert source.runs == 1
 
 
+@pytest.mark.slow
 @in_time
 async def test_processes_that_do_not_know_a_class_wait_for_one_run_and_then_know_it(town):
     async with AsyncExitStack() as stack:

@@ -215,6 +215,7 @@ def drawn_result(rng, depth):
     return rng.choice([items, tuple(items), by_key, Box(items)])
 
 
+@pytest.mark.slow
 def test_any_nesting_comes_back():
     rng = random.Random(1)
     writer, reader = (codec_for(Box[Line | Price | Rank] | Any) for _ in range(2))

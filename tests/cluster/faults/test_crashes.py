@@ -61,6 +61,7 @@ async def test_the_same_crash_in_all_nodes_at_once(actor):
         assert await cache.get("key", consistency=ALL) == "before"
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("actor", ["ring_keeper", "peers", "front_door"])
 async def test_a_crash_before_the_ring_is_founded_delays_it_only(actor):

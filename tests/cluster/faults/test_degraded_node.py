@@ -35,6 +35,7 @@ async def test_the_calls_of_old_and_new_clients_succeed(nodes):
         assert cluster.logged("peers answer this node in time again")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_bad_link_makes_no_node_degraded():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:

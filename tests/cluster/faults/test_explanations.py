@@ -74,6 +74,7 @@ def test_a_late_tick_is_a_stall_of_the_calls_that_were_open(is_tick_first):
     assert during.kept_steps() == [(3.0, "note", "Stall", "", 0, 1.5)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("method", "level", "silent"),
     [
@@ -103,6 +104,7 @@ async def test_errors_name_the_owners_that_are_silent_or_away(method, level, sil
         assert type(chain) is type(failure.value.chain) is int  # programs print and store them
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_printed_chain_is_found_even_if_it_looks_hexadecimal():
     async with memory_cluster(**QUIET) as cluster:
@@ -116,6 +118,7 @@ async def test_a_printed_chain_is_found_even_if_it_looks_hexadecimal():
         assert (unknown["chain"], unknown["why"]) == ("77", "")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("timeout_s", [0.02, 0.5])
 @pytest.mark.parametrize("method", ["get", "delete"])
 @virtual()

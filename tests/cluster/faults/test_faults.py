@@ -134,6 +134,7 @@ async def test_one_node_killed_of_three():
                 assert await one.get("key") == name
 
 
+@pytest.mark.slow
 @virtual()
 async def test_two_nodes_killed_of_three():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

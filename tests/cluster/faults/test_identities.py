@@ -135,6 +135,7 @@ async def test_a_node_without_the_secret_joins_nothing(identities):
             assert silent["cause"] == cause
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_token_that_is_taken_out_ends_what_is_open(identities):
     path = identities(web=scopes("read", "write"), old=scopes("read", "write"))
@@ -195,6 +196,7 @@ async def test_a_client_revoked_while_writing_is_refused_soon_with_exact_outcome
         assert await web.get_many(done) == done
 
 
+@pytest.mark.slow
 @virtual()
 async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(identities):
     path = identities(old=scopes("read", "write"))
@@ -389,6 +391,7 @@ async def test_a_running_cluster_gets_identities_node_by_node(identities):
             assert await known.get("k") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_without_identities_take_any_token():
     async with memory_cluster(3) as cluster, cluster.client(token="web") as cache:

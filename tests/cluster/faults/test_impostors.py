@@ -126,6 +126,7 @@ async def test_a_peer_that_comes_back_is_noticed_behind_a_full_mailbox():
             await cache.set("key", "value", consistency=ALL, timeout=2)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_whose_clock_is_ahead_does_not_keep_a_node_from_writing():
     """Not even if a peer's clock is behind by as much as clocks in a cluster may differ."""

@@ -124,6 +124,7 @@ async def test_reasons_of_redis_commands(database):
         assert ("ordered database 16" if database else "(not n2, n3)") in away[1]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_reasons_of_http_requests():
     async with memory_cluster(**QUIET) as cluster, cluster.client(serializer=PassOn()) as cache:

@@ -52,6 +52,7 @@ async def test_a_killed_node_is_avoided_at_once_and_dead_within_seven_seconds(no
         await wait_seen(cluster, "n2", "alive", PATIENCE_S)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_silent_cut_is_noticed_by_requests_within_a_second_and_a_half():
     async with memory_cluster(3) as cluster:
@@ -127,6 +128,7 @@ async def test_a_node_that_is_stopped_says_goodbye():
         await wait_seen(cluster, "n2", "alive", PATIENCE_S)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_crash_of_the_detector_ends_the_node():
     async with memory_cluster(3) as cluster:

@@ -10,6 +10,7 @@ from cluster.errors import ConnectionLost, Unavailable
 from tests.cluster.kit.memory_cluster import ALL, QUIET, QUORUM, empty_cluster, memory_cluster
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_chain_of_seeds_is_enough_for_one_ring():
     async with empty_cluster() as cluster:
@@ -56,6 +57,7 @@ async def test_founding_survives_lost_introductions(seed):
             await cluster.wait_reachable(name, *everyone)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_seed_list_may_name_the_node_itself():
     async with empty_cluster() as cluster:

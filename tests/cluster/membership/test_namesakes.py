@@ -16,6 +16,7 @@ async def start_namesake(cluster, name, **options):
     return second
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(
     "options",

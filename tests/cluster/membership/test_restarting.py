@@ -68,6 +68,7 @@ async def test_hints_keep_a_node_until_they_are_delivered():
         assert (await cluster.ask("n1", "hints"))["total"] == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_small_clusters_say_what_a_restart_costs():
     async with memory_cluster(2) as cluster:
@@ -154,6 +155,7 @@ async def drained_or_refused(cluster, name):
         await cluster.ask(name, "drain")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_cancelled_drain_request_leaves_the_node_running():
     async with memory_cluster(3) as cluster:

@@ -76,6 +76,7 @@ def stand_still(seconds):
     trio.lowlevel.current_clock()._now += seconds
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seconds", [DRAIN_TIMEOUT_S + 0.5, CLOSE_AFTER_S + 1.0])
 @pytest.mark.parametrize("step", [Drain, WaitIdle, DisconnectClients, WriteAndClose])
 @virtual()
@@ -145,6 +146,7 @@ async def test_a_node_with_hints_stops_without_a_crash():
         assert crashes == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one():
     """It may end at any moment, between its welcome and its last message."""
@@ -158,6 +160,7 @@ async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one(
         assert await cache.incr("counter") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
     async with ports() as (cluster, connect):
@@ -175,6 +178,7 @@ async def test_a_node_that_stops_holds_back_no_write_for_an_owner():
         assert (coordinator.counters.writes_held, coordinator.output._held) == (held + 1, {})
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_is_ending_by_itself_can_be_told_to_stop():
     """Seed 2200351 of `+only_ordered`: it was ending for its disk, and some actors were gone."""

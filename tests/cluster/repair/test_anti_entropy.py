@@ -148,6 +148,7 @@ async def test_without_it_nothing_is_compared_and_questions_are_still_answered()
         assert await cache.get("key") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_node_without_it_is_compared_by_the_other():
     async with empty_cluster() as cluster:

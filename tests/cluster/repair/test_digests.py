@@ -55,6 +55,7 @@ async def report_equal_replicas(cluster):
         await trio.sleep(wait_s)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_equal_replicas_have_equal_digests_and_others_do_not():
     async with memory_cluster(3, no_anti_entropy=True) as cluster, cluster.client() as cache:
@@ -85,6 +86,7 @@ async def test_an_idle_node_has_nothing_to_fold_and_sets_no_timer():
             assert [each.timers for each in tree if each.path.endswith("/replicator")] == [0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_peers_are_answered_and_own_questions_too():
     async with memory_cluster(3, no_anti_entropy=True) as cluster, cluster.client() as cache:
@@ -203,6 +205,7 @@ async def test_deletes_and_expired_records_end_once_all_are_known_to_have_them()
         }
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_question_is_judged_and_charged_once():
     async with memory_cluster(3, no_anti_entropy=True) as cluster:

@@ -22,6 +22,7 @@ async def has_all_replicas(cluster, name):
     return sorted(body["keys"]) == sorted(KEYS)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_founding_is_quick_and_no_loss():
     began = trio.current_time()

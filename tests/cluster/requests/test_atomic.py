@@ -29,6 +29,7 @@ async def test_conditions():
         assert await cache.replace("k", 4) is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_ordinary_and_atomic_operations_mix_on_a_key():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -46,6 +47,7 @@ async def test_ordinary_and_atomic_operations_mix_on_a_key():
         assert await cache.replace("n", 0, expected_value=10), "a counter is a value like others"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_counter_that_was_set_as_text_counts_on_and_is_an_integer_then():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -210,6 +212,7 @@ async def test_a_loader_that_dies_is_followed_by_one_other():
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_update_can_keep_the_expiry_exactly():
     async with memory_cluster(3) as cluster, cluster.client(near=60) as cache:

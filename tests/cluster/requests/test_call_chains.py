@@ -87,6 +87,7 @@ async def test_every_call_has_the_time_that_its_caller_saw(direct, fault):
             assert each.type == "ControlRequest" or (each.outcome, each.message_id) in noted
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_direct_write_has_every_owner_and_answer_but_no_value():
     async with memory_cluster(**QUIET) as cluster:
@@ -104,6 +105,7 @@ async def test_a_direct_write_has_every_owner_and_answer_but_no_value():
         assert "secret" not in repr(records(cluster))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("direct", [True, False])
 @virtual()
 async def test_slow_calls_in_one_request_have_chains_of_their_own(direct):
@@ -188,6 +190,7 @@ async def test_waits_for_the_disk_and_for_a_key_are_noted():
         assert max(each.took for each in disk if each.cause_id in rounds) > 0.05
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_http_request_is_one_call():
     async with memory_cluster(**QUIET) as cluster, cluster.client(serializer=PassOn()) as cache:
@@ -221,6 +224,7 @@ async def test_an_http_request_is_one_call():
             assert not any("browse" in each["op"] for each in rows)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_call_of_several_requests_is_one_span_of_the_program(monkeypatch):
     provider, exported = TracerProvider(), InMemorySpanExporter()
@@ -238,6 +242,7 @@ async def test_a_call_of_several_requests_is_one_span_of_the_program(monkeypatch
     assert {each.context[:16] for each in spans} == {page.context.trace_id.to_bytes(16)}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_of_earlier_releases_get_no_report(monkeypatch):
     monkeypatch.setattr("cluster.wire.handshake.REQUEST_TAG_MAX", 16)
@@ -248,6 +253,7 @@ async def test_nodes_of_earlier_releases_get_no_report(monkeypatch):
         assert not records(cluster, kind="call")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_call_that_failed_in_a_partition_is_reported_afterwards():
     async with memory_cluster(**QUIET) as cluster, cluster.client() as cache:

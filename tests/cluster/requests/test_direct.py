@@ -38,6 +38,7 @@ async def test_owners_are_asked_and_nobody_coordinates():
         assert (cache.statistics().direct, cache.statistics().handed_over) == (42, 0)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_direct_client_handles_atomic_keys_large_values_and_reads_at_one():
     async with memory_cluster(3) as cluster, cluster.client(direct=True) as cache:
@@ -52,6 +53,7 @@ async def test_a_direct_client_handles_atomic_keys_large_values_and_reads_at_one
         assert await cache.get("k", consistency=Consistency.ONE) == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_reads_have_a_level_of_their_own_and_ask_one_owner():
     async with (

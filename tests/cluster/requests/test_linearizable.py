@@ -31,6 +31,7 @@ async def test_every_coordinator_sees_the_writes_of_the_others(nodes):
             }
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_key_with_ordinary_writes_can_be_read_and_written_linearizably():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -71,6 +72,7 @@ async def test_a_touch_keeps_the_stamp():
         assert not await cache.touch("key", 60)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_a_quorum_nothing_is_done():
     async with memory_cluster(3) as cluster:

@@ -140,6 +140,7 @@ async def test_a_dead_node_delays_nothing_and_two_are_an_error():
         assert (await cluster.ask("n3", "keys"))["keys"] == [], "the keys that were found are gone"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("node", ["n1", "n2", "n3"])
 @virtual()
 async def test_a_node_that_dies_just_before_a_listing_delays_nothing(node):
@@ -150,6 +151,7 @@ async def test_a_node_that_dies_just_before_a_listing_delays_nothing(node):
             assert await listed(cache) == names("k", 9)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_failed_delete_is_reported_as_keys_that_may_be_left():
     async with memory_cluster(3) as cluster, cluster.client() as cache:

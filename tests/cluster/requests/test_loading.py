@@ -19,6 +19,7 @@ async def after(seconds, value):
     return value
 
 
+@pytest.mark.slow
 @virtual()
 async def test_lease_and_claim_leave_only_expired_markers():
     async def fail():
@@ -49,6 +50,7 @@ async def test_a_loader_that_has_lost_its_lease_still_stores_its_value():
         assert other.statistics().loads.superseded == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_refresh_does_not_undo_a_delete():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -62,6 +64,7 @@ async def test_a_refresh_does_not_undo_a_delete():
         assert await cache.get("k") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_without_claims_store_loaded_values():
     with patch.object(admission, "_KINDS", set(AtomicKind) - {AtomicKind.CLAIM}):

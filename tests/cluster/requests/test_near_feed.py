@@ -69,6 +69,7 @@ async def test_keys_first_read_through_a_non_replica_still_get_invalidations():
             assert await reader.get_many(KEYS) == dict.fromkeys(KEYS, "new")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nothing_is_left_of_a_client_that_has_gone():
     async with memory_cluster(3, **QUIET) as cluster, cluster.client() as writer:
@@ -89,6 +90,7 @@ async def test_nothing_is_left_of_a_client_that_has_gone():
             assert figure(cluster, "followers") == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_near_cache_entries_from_a_lost_node_are_dropped_and_read_again():
     async with (

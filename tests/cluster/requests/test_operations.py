@@ -9,6 +9,7 @@ from cluster.errors import BatchError, InvalidKey, InvalidValue, Unavailable, Va
 from tests.cluster.kit.memory_cluster import ALL, LEVELS, ONE, QUORUM, empty_cluster, memory_cluster
 
 
+@pytest.mark.slow
 @virtual()
 async def test_founders_agree_on_one_ring():
     async with memory_cluster(3) as cluster:
@@ -222,6 +223,7 @@ async def test_equal_replicas_are_read_without_a_single_write():
             assert [each[name] for each in after] == [each[name] for each in before], name
 
 
+@pytest.mark.slow
 @virtual()
 async def test_answers_name_level_and_who_answered():
     async with memory_cluster(3) as cluster, cluster.client() as cache:
@@ -281,6 +283,7 @@ async def test_a_batch_tells_which_keys_failed():
         assert await cache.get_many(error.results) == {key: items[key] for key in error.results}
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(("direct", "owners"), [(False, 1), (True, 2)])
 async def test_hits_and_misses_are_counted_apart(direct, owners):

@@ -164,6 +164,7 @@ async def test_a_frame_full_of_the_smallest_keys_does_not_outgrow_the_frames_bet
         assert_no_crashes(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("codec", ["msgpack", "json"])
 async def test_requests_whose_answers_would_outgrow_a_frame_fail_alone(codec):
@@ -186,6 +187,7 @@ async def test_requests_whose_answers_would_outgrow_a_frame_fail_alone(codec):
         assert_no_crashes(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_value_that_no_node_takes_is_refused_by_the_node_too():
     async with memory_cluster(3, **SMALL) as cluster:
@@ -252,6 +254,7 @@ async def test_held_values_above_a_lowered_limit_are_served_and_recovered():
                 await cache.set("new", LARGE["key-0"])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_with_different_limits_store_and_repair_the_same_values():
     async with empty_cluster() as cluster:

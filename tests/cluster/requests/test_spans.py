@@ -38,6 +38,7 @@ def of_trace(spans):
     return found
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_set_is_one_tree_over_three_nodes():
     async with traced_cluster() as (cluster, spans), cluster.client() as cache:
@@ -69,6 +70,7 @@ async def test_a_set_is_one_tree_over_three_nodes():
     assert "secret" not in repr(spans)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_batch_says_how_many_operations_it_has():
     async with traced_cluster() as (cluster, spans), cluster.client() as cache:
@@ -81,6 +83,7 @@ async def test_a_batch_says_how_many_operations_it_has():
     assert sizes == {"Set": 3, "ReplicaFanout": 6, "ReplicaWrite": 6}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_callers_of_different_spans_have_their_own_answers_told():
     async with traced_cluster() as (cluster, spans), cluster.client() as cache:
@@ -97,6 +100,7 @@ async def test_callers_of_different_spans_have_their_own_answers_told():
     assert sorted(each.parent[-1] for each in reads) == [1, 2, 3], "equal ones go as one request"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_registers_are_followed_too():
     async with traced_cluster() as (cluster, spans), cluster.client() as cache:
@@ -107,6 +111,7 @@ async def test_registers_are_followed_too():
     assert {"RegisterPrepare", "RegisterAccept"} <= found.keys()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_request_that_fails_says_so():
     async with traced_cluster() as (cluster, spans):
@@ -150,6 +155,7 @@ async def test_the_own_work_of_nodes_is_told():
     assert {each.attributes["hypercache.peer"] for each in replays} == {"n3"}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_exporter_that_fails_costs_the_spans_and_no_node():
     async with empty_cluster() as cluster:

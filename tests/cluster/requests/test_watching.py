@@ -61,6 +61,7 @@ async def test_changes_show_at_once_and_silence_costs_nothing(options):
         assert len(cache._driver.core.feed.watches()) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_it_follows_only_its_key_and_outlives_the_node_that_tells():
     async with memory_cluster(3, **QUIET) as cluster, cluster.client() as cache:

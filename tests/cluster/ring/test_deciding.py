@@ -216,6 +216,7 @@ async def test_two_changes_at_once_become_one():
         await ring_is(cluster, 3, *{"n1": ("n1", "n2"), "n3": ("n2", "n3")}[decided[0]])
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_impossible_ring_change_is_refused_and_keeps_the_epoch():
     async with memory_cluster(3) as cluster:

@@ -108,6 +108,7 @@ async def test_with_no_rebalance_a_change_waits_and_nobody_else_does():
         assert await cache.get_many(KEYS) == dict.fromkeys(KEYS, "newer")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_old_report_of_what_is_missing_does_not_replace_a_newer_one():
     async with memory_cluster(3) as cluster:

@@ -83,6 +83,7 @@ async def test_the_dead_are_given_up_if_a_majority_agrees_and_nothing_is_lost():
         assert "start n3, n4, n5 again" in await refusal(cluster, Unavailable, **accepted)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_of_other_partitions_is_no_joiner():
     async with memory_cluster(3) as cluster:

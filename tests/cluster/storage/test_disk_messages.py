@@ -80,6 +80,7 @@ async def test_a_write_is_acknowledged_once_a_crashed_journal_has_saved_it(lost)
         assert node.system.cell("journal").crashes == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_direct_read_begins_the_flush_that_it_waits_for():
     async with (
@@ -149,6 +150,7 @@ async def test_the_rest_is_saved_though_the_replicator_answers_no_more(frozen, c
         assert not life.node.unsaved
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_flush_has_a_ring_with_the_vote_of_an_older_one():
     states, note_saved = [], JournalLedger.note_saved
@@ -186,6 +188,7 @@ async def test_a_ring_keeper_gets_the_report_that_it_has_lost_in_a_crash():
         assert not keeper.current._behaviour._agreement._disk_failure
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_shutdown_continues_the_flush_under_way(monkeypatch):
     """Written twice, it might not fit on the disk."""

@@ -63,6 +63,7 @@ async def test_no_client_uses_them_and_others_of_the_same_moment_are_served():
         assert await session.read([key]) == [b"page"]
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_listings_show_them_only_by_their_own_prefix():
     async with memory_cluster(resp="0.0.0.0:6379") as cluster, cluster.client() as cache:
@@ -160,6 +161,7 @@ async def test_a_full_owner_refuses_room_keys_and_takes_pages(eviction, full):
         assert await session.ask_for_room() is None, "there is room again"
 
 
+@pytest.mark.slow
 @virtual(horizon_s=100)
 async def test_a_silent_owner_holds_up_no_room_key_for_long():
     async with memory_cluster(memory_max_bytes=LIMIT, **SMALL) as cluster:

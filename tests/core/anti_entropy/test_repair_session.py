@@ -72,6 +72,7 @@ def versions(table):
     return {key: rec.version(record) for key, record in table.items()}
 
 
+@pytest.mark.slow
 def test_repair_gets_past_expired_records_that_only_one_owner_holds():
     here, there = owners()
     expired = rec.expiry_marker(value(WALL_MS - HOUR_MS, expiry_ms=WALL_MS - 60_000))
@@ -235,6 +236,7 @@ def test_differences_beyond_a_limit_are_left_to_the_next_session(limits):
         assert {leaf // LEAVES_PER_PARTITION for leaf in sessions[0].except_leaves} > set(marked)
 
 
+@pytest.mark.slow
 @given(st.integers(0, 1000))
 @settings(deadline=None, max_examples=25)
 def test_questions_that_are_lost_are_asked_again(seed):

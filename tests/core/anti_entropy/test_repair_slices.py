@@ -113,6 +113,7 @@ def versions(owner):
     return dict(item for at in range(table.partitions) for item in table.partition(at).items())
 
 
+@pytest.mark.slow
 def test_no_step_looks_at_more_pairs_than_its_bound(apart):
     pair = apart(limits=Limits(leaves=1 << 16))
     result = pair.run()

@@ -243,6 +243,7 @@ def test_goodbye_does_not_wait_for_those_who_do_not_answer():
     assert node.left
 
 
+@pytest.mark.slow
 def test_sampling_declares_no_live_member_dead_and_detects_a_dead_one():
     world = World(10, probe_interval_s=1.0, sample=1)
     world.run(300)

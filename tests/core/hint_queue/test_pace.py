@@ -80,6 +80,7 @@ def test_how_long_it_will_take_follows_from_how_long_it_took():
     assert pace.eta_s(100) == 10.0, "10 hints took 1 s, with the pause"
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, WINDOW_MAX),
     st.lists(st.tuples(st.booleans(), st.integers(1, 500), st.floats(0, 100))),

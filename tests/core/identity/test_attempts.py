@@ -1,5 +1,6 @@
 """Failed attempts: only those who fail have to wait, and memory is bounded."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -24,6 +25,7 @@ def test_after_some_failures_there_is_a_pause_that_ends_by_itself():
     assert attempts.pause_s("10.0.0.1:7000", ATTEMPT_S) == ATTEMPT_S
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.integers(1, 5), st.floats(0, 100)), max_size=60))
 def test_a_pause_never_exceeds_the_time_of_one_attempt(failures):
     attempts, now = FailedAttempts(), 0.0

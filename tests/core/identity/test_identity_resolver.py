@@ -147,6 +147,7 @@ def test_a_verified_token_is_accepted_until_it_expires():
 keys = st.binary(min_size=1, max_size=4).map(lambda key: bytes(each % 3 for each in key))
 
 
+@pytest.mark.slow
 @given(st.lists(keys, max_size=4), st.lists(keys, max_size=8), st.sets(st.sampled_from(Scope)))
 def test_only_keys_and_scopes_that_were_given_pass(prefixes, wanted, needed):
     who = Identity("x", frozenset({Scope.READ, Scope.WRITE}), tuple(prefixes))
@@ -161,6 +162,7 @@ def test_only_keys_and_scopes_that_were_given_pass(prefixes, wanted, needed):
         assert allowed
 
 
+@pytest.mark.slow
 @given(st.lists(keys, max_size=5), keys | st.just(b""), st.sets(keys, max_size=30))
 def test_an_identity_that_browses_finds_each_visible_key_once(prefixes, prefix, held):
     who = Identity("x", ALL_SCOPES, tuple(prefixes))

@@ -27,6 +27,7 @@ transcripts = st.builds(
 tokens = st.text(min_size=1, max_size=100)
 
 
+@pytest.mark.slow
 @given(tokens, transcripts)
 def test_a_covered_token_is_known_by_its_hash_alone(token, transcript):
     shown = covered(token, transcript)
@@ -41,12 +42,14 @@ def test_another_token_is_not_taken_for_it(token, other, transcript):
         assert not uncovers(covered(other, transcript), digest_of(token), transcript)
 
 
+@pytest.mark.slow
 @given(tokens, transcripts, transcripts)
 def test_a_recorded_proof_is_invalid_on_another_connection(token, transcript, later):
     if transcript != later:
         assert not uncovers(covered(token, transcript), digest_of(token), later)
 
 
+@pytest.mark.slow
 @given(tokens, transcripts)
 def test_the_hash_of_a_token_is_not_enough_to_make_a_proof(token, transcript):
     """The node's file contains the hash, so reading the file must not be enough to log in."""
@@ -56,6 +59,7 @@ def test_the_hash_of_a_token_is_not_enough_to_make_a_proof(token, transcript):
     assert not uncovers(digest, digest, transcript)
 
 
+@pytest.mark.slow
 @given(transcripts, transcripts, texts, st.integers(0, 2**64 - 1))
 def test_proofs_of_nodes_fit_one_key_one_connection_and_one_side(transcript, other, node, boot):
     key, stranger = key_of("a" * 32), key_of("b" * 32)

@@ -1,5 +1,6 @@
 """Tenants share places: the one with the most makes room."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -59,6 +60,7 @@ def test_no_places_are_no_places():
     assert not Places(0).enter("web", 1)
 
 
+@pytest.mark.slow
 @given(
     st.integers(1, 8),
     st.lists(st.tuples(st.sampled_from("abcd"), st.sampled_from((0.0, 3.0, NEVER)), st.booleans())),

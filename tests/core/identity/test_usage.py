@@ -1,5 +1,6 @@
 """The limits of one identity at a node, which all its connections share."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -53,6 +54,7 @@ def test_bytes_count_too_and_leave_with_the_answers():
     assert (flight.requests, flight.request_bytes) == (0, 0)
 
 
+@pytest.mark.slow
 @given(
     st.lists(
         st.tuples(st.integers(0, 3), st.integers(0, 50), st.integers(0, 5000), st.booleans()),

@@ -30,6 +30,7 @@ def contents_in(found):
     return [each.content if isinstance(each, JournalFrame) else None for each in found]
 
 
+@pytest.mark.slow
 @given(CONTENTS, st.booleans())
 def test_a_segment_is_read_as_it_was_written(contents, synced):
     data = segment_of(contents, synced)
@@ -39,6 +40,7 @@ def test_a_segment_is_read_as_it_was_written(contents, synced):
     assert contents_in(frames_in(data, len(data))) == contents
 
 
+@pytest.mark.slow
 @given(CONTENTS, st.data())
 def test_a_torn_end_costs_only_what_was_torn(contents, data):
     whole = segment_of(contents)
@@ -72,6 +74,7 @@ def test_a_damaged_frame_is_told_from_a_torn_one_by_what_was_synced(contents, da
         )
 
 
+@pytest.mark.slow
 @given(CONTENTS, st.data())
 def test_a_segment_shorter_than_its_known_length_is_damaged(contents, data):
     whole = segment_of(contents)

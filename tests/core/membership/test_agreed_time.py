@@ -1,5 +1,6 @@
 """Which clock to trust: guarantees that hold as long as a majority of clocks is right."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -50,6 +51,7 @@ near = st.integers(-LIMIT_MS // 2, LIMIT_MS // 2)
 anything = st.integers(-(10**9), 10**9)
 
 
+@pytest.mark.slow
 @given(good=st.lists(near, min_size=3, max_size=5), bad=st.lists(anything, max_size=2))
 def test_a_minority_of_bad_clocks_leaves_all_nodes_within_the_limit(good, bad):
     skews_ms = {f"n{at}": skew_ms for at, skew_ms in enumerate([*good, *bad])}

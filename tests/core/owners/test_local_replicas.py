@@ -239,6 +239,7 @@ def test_replicas_do_not_vote_until_the_node_has_confirmed_the_ring():
     assert (replicas.recovering_bits, replicas.non_voting_in([key])) == (0, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(30))
 def test_a_replica_counts_only_for_the_table_that_it_was_made_for(seed):
     """Rings follow each other; the node adopts some of them, and pulls some of the replicas."""

@@ -217,6 +217,7 @@ def test_writes_acknowledged_by_two_owners_during_a_pull_all_arrive():
     assert world.pulls.counters.keys < 1.5 * len(done)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("nodes", "sources_max"), [(3, 4), (3, 1), (8, 4)])
 def test_replicas_are_completed_at_the_pace_of_the_pull(nodes, sources_max):
     world = World(nodes, page_bytes=1024, sources_max=sources_max)

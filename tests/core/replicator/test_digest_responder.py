@@ -218,6 +218,7 @@ def test_a_refusal_answers_each_kind_of_question():
     )
 
 
+@pytest.mark.slow
 @settings(max_examples=150, deadline=None)
 @given(st.integers(0, 5), st.lists(st.integers(0, 70_000), max_size=6), st.integers(0, 2**64 - 1))
 def test_any_question_gets_an_answer_that_fits_it(level, items, root):

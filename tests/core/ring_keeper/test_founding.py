@@ -1,6 +1,7 @@
 """Which node founds a cluster, for any flags and any disk."""
 
 import attrs
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -16,6 +17,7 @@ OPTIONS = st.builds(
 RINGS = st.integers(1, 4).map(lambda epoch: attrs.evolve(founded("abc"), epoch=epoch))
 
 
+@pytest.mark.slow
 @given(OPTIONS, RINGS, st.none() | RINGS)
 def test_a_node_with_saved_rings_goes_on_with_the_latest_and_never_founds(options, one, other):
     for plan in (plan_start(options, one, other), plan_start(options, other, one)):

@@ -1,5 +1,6 @@
 """Invalidations: for which keys, and to which clients."""
 
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -108,6 +109,7 @@ def test_a_follower_that_leaves_during_a_round_of_invalidations_gets_none():
     }
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.sampled_from(KEYS), st.integers(1, 9)), max_size=30))
 def test_a_table_tells_all_that_it_takes(writes):
     table = RecordTable(PARTITIONS)

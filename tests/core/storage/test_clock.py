@@ -126,6 +126,7 @@ def test_a_clock_is_never_further_ahead_than_a_wall_clock_that_moves_on_and_the_
         assert clock.last <= (wall_ms + 500 << COUNTER_BITS | FULL_COUNTER) + number + 1
 
 
+@pytest.mark.slow
 @given(READINGS, READINGS, READINGS, READINGS)
 def test_stamps_order_like_reading_and_boot(hlc_a, boot_a, hlc_b, boot_b):
     a, b = stamp(hlc_a, boot_a), stamp(hlc_b, boot_b)

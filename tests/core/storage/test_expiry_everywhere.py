@@ -81,6 +81,7 @@ def test_replicas_that_got_the_same_agree_on_every_version(some, rng, skew_ms):
     assert [one.get(key) for key in KEYS] == [other.get(key) for key in KEYS]
 
 
+@pytest.mark.slow
 @given(st.dictionaries(st.sampled_from(KEYS), written), st.integers(1, LAST_MS))
 def test_sweeping_and_reading_leave_alone_what_has_not_expired(held, now_ms):
     table = RecordTable(256)

@@ -183,6 +183,7 @@ def write(table, batches, keys, hlc=1):
         table.apply_many(names, [r.make(stamp(hlc, 1), b"\x01v")] * keys)
 
 
+@pytest.mark.slow
 def test_few_changes_are_taken_in_at_once_and_more_than_there_are_records_leave_marks():
     """`folded` counts the records that go into digests at once, `stale` the marked partitions.
 

@@ -93,6 +93,7 @@ def test_an_owner_that_had_a_value_only_with_a_new_expiry_has_held_it(boot):
 ACTS = st.sampled_from(["write", "write", "delete many", "remove", "forget"])
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(ACTS, st.integers(1, 8))))
 def test_sure_answers_are_true_whatever_the_clocks_show(steps):
     table, held = table_with(), set()

@@ -125,6 +125,7 @@ def test_a_record_expires_at_its_expiry_and_not_before():
     assert r.is_visible(r.make(STAMP, b"\x01v"), WALL_MS_MAX)
 
 
+@pytest.mark.slow
 @given(plain.filter(r.expiry_of))
 def test_a_record_that_is_gone_keeps_what_replicas_compare(record):
     marker = r.expiry_marker(record)
@@ -135,6 +136,7 @@ def test_a_record_that_is_gone_keeps_what_replicas_compare(record):
     assert r.merge(marker, record) == record
 
 
+@pytest.mark.slow
 @given(plain, st.integers(1, WALL_MS_MAX), st.integers(1, WALL_MS_MAX))
 def test_a_touch_keeps_stamp_and_value_and_never_shortens(record, first, second):
     touched = r.prolonged(record, first)
@@ -147,6 +149,7 @@ def test_a_touch_keeps_stamp_and_value_and_never_shortens(record, first, second)
     assert again == r.prolonged(touched, second)
 
 
+@pytest.mark.slow
 @given(plain, expiries)
 def test_an_expire_gives_just_this_end_and_wins_over_what_it_was_made_from(record, expiry_ms):
     after = r.expiring_at(record, expiry_ms)

@@ -1,5 +1,7 @@
 """The sample of used keys: its rates are about right, and it stays small."""
 
+import pytest
+
 from cluster.core.telemetry.hot_keys import EVERY, SECONDS_MIN, USES_MAX, HotKeys
 
 
@@ -23,6 +25,7 @@ def test_a_hot_key_among_many_is_found_with_its_rate():
     assert first.writes_per_s == 0
 
 
+@pytest.mark.slow
 def test_keys_that_are_loaded_once_in_large_batches_are_not_hot():
     batches = [[b"%d" % key for key in range(at, at + 500)] for at in range(0, 1_000_000, 500)]
     frames = [frame for batch in batches for frame in (batch, [b"warm"])]

@@ -72,6 +72,7 @@ def test_bounds_ascend_from_50_microseconds_to_10_seconds():
             assert below < above <= below * growth
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0.0, 20.0), min_size=1, max_size=50))
 def test_a_histogram_puts_each_value_under_its_bound(values):
     histogram = Histogram(SECONDS_BOUNDS)
@@ -316,6 +317,7 @@ def test_an_empty_registry_is_an_empty_text():
     assert CONTENT_TYPE.startswith("text/plain; version=0.0.4")
 
 
+@pytest.mark.slow
 @given(values=st.lists(st.text(max_size=8), min_size=2, max_size=2), help_=st.text(max_size=12))
 def test_labels_and_help_are_escaped(values, help_):
     registry = Registry()

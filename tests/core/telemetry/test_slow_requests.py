@@ -3,6 +3,7 @@
 from types import SimpleNamespace
 
 import attrs
+import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
@@ -28,6 +29,7 @@ def note(slow, took_s, at_ms):
         slow.add(request(took_s, at_ms))
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 1000)))
 def test_the_slowest_of_a_minute_are_kept(times):
     slow = SlowRequests()

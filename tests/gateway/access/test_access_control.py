@@ -599,6 +599,7 @@ class Hanging:
         return {"id": token, "scopes": ["read"]}
 
 
+@pytest.mark.slow
 async def test_a_verifier_that_hangs_does_not_hold_all_places(monkeypatch):
     monkeypatch.setattr(token_verifier, "VERIFY_TIMEOUT_S", 120.0)
     identities, verifier = known(), Hanging()

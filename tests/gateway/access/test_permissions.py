@@ -83,6 +83,7 @@ def test_every_request_of_clients_is_in_the_table_and_in_the_docs():
     assert {kind.__name__: names_of(scopes) for kind, scopes in REQUESTS.items()} == REQUESTS_SHOWN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("who", ["", "wrong", *KINDS])
 async def test_every_page_asks_who_it_is(who):
     """An identity with the permission is never refused for lack of it; others always are."""

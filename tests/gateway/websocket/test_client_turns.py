@@ -108,6 +108,7 @@ async def test_a_burst_that_takes_nearly_all_of_its_time_is_served_whole():
         assert world.counter("requests_shed", "websocket") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("slow_cycles")
 @virtual()
 async def test_under_lasting_overload_each_request_begins_in_time_or_is_refused():

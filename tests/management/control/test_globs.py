@@ -12,6 +12,7 @@ PATTERNS = st.text("ab*?[]!-", max_size=12)
 KEYS = st.text("ab*?[]!-", max_size=12)
 
 
+@pytest.mark.slow
 @given(PATTERNS, KEYS)
 def test_every_matching_key_contains_the_literal(pattern, key):
     if fnmatch.fnmatchcase(key, pattern):

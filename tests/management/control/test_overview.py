@@ -231,6 +231,7 @@ async def test_a_diagram_has_the_answers_of_the_owners_and_that_to_the_client():
         assert sorted((a, b) for a, b, _ in asked) == sorted((b, a) for a, b, _ in answered)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("skew_s", [-0.2, 0.0, 0.2])
 @virtual()
 async def test_a_diagram_has_the_order_of_the_coordinator_whatever_other_clocks_say(skew_s):

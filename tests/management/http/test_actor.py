@@ -157,6 +157,7 @@ async def test_every_endpoint_answers_and_is_described():
         assert len(set(names)) == len(ENDPOINTS)
 
 
+@pytest.mark.slow
 async def test_the_description_names_the_arguments_that_each_endpoint_takes():
     """Each endpoint gets an unknown argument; its refusal lists the known ones."""
     async with served() as (_, get):

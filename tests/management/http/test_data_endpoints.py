@@ -111,6 +111,7 @@ KEYS = [
 ]
 
 
+@pytest.mark.slow
 async def test_any_key_is_the_key_of_other_clients():
     async with pages() as (_, cache, get):
         for path, key in KEYS:
@@ -234,6 +235,7 @@ async def test_a_body_in_tiny_pieces_takes_little_more_than_its_size():
     assert peak < 200_000
 
 
+@pytest.mark.slow
 async def test_many_requests_at_once_have_their_turn(monkeypatch):
     monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 2)
     async with pages() as (_, cache, get):
@@ -281,6 +283,7 @@ async def test_a_value_from_a_custom_serializer_is_returned_as_raw_bytes():
         assert (reply.headers["content-type"], reply.body) == ("application/octet-stream", b"321")
 
 
+@pytest.mark.slow
 async def test_conditions_of_each_method():
     async with pages() as (_, cache, get):
         for number, (method, header, held, status) in enumerate(CONDITIONS):

@@ -99,6 +99,7 @@ def test_a_valid_msgpack_body_is_accepted_and_returned_unchanged(value):
     assert body_of_value(Packed(body), "") == (body, "application/msgpack")
 
 
+@pytest.mark.slow
 @given(
     st.binary(max_size=30) | st.lists(st.sampled_from(b"\x80\x81\x90\x92\xc0\x01\xa1a")).map(bytes)
 )

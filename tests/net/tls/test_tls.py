@@ -174,6 +174,7 @@ def strict(ca):
     return ClientTrust(context)
 
 
+@pytest.mark.slow
 async def test_certificates_of_the_manual(tmp_path):
     files = of_the_manual(tmp_path)
     certificates = Certificates(files, "required")
@@ -232,6 +233,7 @@ async def plain_sides_or_error(accepting, dialling):
     return [name for name, node in nodes.items() if node and node.plain and node.plain.hosts()]
 
 
+@pytest.mark.slow
 async def test_a_node_on_its_way_to_tls_talks_to_those_before_and_behind_it(office):
     changing = functools.partial(Certificates, office.files(), takes_plain=True)
     strict = functools.partial(Certificates, office.files(), "required")
@@ -242,6 +244,7 @@ async def test_a_node_on_its_way_to_tls_talks_to_those_before_and_behind_it(offi
     assert await plain_sides_or_error(changing("required"), strict()) == []
 
 
+@pytest.mark.slow
 async def test_a_certificate_that_nobody_would_take_shows_before_it_matters(office, stranger):
     """In permissive mode such nodes continue without TLS; a strict one reports the problem."""
     wrong = functools.partial(Certificates, office.files("wrong", names=["n1.example"]))

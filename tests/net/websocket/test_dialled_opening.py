@@ -134,6 +134,7 @@ def test_a_failed_upgrade_ends_the_websocket_with_a_reason(answer, words):
     assert not client.is_open
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=300))
 def test_noise_raises_nothing(noise):
     client, _ = connected()

@@ -32,6 +32,7 @@ async def test_a_slow_connection_has_its_time_while_there_is_room():
     assert len(openings) == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_address_that_opens_more_and_more_keeps_nobody_else_out():
     openings, ended = PendingHandshakes(100, TIMEOUT_S), []

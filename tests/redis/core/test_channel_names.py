@@ -77,6 +77,7 @@ def n2_is_outdated(monkeypatch):
     monkeypatch.setattr(LocalNode, "hello", as_of_0_4)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("n2_is_outdated")
 @virtual()
 async def test_they_are_refused_beside_an_earlier_release():

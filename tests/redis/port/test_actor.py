@@ -171,6 +171,7 @@ async def test_browsers_and_tls_get_no_answer():
                 assert await rest_of(stream) == b""
 
 
+@pytest.mark.slow
 async def test_a_client_that_reads_nothing_holds_up_nobody():
     async with port() as connect, await connect() as deaf, await connect() as good:
         await good.send_all(b"SET k " + b"x" * 900 + b"\r\n")
@@ -305,6 +306,7 @@ async def test_a_refused_identity_leaves_the_connection_its_place():
             assert (await stream.receive_some()).startswith(answer)
 
 
+@pytest.mark.slow
 async def test_clients_speak_tls_where_the_node_does():
     files = local_files()
     async with port(certificates=Certificates(files, "required")) as connect:

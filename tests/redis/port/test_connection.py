@@ -38,6 +38,7 @@ async def test_one_store_for_both_kinds_of_clients():
         assert await cache.get("n") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pipeline_keeps_the_order_on_each_key():
     async with redis_cluster(3) as cluster:
@@ -50,6 +51,7 @@ async def test_a_pipeline_keeps_the_order_on_each_key():
         assert await say("GET b") == b"5"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_command_that_needs_an_ordered_database_names_its_url():
     async with redis_cluster(3) as cluster:
@@ -126,6 +128,7 @@ async def test_only_one_of_many_sets_an_absent_key():
         assert await say("SET lock 9 NX") == "OK"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_transactions():
     async with redis_cluster(3) as cluster:
@@ -241,6 +244,7 @@ class SlowReader:
             self.error = str(error)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_clients_that_get_a_large_value_at_once_hold_no_copies_beyond_the_room(monkeypatch):
     size, room = 300_000, 4
@@ -393,6 +397,7 @@ async def test_a_large_answer_has_its_turn_among_smaller_ones():
             nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_of_channels_stand_between_answers():
     async with redis_cluster(3) as cluster:
@@ -446,6 +451,7 @@ async def test_answers_have_no_more_bytes_than_a_command_may(monkeypatch):
         assert answer == calls.discarded(batches.TOO_LONG)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_limits():
     """Cursors, subscriptions, watched keys and transactions are refused beyond their limits."""
@@ -532,6 +538,7 @@ async def test_all_keys_are_listed_by_as_few_nodes_as_are_needed(monkeypatch):
         assert asked["n3"] > 5 > asked["n2"] == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_identities_and_their_keys():
     async with redis_cluster(3, rules()) as cluster, cluster.client(token="all") as cache:
@@ -695,6 +702,7 @@ async def test_the_order_of_a_set_in_an_answer_does_not_depend_on_the_hash_seed(
         assert await say("SDIFF all first") == rest
 
 
+@pytest.mark.slow
 @virtual()
 async def test_calls_that_a_node_of_redis_would_not_send_harm_nobody():
     """Any client may send `calls` that do not come from a node's Redis port."""

@@ -113,6 +113,7 @@ async def test_the_commands_of_many_connections_share_requests():
         assert await requests_at(cluster) - before <= 12
 
 
+@pytest.mark.slow
 @virtual()
 async def test_commands_that_follow_one_under_way_keep_their_order():
     async with ports() as (cluster, connect):
@@ -126,6 +127,7 @@ async def test_commands_that_follow_one_under_way_keep_their_order():
             assert [await link.receive(), await link.receive()] == ["OK", str(number)]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_large_value_is_read_once_and_sent_by_the_task_of_its_connection(taken):
     async with ports() as (cluster, connect):
@@ -305,6 +307,7 @@ async def test_a_port_that_stops_answers_what_is_under_way():
             assert trio.current_time() - began < 1.5
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_error_ends_only_its_connection(monkeypatch):
     async with ports() as (cluster, connect):

@@ -22,6 +22,7 @@ def parser(is_known=True):
     return made
 
 
+@pytest.mark.slow
 @given(st.lists(WORDS, max_size=5), st.lists(st.integers(0, 400), max_size=5))
 def test_commands_arrive_in_any_pieces(commands, cuts):
     data, reader, found, start = b"".join(map(packed, commands)), parser(), [], 0

@@ -35,6 +35,7 @@ class Client:
         await trio.sleep(self.pause_s)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_reads_its_answers_is_slowed_down_and_never_closed():
     room = PipelineRoom(10 * READ_BYTES, KeptBytes(0))

@@ -92,6 +92,7 @@ async def test_each_run_has_its_own_time_and_chance():
         assert len(set(numbers)) == 20
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_loaded_script_is_known_to_all_nodes_and_is_no_key_of_a_database():
     async with redis_cluster(3) as cluster, cluster.client() as own:
@@ -133,6 +134,7 @@ def test_a_script_without_a_key_writes_none():
     assert answer.endswith("use redis://HOST:PORT/16, or the port of --resp-ordered")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_scripts_in_a_transaction_are_found_and_publish_after_its_writes():
     source = b"return {redis.call('INCR', KEYS[1]), redis.call('PUBLISH', 'c', 'm')}"
@@ -182,6 +184,7 @@ async def test_a_script_alone_says_what_became_of_its_writes():
             assert (await say("EVAL", adds, b"1", b"k")).startswith(start)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_lost", [False, True])
 @virtual()
 async def test_scripts_that_wait_for_one_key_share_a_write(is_lost):

@@ -56,6 +56,7 @@ def counted(say):
     return {labels: each.value for labels, each in series.items()}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "between", ["PUBLISH c m", "DBSIZE", "SELECT 0", "EVAL 'return 1' 0", f"{ADD} k", "UNWATCH"]
 )
@@ -71,6 +72,7 @@ async def test_one_key_is_one_guarded_step_whatever_stands_between(between):
         assert counted(say) == {("one_key", "changed"): 1, ("one_key", "done"): 1}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_scripts_see_the_commands_before_them_and_run_again_after_a_change():
     async with two_clients() as (say, other):
@@ -91,6 +93,7 @@ async def test_scripts_see_the_commands_before_them_and_run_again_after_a_change
         assert (loaded[0][:8], loaded[2]) == ("NOSCRIPT", 1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_follow_the_writes_and_only_those():
     async with two_clients() as (say, other):
@@ -112,6 +115,7 @@ async def test_messages_follow_the_writes_and_only_those():
         assert seen == [b"1", b"12"], "once, though the script ran twice"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_late", [False, True])
 @pytest.mark.parametrize("first", ["PING", "SET k 1 PX 1", "GETDEL deleted"])
 @virtual()
@@ -142,6 +146,7 @@ async def test_watch_sees_a_key_that_came_and_went(first, is_late):
         assert await run(say, f"SET {key} 4") == ["OK"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_watch_that_could_miss_a_change_lets_nothing_run(monkeypatch):
     """EXEC answers nil after a WATCH that is too old, and after one that was refused."""
@@ -207,6 +212,7 @@ async def test_a_transaction_without_memory_changes_nothing():
         assert await run(say, "DEL old", f"SET a {large}") == [1, "OK"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nil_means_that_nothing_was_written():
     async with two_clients() as (say, other):
@@ -230,6 +236,7 @@ async def test_nil_means_that_nothing_was_written():
         assert say.cluster.logged(f"{say.client.remote} (INCR DECR SET) was executed in part")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_failure_says_whether_keys_were_written():
     async with two_clients() as (say, _):
@@ -274,6 +281,7 @@ async def test_many_keys():
         assert found == [b"2" if name == "k7" else b"1" for name in names]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_exec_in_the_wrong_place_or_form():
     async with two_clients() as (say, other):
@@ -296,6 +304,7 @@ async def run_words(say, *queued):
     return (await say.many([b"MULTI"], *queued, [b"EXEC"]))[-1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", ["PING", "WATCH k"])
 @pytest.mark.parametrize("others", [[], [[b"INCR", b"n"]]])
 @virtual()
@@ -326,6 +335,7 @@ async def test_such_commands_lose_no_change_of_others(is_watched):
         assert (answers, await say("GET k")) == wanted
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_script_of_a_transaction_has_its_own_limit_of_members(monkeypatch):
     monkeypatch.setattr(calls, "HANDLED_MAX", 10)

@@ -25,6 +25,7 @@ STEPS = st.lists(
 )
 
 
+@pytest.mark.slow
 @given(st.integers(1, 30), STEPS)
 def test_it_is_like_the_whole_in_memory(path, piece_bytes, steps):
     """A step is a search, as (text, start), or a slice, as (start, end)."""

@@ -108,6 +108,7 @@ def test_it_agrees_with_a_search_of_all_orders():
     assert min(verdicts.values()) > 400
 
 
+@pytest.mark.slow
 def test_the_graph_grows_as_the_history_does():
     """500 reads precede 500 appends: that takes a few edges for each, not one for each pair."""
     reads = ["0 1 ok x="] * 500

@@ -39,6 +39,7 @@ records = st.builds(
 )
 
 
+@pytest.mark.slow
 @given(records, records)
 def test_an_eviction_marker_wins_over_its_record_but_not_over_newer_ones(held, other):
     marker = eviction_marker(held, NOW_MS)
@@ -262,6 +263,7 @@ def test_a_node_with_less_room_than_others_ends_what_they_leave_to_it():
     assert live(cluster.nodes["n1"]) == live(cluster.nodes["n2"])
 
 
+@pytest.mark.slow
 def test_while_the_ring_changes_owners_in_force_decide_and_tell_those_to_come():
     """n4 is too small for its replicas, and would evict keys that the others have room for."""
     cluster = Cluster(4)

@@ -161,6 +161,7 @@ def test_many_clients_of_many_coordinators_count_without_a_doubt(nodes):
     assert total(cluster, "register_unknown") == 0 < total(cluster, "register_duels")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_known", [True, False])
 def test_coordinators_that_duel_need_no_owner_that_is_gone(is_known):
     """If one owner refuses and another one is silent, the coordinator tries a higher ballot."""

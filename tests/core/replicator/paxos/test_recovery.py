@@ -73,6 +73,7 @@ def sums_around_a_restart():
     return sorted(cluster.sums([first, second, late]))
 
 
+@pytest.mark.slow
 def test_it_takes_over_what_others_promised():
     assert sums_around_a_restart() == [1, 2, 3]
     with promises_are_forgotten(["promised"]):

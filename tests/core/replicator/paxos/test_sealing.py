@@ -107,6 +107,7 @@ def total(cluster, counter):
     return sum(getattr(node.coordinator.counters, counter) for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, 5])
 @pytest.mark.parametrize("delay_s", [0.002, 0.04])
 @pytest.mark.parametrize("delays_apart", [0, 1.5])

@@ -411,6 +411,7 @@ def test_a_slice_ends_soon_even_where_all_of_a_large_partition_goes():
     assert owner.purge.idle
 
 
+@pytest.mark.slow
 def test_purged_tombstones_count_extra_against_the_budget_of_a_slice():
     owner = Owner()
     keys = [b"key %d" % number for number in range(25_600)]

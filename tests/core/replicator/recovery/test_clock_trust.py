@@ -15,6 +15,7 @@ EVENTS = st.sampled_from(
 )
 
 
+@pytest.mark.slow
 @settings(max_examples=30)
 @given(st.integers(0, 4_000_000), st.lists(EVENTS, max_size=5))
 def test_a_clock_that_starts_ahead_is_right_whenever_it_is_trusted(ahead_ms, events):

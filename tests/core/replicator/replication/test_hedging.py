@@ -60,6 +60,7 @@ def test_a_hundred_slow_answers_bring_the_delay_to_its_limit():
     assert hedging.delay_s == MAX_S
 
 
+@pytest.mark.slow
 @given(st.lists(TIMES), st.floats(0.001, 1.0))
 def test_the_delay_keeps_to_its_limits(times, max_s):
     hedging = Hedging(max_s)
@@ -68,6 +69,7 @@ def test_the_delay_keeps_to_its_limits(times, max_s):
         assert min(DELAY_MIN_S, max_s) <= hedging.delay_s <= max_s
 
 
+@pytest.mark.slow
 @given(st.lists(st.booleans(), max_size=2_000))
 def test_hedges_are_never_more_than_their_share_of_the_rounds(events):
     hedging, rounds, hedges = Hedging(MAX_S), 0, 0
@@ -91,6 +93,7 @@ def test_an_exhausted_budget_allows_a_hedge_after_twenty_rounds():
     assert hedging.take()
 
 
+@pytest.mark.slow
 @given(st.lists(TIMES, max_size=20), st.floats(0.0, 1e6), st.floats(0.001, 1.0))
 def test_hedges_fall_due_together_and_little_later_than_they_could(times, now, max_s):
     hedging = Hedging(max_s)
@@ -223,6 +226,7 @@ EVENTS = st.one_of(
 )
 
 
+@pytest.mark.slow
 @given(st.lists(EVENTS, max_size=60), st.integers(0, 100), st.sets(st.sampled_from(NODES)))
 def test_everybody_stands_in_the_order_once_and_nobody_slow_before_the_quick(events, turn, some):
     peer_latency = PeerLatency()

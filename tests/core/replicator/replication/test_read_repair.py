@@ -236,6 +236,7 @@ def test_repairs_are_bounded_and_every_note_is_brought_or_counted(events, batch_
         assert len(set(keys)) == len(keys) <= batch_keys
 
 
+@pytest.mark.slow
 @given(st.lists(st.integers(1, 9), min_size=1))
 def test_of_what_is_noted_for_a_key_the_newest_is_brought(clocks):
     bench = Bench(10, 1 << 20)

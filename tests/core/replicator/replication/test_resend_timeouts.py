@@ -16,6 +16,7 @@ def new_timeouts():
     return ResendTimeouts(LEAST_S, MOST_S)
 
 
+@pytest.mark.slow
 @given(st.lists(st.tuples(st.booleans(), st.floats(0.0, 60.0), st.floats(0.0, 1.0))))
 def test_it_is_always_within_its_limits(events):
     timeouts, now = new_timeouts(), 0.0

@@ -52,6 +52,7 @@ def asked(cluster):
     return {node: found.count(node) for node in cluster.nodes if node in found}
 
 
+@pytest.mark.slow
 def test_a_thousand_reads_of_agreeing_replicas_write_nothing_and_hedge_nothing():
     cluster = prepared()
     found = counters(cluster)
@@ -60,6 +61,7 @@ def test_a_thousand_reads_of_agreeing_replicas_write_nothing_and_hedge_nothing()
     assert all(node.replica.counters.replica_writes <= 1 for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 def test_quick_owners_are_asked_in_turn():
     cluster = prepared()
     for _ in range(100):
@@ -67,6 +69,7 @@ def test_quick_owners_are_asked_in_turn():
     assert asked(cluster) == {"n2": 50, "n3": 50}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["slow", "hangs"])
 def test_a_replica_that_is_slow_or_hangs_costs_a_few_hedges_and_no_stall(how):
     cluster = prepared()
@@ -83,6 +86,7 @@ def test_a_replica_that_is_slow_or_hangs_costs_a_few_hedges_and_no_stall(how):
     assert cluster.nodes["n1"].coordinator.gauges()["peers_slow"] == 1
 
 
+@pytest.mark.slow
 def test_a_replica_that_is_quick_again_takes_its_turn():
     cluster = prepared()
     cluster.lag_s["n3"] = 0.2
@@ -98,6 +102,7 @@ def test_a_replica_that_is_quick_again_takes_its_turn():
     assert cluster.nodes["n1"].coordinator.gauges()["peers_slow"] == 0
 
 
+@pytest.mark.slow
 def test_where_all_are_slow_the_budget_ends_the_hedges():
     cluster = prepared()
     cluster.lag_s |= {"n2": 0.5, "n3": 0.5}
@@ -109,6 +114,7 @@ def test_where_all_are_slow_the_budget_ends_the_hedges():
     assert found.read_hedges_refused > 100
 
 
+@pytest.mark.slow
 def test_without_hedges_a_slow_replica_stalls_a_read_until_the_repetition():
     cluster = prepared(Unhedged)
     cluster.cut.add(("n1", "n3"))
@@ -118,6 +124,7 @@ def test_without_hedges_a_slow_replica_stalls_a_read_until_the_repetition():
     assert (found.read_hedges, found.read_hedges_refused) == (0, 0)
 
 
+@pytest.mark.slow
 def test_a_node_that_was_busy_itself_accuses_nobody():
     cluster = prepared()
     node = cluster.nodes["n1"]
@@ -131,6 +138,7 @@ def test_a_node_that_was_busy_itself_accuses_nobody():
     assert node.coordinator.gauges()["peers_slow"] == 0
 
 
+@pytest.mark.slow
 def test_a_read_at_all_waits_for_the_slow_one():
     cluster = prepared()
     cluster.lag_s["n3"] = 0.15

@@ -77,6 +77,7 @@ def test_a_write_that_gets_no_memory_is_refused_before_its_deadline():
     assert cluster.nodes["n1"].coordinator.pending == 0
 
 
+@pytest.mark.slow
 def test_small_writes_do_not_overtake_a_large_one_for_ever():
     cluster, evictors = full_cluster()
     large = cluster.write("n1", batch(15))
@@ -89,6 +90,7 @@ def test_small_writes_do_not_overtake_a_large_one_for_ever():
     assert all(isinstance(cluster.reply(each), WriteReply) for each in (large, *later))
 
 
+@pytest.mark.slow
 def test_a_client_with_many_waiting_writes_does_not_delay_another():
     cluster, evictors = full_cluster()
     greedy = [cluster.write("n1", {b"many %d" % number: bytes(900)}) for number in range(20)]

@@ -15,6 +15,7 @@ from tests.core.replicator.replication.coordination import Cluster, view_of
 PULL = "; ".join(f"pull n{digit}" for digit in "12345")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("slice_", [rounds.RESTART_SLICE, 1])
 @pytest.mark.parametrize("rings", ["1234 12345 1234 123", "12 1 12 123", "45"])
 def test_no_request_fails_because_of_a_change(rings, slice_, monkeypatch):

@@ -122,6 +122,7 @@ def test_a_write_stamped_too_far_ahead_is_refused_and_not_merged():
     assert world.replica.counters.replica_refused_skewed == 1
 
 
+@pytest.mark.slow
 def test_records_of_other_nodes_may_be_larger_than_new_values():
     world = World(value_max=100)
     assert not world.write({b"k": rec.make(stamp_at(1), b"\x01" + bytes(101))}).refused

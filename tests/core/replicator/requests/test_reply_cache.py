@@ -1,5 +1,7 @@
 """Outcomes kept for retries: which ones, for how long, and which are dropped."""
 
+import pytest
+
 from cluster.core.messages.operations import AtomicReply, FailureCode, Refused
 from cluster.core.replicator.requests.reply_cache import (
     ENDED_OUTCOMES_MAX,
@@ -146,6 +148,7 @@ def test_a_session_that_came_back_is_not_idle():
     assert cache.get(SESSION).outcomes == {1: None}
 
 
+@pytest.mark.slow
 def test_the_largest_of_many_ended_sessions_loses_its_outcomes():
     cache, large = ReplyCache(), ENDED_OUTCOMES_MAX // 4
     for number in range(6):

@@ -142,6 +142,7 @@ def raced(seed):
     return cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("ttl_ms", [0, 10_000, 100_000])
 def test_a_set_at_the_same_time_as_an_expire_always_wins(ttl_ms):
     for seed in range(30):
@@ -157,6 +158,7 @@ def test_a_set_at_the_same_time_as_an_expire_always_wins(ttl_ms):
             assert end_of(cluster, b"k") == asked_ms + 30_000, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_a_delete_at_the_same_time_as_an_expire_always_wins():
     for seed in range(30):
         cluster = raced(seed)
@@ -167,6 +169,7 @@ def test_a_delete_at_the_same_time_as_an_expire_always_wins():
         assert value_at(cluster, "n3", b"k") is None, f"seed {seed}"
 
 
+@pytest.mark.slow
 def test_of_two_ends_at_the_same_moment_one_holds_everywhere():
     """The later end holds, unless the other request has found it and replaced it."""
     outcomes = set()
@@ -189,6 +192,7 @@ def test_of_two_ends_at_the_same_moment_one_holds_everywhere():
     assert outcomes == {(True, 2), (False, 1), (False, 2)}
 
 
+@pytest.mark.slow
 def test_an_expire_and_a_touch_at_the_same_moment():
     """The touch prolongs the expiry that it finds: the old one, which the expire then replaces, or
     the new one.

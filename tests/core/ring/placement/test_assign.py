@@ -105,6 +105,7 @@ def fingerprint(table):
     return xxhash.xxh3_64_hexdigest("\n".join(",".join(row) for row in table.rows).encode())
 
 
+@pytest.mark.slow
 def test_no_release_moves_partitions_unnoticed():
     """These figures change with the algorithm: then raise `PLACEMENT_VERSION`."""
     assert PLACEMENT_VERSION == 1

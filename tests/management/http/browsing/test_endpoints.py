@@ -146,6 +146,7 @@ async def test_expiry_and_delete_in_a_database():
         assert (await ask(CHANGE, {**key, "ttl": 1}))[0] == 404
 
 
+@pytest.mark.slow
 @virtual()
 async def test_bad_requests_change_nothing():
     async with asked() as (_, cache, ask):

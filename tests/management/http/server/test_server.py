@@ -656,6 +656,7 @@ def begun(client, requests):
         yield number
 
 
+@pytest.mark.slow
 async def test_a_client_that_takes_back_every_request_is_dismissed():
     async with serving() as served, h2_client(served.address) as client:
         for number in begun(client.h2, 50):

@@ -52,6 +52,7 @@ def cell_with(body, value_max):
     return KeyCell(body, expiry_ms=0, wall_ms=1, value_max=value_max)
 
 
+@pytest.mark.slow
 @given(CALLS, st.integers(0, 2**40))
 def test_calls_travel(calls, value_max):
     assert calls_of_body(body_of_calls(calls, value_max)) == (calls, value_max, None)
@@ -85,6 +86,7 @@ def test_a_client_cannot_raise_the_limit_for_values():
         assert calls_of_body(body) == (calls, expected, None)
 
 
+@pytest.mark.slow
 @given(ANSWERS)
 def test_answers_travel(answer):
     again = decoded(encoded(answer))

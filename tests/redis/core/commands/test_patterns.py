@@ -20,6 +20,7 @@ def matches(parts, text):
     return text[:1] != b"" and text[0] in allowed_bytes and matches(rest, text[1:])
 
 
+@pytest.mark.slow
 @given(PARTS, st.text("abc", max_size=7))
 def test_patterns(parts, text):
     assert glob(b"".join(parts))(text.encode()) is matches(parts, text.encode())

@@ -156,6 +156,7 @@ def test_a_batch_is_repeated_with_a_write_that_the_last_leader_did_not_know(monk
     assert answers_to(world, "n3", GET) == [b"1"]
 
 
+@pytest.mark.slow
 def test_a_pop_is_not_undone_because_its_commit_was_long(monkeypatch):
     monkeypatch.setattr(hostile, "LIMITS", attrs.evolve(hostile.LIMITS, slice_steps=20))
     monkeypatch.setattr(scheduler, "PAUSE_S", 1.0)

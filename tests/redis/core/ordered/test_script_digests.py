@@ -139,6 +139,7 @@ def test_each_client_gets_the_answer_of_its_own_script():
     assert sum(each.script_misses for each in counts) > 0
 
 
+@pytest.mark.slow
 def test_a_leader_that_overlooks_a_missing_source_is_found(monkeypatch):
     def completed(kept, copy, real=script_digests.KeptScripts.completed):
         return real(kept, copy) or copy

@@ -104,6 +104,7 @@ async def test_a_transaction_that_was_executed_needs_no_room_to_be_queued(monkey
         assert await client("GET n") == b"1"
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("_slow_poller")
 @virtual()
 async def test_commands_that_share_a_transaction_are_executed_once_whatever_their_answers():

@@ -73,6 +73,7 @@ async def test_all_consumers_learn_that_their_group_is_gone(end):
             assert [(await each.receive()).text[:7] for each in links] == ["NOGROUP"] * 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_group_is_made_while_a_node_may_lead_that_knows_none(monkeypatch):
     monkeypatch.setattr(handshake, "PEER_TAG_MAX", 0)

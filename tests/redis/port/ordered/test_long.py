@@ -101,6 +101,7 @@ async def test_a_node_that_is_killed_in_a_long_script_leaves_no_thread(monkeypat
         assert await say(two, "GET n") == "1"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "read",
     [
@@ -145,6 +146,7 @@ async def test_the_first_line_says_whether_a_script_writes(database):
         assert "write flag" in (await ask(link, "EVAL_RO", "#!lua\nreturn 1", 0)).text
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("leaves", [True, False])
 @virtual()
 async def test_a_write_that_was_postponed_behind_a_long_script_needs_its_client(

@@ -262,6 +262,7 @@ async def test_a_node_that_stops_ends_the_connections_of_its_pops_at_once():
             await waiter.receive()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lines", [["BRPOP q 0.001"], ["LPUSH q a"], ["MULTI", "DEL q", "EXEC"]])
 @virtual()
 async def test_a_node_that_stops_ends_busy_connections_without_an_error(lines):
@@ -310,6 +311,7 @@ async def test_an_element_comes_back_if_its_node_dies_before_its_client_goes_on(
         assert await say(other, "LRANGE q 0 -1") == left
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_goes_on_keeps_its_element_though_another_transaction_has_failed():
     async with ordered(1, resp_redeliver="all", ordered_bytes_max=16 << 20) as (_, connect):

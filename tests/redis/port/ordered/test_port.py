@@ -49,6 +49,7 @@ async def test_flushall_spares_the_keys_that_the_port_does_not_have(lines):
         assert await general("INFO keyspace") == b"# Keyspace\r\ndb0:keys=1,expires=0,avg_ttl=0\r\n"
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("spreads", [False, True])
 async def test_a_sentinel_names_a_port_of_its_own_kind(spreads):

@@ -25,6 +25,7 @@ async def test_all_nodes_see_one_database_and_no_other_has_its_keys():
         assert counted(cluster, "led", nodes=["n1"]) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("change", "is_executed"),
     [
@@ -108,6 +109,7 @@ async def test_a_script_uses_any_keys_and_publishes_once_after_its_commit():
         assert "redis://HOST:PORT/16" in error.text
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_messages_of_a_transaction_and_of_its_scripts_keep_their_order():
     async with ordered() as (_, connect):
@@ -148,6 +150,7 @@ async def test_values_that_cannot_hold_a_head_are_a_clear_error_and_harm_no_othe
         assert await say(link, "SELECT 0", "FLUSHALL") == "OK"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_transaction_that_is_too_large_does_nothing():
     async with ordered(1, ordered_steps_max=30_000) as (_, connect):

@@ -83,6 +83,7 @@ async def test_owners_that_have_missed_writes_and_deletes_change_nothing():
         assert await count(say) == 800
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_stale_owner_is_outvoted_without_a_listing():
     async with redis_cluster(3) as cluster:
@@ -133,6 +134,7 @@ def without_keys(**fields):
     return lambda answer: answer | fields | {"counts": [[0, 0]] * len(answer["counts"])}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "change",
     [as_release_0_3_0, without_keys(voting="0"), without_keys(epoch=0), without_keys(epoch=9)],

@@ -23,6 +23,7 @@ def read(local, keys):
     return local.begin(LocalCall(Read, Level.QUORUM, keys))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_commands_of_both_kinds_share_a_pipeline_and_the_store():
     async with redis_cluster(3) as cluster, cluster.client() as cache:
@@ -55,6 +56,7 @@ async def test_commands_of_many_clients_leave_together():
         assert await requests_at(cluster, "n1") - before <= 10
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_that_cannot_coordinate_passes_requests_to_another_one():
     async with redis_cluster(3) as cluster:
@@ -67,6 +69,7 @@ async def test_a_node_that_cannot_coordinate_passes_requests_to_another_one():
         assert [await say("GET k"), await say("SET k 2"), await say("GET k")] == [b"1", "OK", b"2"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_lost_replies_end_the_calls_that_wait_for_them():
     async with redis_cluster(3) as cluster:
@@ -131,6 +134,7 @@ async def test_keys_that_redis_clients_use_most_are_known():
         assert most["reads_per_s"] > 5
 
 
+@pytest.mark.slow
 @virtual()
 async def test_commands_on_thousands_of_keys_let_others_run_in_between():
     async with redis_cluster(1) as cluster:
@@ -217,6 +221,7 @@ class Replicator:
         return True
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_left_out_of_a_full_reply_are_read_with_the_same_deadline():
     replicator, keys = Replicator(), (b"a", b"b")

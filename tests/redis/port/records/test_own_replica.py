@@ -34,6 +34,7 @@ def miss_writes(cluster, monkeypatch):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.ONE])
 @virtual()
 async def test_the_connection_or_the_option_chooses(level):

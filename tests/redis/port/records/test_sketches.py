@@ -1,9 +1,12 @@
 """PFCOUNT joins the values of keys that have different owners."""
 
+import pytest
+
 from actors.testing import virtual
 from tests.redis.port.talk import redis_cluster, talker
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_element_of_several_keys_counts_once():
     async with redis_cluster(1) as cluster:

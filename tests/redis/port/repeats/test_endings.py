@@ -139,6 +139,7 @@ async def test_all_that_a_client_has_sent_before_it_closed_is_executed(database,
         assert not taken_counts(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pop_that_blocks_behind_the_commands_of_a_closed_client_takes_no_element():
     async with redis_cluster(1) as cluster:
@@ -152,6 +153,7 @@ async def test_a_pop_that_blocks_behind_the_commands_of_a_closed_client_takes_no
         assert not taken_counts(cluster)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_commands_of_a_closed_client_end_at_an_outage(monkeypatch):
     """It cannot learn which of them are missing, so those that are executed have no gap."""

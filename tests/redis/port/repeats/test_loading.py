@@ -48,6 +48,7 @@ async def test_neither_messages_nor_writes_that_depend_on_reads_are_repeated(lin
         assert await client("PUBLISH news b") == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cut", [8, 11], ids=["between commands", "within a command"])
 @virtual()
 async def test_a_pipeline_that_arrives_in_parts_is_not_repeated_after_a_write(cut):

@@ -21,6 +21,7 @@ async def disks_with_value(cluster):
     return count
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("nodes", "level", "at_resp", "at_ordered"),
     [(1, Level.QUORUM, 0, 0), (3, Level.ALL, 1, 1), (3, Level.ONE, 0, 1)],

@@ -78,6 +78,7 @@ def taken_counts(cluster, node="n1"):
     return counts
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_refusal_counts_once():
     """The tables give the command and reason under which a pipeline counts; None: it does not."""
@@ -180,6 +181,7 @@ async def test_strangers_do_not_count_and_names_are_limited():
         assert counts["xlen", "wrong_database"] == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_log_doctor_and_console_name_the_other_port():
     async with redis_cluster(2) as cluster:

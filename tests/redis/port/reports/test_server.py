@@ -34,6 +34,7 @@ async def test_maxmemory_is_the_limit_in_force():
         assert str(64 << 20) in str(await (await talker(cluster))("CONFIG GET maxmemory"))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_keys_of_each_database(monkeypatch):
     async with redis_cluster(3) as cluster:

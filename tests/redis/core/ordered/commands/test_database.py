@@ -39,6 +39,7 @@ def assert_nothing_is_left(store):
     assert store.dump().keys() <= {layout.LAST_ID}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_commands_on_one_key_answer_as_in_an_ordinary_database(seed):
     dice, store, key = Dice(seed), Store(), Key()
@@ -62,6 +63,7 @@ def test_commands_on_one_key_answer_as_in_an_ordinary_database(seed):
     assert_nothing_is_left(store)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_list_with_gaps_is_still_a_list(seed):
     rng, store, key = random.Random(seed), Store(), Key()
@@ -82,6 +84,7 @@ def test_a_list_with_gaps_is_still_a_list(seed):
         assert store("LRANGE k 0 -1") == key("LRANGE 0 -1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(10))
 def test_a_command_uses_only_its_keys_and_changes_nothing_if_it_fails(seed, monkeypatch):
     dice, store, used, cell = Dice(seed), Store(), set(), KeyRows.cell
