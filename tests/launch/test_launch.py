@@ -280,7 +280,8 @@ async def wait_for_end(pid):
 
 
 @pytest.mark.slow
-async def test_dev_says_which_nodes_end_and_ends_after_the_last(command, capsys):
+async def test_dev_says_which_nodes_end_and_ends_after_the_last(monkeypatch, command, capsys):
+    monkeypatch.setattr(sys, "argv", ["hypercache", "dev"])
     logger.remove()
     log = logger.add(sys.stderr, format="{message}")
     try:

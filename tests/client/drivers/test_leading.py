@@ -10,7 +10,7 @@ from cluster.client.blocking import connect
 from cluster.client.drivers.leader_followers import CallingThread
 from cluster.client.drivers.plain_sockets import PlainSockets
 from cluster.client.machine.trace_context import ASKED_IN
-from cluster.core.messages.operations import Read
+from cluster.core.messages.operations import Read, Write
 from cluster.errors import Timeout, WrongContext
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside, wait_for
@@ -221,6 +221,22 @@ def test_a_thread_that_is_sending_also_sends_the_request_of_a_newcomer(monkeypat
         assert others[0].result(timeout=PATIENCE_S)
     assert asking == [[b"one"]]
     assert cache.get("other") == 2
+
+
+def test_the_writes_of_threads_that_wait_together_share_a_request(monkeypatch, town, cache):
+    driver = cache._driver
+    count = len(town.nodes) + 1  # so two of them go to the same node
+    with ThreadPoolExecutor(count) as pool:
+        others = []
+
+        def come(*_):
+            others.extend(pool.submit(cache.set, f"k{number}", number) for number in range(count))
+            wait_for(lambda: len(driver._threads._unsent) == count)
+
+        before_once(monkeypatch, driver._sockets, "send", come)
+        cache.set("one", 1)
+        assert all(each.result(timeout=PATIENCE_S) for each in others)
+    assert max(len(request.keys) for request in town.requests(Write)) > 1
 
 
 def test_an_answered_thread_is_woken_even_if_its_predecessor_does_not_wake_it(town, cache):

@@ -67,22 +67,6 @@ def has_no_background_thread() -> bool:
 
 
 @pytest.mark.slow
-def test_requests_of_many_threads_share_frames(town, cache):
-    barrier = threading.Barrier(THREADS)
-
-    def work(number):
-        barrier.wait()
-        for turn in range(TURNS):
-            cache.set(f"k{number}", turn)
-
-    before = sum(len(node.headers) for node in town.nodes)
-    with ThreadPoolExecutor(THREADS) as pool:
-        list(pool.map(work, range(THREADS)))
-    frames = sum(len(node.headers) for node in town.nodes) - before
-    assert frames < THREADS * TURNS, "how many depends on the machine; see test_leading"
-
-
-@pytest.mark.slow
 def test_threads_share_connections_and_lose_nothing(town, cache):
     writes, answers = itertools.count(1), {}
 
@@ -281,7 +265,7 @@ def test_wherever_a_call_is_interrupted_the_next_ones_work(town, cache, start):
     for at in range(1 + start * 7, 1200, 71):
         sys.settrace(Interrupter(at))
         try:
-            cache.set("k", at)
+            cache.set("interrupted", at)  # this may still take effect after the next call
         except KeyboardInterrupt:
             hit += 1
         finally:
@@ -440,14 +424,24 @@ def test_a_signal_handler_may_call_while_its_thread_waits(town, cache):
 
 
 @pytest.mark.parametrize("calls", [1, 5])
-def test_while_a_signal_handler_runs_for_long_another_thread_leads(town, cache, calls):
+def test_while_a_signal_handler_runs_for_long_another_thread_leads(monkeypatch, town, cache, calls):
     for node in town.nodes:
         node.script = only_mute_reads
-    is_served, served_during_handler = threading.Event(), []
+    is_signalled, is_served, served_during_handler = threading.Event(), threading.Event(), []
+    driver = cache._driver
+    poll = driver._sockets.wait
+
+    def poll_with_signal(until):
+        """Let the signal come while the first leader waits, and so does not hold the lock."""
+        if not driver._holds_lock() and not is_signalled.is_set():
+            is_signalled.set()
+            signal.raise_signal(signal.SIGUSR1)
+        return poll(until)
+
+    monkeypatch.setattr(driver._sockets, "wait", poll_with_signal)
 
     def call():
-        wait_for(lambda: town.requests(Read))
-        signal.pthread_kill(threading.main_thread().ident, signal.SIGUSR1)
+        assert is_signalled.wait(PATIENCE_S)
         for number in range(calls):
             cache.set(f"k{number}", number)
             assert cache.get(f"k{number}") == number
