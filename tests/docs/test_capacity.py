@@ -11,7 +11,7 @@ ROOT = Path(__file__).parents[2]
 LOAD = "(tasks of Celery|jobs of Sidekiq|changed sessions|read sessions)"
 RATE = r"(\d[\d,.]*)"
 ROUNDING = 0.02
-QUOTING_PAGES = "README.md", "docs/is-it-for-me.md"
+QUOTING_PAGES = "README.md", "docs/is-it-for-me.md", "docs/operating/sizing.md"
 
 
 def number(text):
