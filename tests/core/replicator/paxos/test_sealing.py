@@ -165,7 +165,7 @@ def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypat
     cluster.run(2.0)
     failures = []
     for _ in range(3):
-        request = cluster.read("n2", MANY, timeout_s=0.0195)
+        request = cluster.read("n2", MANY, timeout_s=0.0217)  # a batch ends a tenth earlier
         cluster.run(0.03)
         failures.append(len(cluster.reply(request).failures))
         assert cluster.nodes["n2"].coordinator.acceptor.promises <= 10
