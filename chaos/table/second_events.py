@@ -11,6 +11,7 @@ import attrs
 import trio
 
 from chaos.history.violation import NO_WORSE_THAN_DEAD, Violation
+from chaos.simulated.watch import void_members
 from chaos.table.case import UPSET_S, Case
 from chaos.table.load import TIMEOUT_S, ThinLoad
 from chaos.world.base import UP
@@ -191,6 +192,8 @@ async def _replace(case: Case, _load: ThinLoad) -> None:
     world = case.world
     new = await world.add_node()
     await case.end_course()
+    if case.illness.has_two_ends and case.peer in void_members(world.cluster):
+        case.upset()  # the void end of the link returns only once the other end counts as dead
     await case.crash(case.sick)
     case.retired.add(case.sick)
     why = await _change(case, "replace", case.sick, new)
