@@ -99,7 +99,18 @@ class Admission:
             do_keys_fit = all(0 < len(key) <= KEY_BYTES_MAX for key in request.keys)
             detail = 0 if do_keys_fit else FailureDetail.KEY_LENGTH.value
             return Refused(request.request_id, *invalid, detail=detail)
+        # A write that its client has begun cannot be refused later, and would wait in vain here.
+        is_handed_over = isinstance(request, (Write, Delete)) and request.tried
+        if is_handed_over and node in self._routes.view.void and self._lacks_owners(request):
+            self._counters.requests_unavailable += 1
+            text = f"{node} is void, and reaches too few owners; ask another node"
+            return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
         return None
+
+    def _lacks_owners(self, request: ClientRequest) -> bool:
+        """Whether some key of a request has too few reachable owners for its level."""
+        routes = map(self._routes.route, self._routes.groups_of(request.keys))
+        return not all(route.serves[request.level] for route in routes)
 
 
 def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:
