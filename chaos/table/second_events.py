@@ -21,6 +21,8 @@ DOWN_S: Final = 5.0
 """How long a node is down in a restart, and the time between two starts."""
 CHANGE_S: Final = 60.0
 """Seconds that an operator gives a ring change to begin, and again to end."""
+TAKE_OVER_S: Final = 3.0
+"""Seconds in which the void end of a link has to return, once the other end is switched off."""
 WELL_S: Final = (3.0, 20.0, 70.0)
 """How long a node is well before a relapse."""
 
@@ -193,7 +195,7 @@ async def _replace(case: Case, _load: ThinLoad) -> None:
     new = await world.add_node()
     await case.end_course()
     if case.illness.has_two_ends and case.peer in void_members(world.cluster):
-        case.upset()  # the void end of the link returns only once the other end counts as dead
+        case.upsets.append((world.now_s(), world.now_s() + TAKE_OVER_S))
     await case.crash(case.sick)
     case.retired.add(case.sick)
     why = await _change(case, "replace", case.sick, new)

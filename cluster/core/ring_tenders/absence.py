@@ -81,7 +81,8 @@ class Observation:
         wall_ms: its wall clock.
         boots: the latest known boot of each node.
         reachable: the nodes that it reaches, and itself.
-        lost: the nodes that no other member reaches either, as far as it knows.
+        suspected: the nodes that no other member reaches either, but that may yet refute this.
+        lost: the nodes that count as dead.
         lacking: by node, how many replicas it has yet to pull; none if it is not named.
         is_recovering: whether some of its own replicas have no vote.
         compared: by node that shares partitions with it, the sum of their comparisons so far. Each
@@ -98,6 +99,7 @@ class Observation:
     wall_ms: int
     boots: Mapping[NodeId, BootId]
     reachable: AbstractSet[NodeId]
+    suspected: AbstractSet[NodeId]
     lost: AbstractSet[NodeId]
     lacking: Mapping[NodeId, int]
     is_recovering: bool = False
@@ -268,7 +270,7 @@ class AbsenceWatch:
         is_needed = self._needed_for_s(view, seen) >= AWAY_S
         if view.is_changing or seen.is_disk_behind:
             return False
-        has_broken_link = not holders <= seen.reachable | seen.lost
+        has_broken_link = not holders <= seen.reachable | seen.suspected | seen.lost
         has_waited = seen.is_hasty or not (seen.is_degraded or _is_in_pause(own, seen.wall_ms))
         return is_needed or (has_waited and not has_broken_link)
 

@@ -100,6 +100,7 @@ class AbsenceTender(Tender):
             wall_ms=node.environment.wall_ms(),
             boots={each.id: each.boot for each in known},
             reachable={each.id for each in known if each.state == STATE_ALIVE},
+            suspected={each.id for each in known if each.state == ObservedState.SUSPECT},
             lost={each.id for each in known if _is_lost(each)},
             lacking=lacking,
             is_recovering=bool(recovery.recovering),

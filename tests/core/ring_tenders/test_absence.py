@@ -82,6 +82,7 @@ class Watcher:
             wall_ms=WALL_MS + int(self.now_s * 1000),
             boots=dict(self.boots),
             reachable=everyone.difference(lost, unreachable),
+            suspected=set(state.pop("suspected", ())),
             lost=set(lost),
             lacking=dict(lacking),
             compared={node: self.compared[node] for node in peers},
@@ -238,6 +239,8 @@ def test_markers_still_press_after_a_return_that_came_before_their_purge():
     [
         ({}, True),
         ({"lost": ["n2"]}, True),
+        ({"unreachable": ["n2"], "suspected": ["n2"]}, True),
+        ({"unreachable": ["n2"], "suspected": ["n2"], "is_degraded": True}, False),
         ({"lacking": {"n2": 256}}, True),
         ({"unreachable": ["n2"]}, False),
         ({"is_disk_behind": True}, False),
