@@ -101,9 +101,9 @@ class Admission:
             return Refused(request.request_id, *invalid, detail=detail)
         # A write that its client has begun cannot be refused later, and would wait in vain here.
         is_handed_over = isinstance(request, (Write, Delete)) and request.tried
-        if is_handed_over and node in self._routes.view.void and self._lacks_owners(request):
+        if is_handed_over and self._lacks_owners(request):
             self._counters.requests_unavailable += 1
-            text = f"{node} is void, and reaches too few owners; ask another node"
+            text = f"{node} reaches too few owners; ask another node"
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
         return None
 

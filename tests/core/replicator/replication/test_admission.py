@@ -1,6 +1,7 @@
-"""A void node passes up a write that a client hands over, unless it can finish it."""
+"""A node refuses a write that a client hands over, unless it can finish it."""
 
 import attrs
+import pytest
 
 from cluster.core.messages.operations import Delete, FailureCode, Refused
 from cluster.core.ring.ring import RingView
@@ -23,9 +24,11 @@ def hand_over_to_n1(cluster):
     return cluster.reply(1)
 
 
-def test_the_void_end_of_a_broken_link_sends_the_client_to_another_node():
-    cluster = WithVoidN1()
-    cluster.nodes["n1"].coordinator.peer_down("n2")
+@pytest.mark.parametrize(("kind", "unreachable"), [(WithVoidN1, ["n2"]), (Cluster, ["n2", "n3"])])
+def test_a_node_with_too_few_owners_sends_the_client_to_another_node(kind, unreachable):
+    cluster = kind()
+    for peer in unreachable:
+        cluster.nodes["n1"].coordinator.peer_down(peer)
     reply = hand_over_to_n1(cluster)
     assert isinstance(reply, Refused)
     assert reply.code is FailureCode.UNAVAILABLE

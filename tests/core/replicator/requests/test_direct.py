@@ -226,10 +226,12 @@ def test_a_request_with_an_invalid_tried_stamp_is_refused(tried):
 
 def test_a_write_that_may_have_been_taken_does_not_fail_as_if_nothing_was_done():
     cluster = Cluster(3)
+    cluster.drop = 1.0
+    continue_at_n2(cluster, stamp_in(cluster))
     for other in ("n1", "n3"):
         cluster.nodes["n2"].coordinator.peer_down(other)
-    answer = continue_at_n2(cluster, stamp_in(cluster))
-    assert answer is None, "others may come back"
+    cluster.run(0.5)
+    assert cluster.reply(9) is None, "others may come back"
     cluster.run(3.0)
     assert cluster.reply(9).code is FailureCode.TIMEOUT
 
