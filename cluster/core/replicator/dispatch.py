@@ -9,7 +9,14 @@ from typing import Final
 
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.messages.operations import ReplicaRead, ReplicaWrite
-from cluster.core.messages.transfer import TransferRead, TransferReply, WarmBits, WarmBitsHeard
+from cluster.core.messages.transfer import (
+    RelayedRead,
+    RelayedReply,
+    TransferRead,
+    TransferReply,
+    WarmBits,
+    WarmBitsHeard,
+)
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.replicator.recovery.recovery import Recovery
@@ -17,7 +24,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.direct import DirectOwner
 from cluster.core.replicator.requests.paxos_replica import PaxosReplica
 from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
-from cluster.core.values import BootId, NodeId
+from cluster.core.values import NO_BOOT, BootId, NodeId
 
 OTHER_RING_AGAIN_S: Final = 0.1
 """Seconds between two reports that a peer uses the same other ring."""
@@ -81,6 +88,23 @@ class Dispatcher:
             del self._other_rings[sender]
             self.coordinator.ring_matches(sender)  # it will accept the requests that it refused
         return sender not in self._routes.fences
+
+    def hear_relayed_read(self, read: RelayedRead, *, same_ring: bool) -> bool:
+        """Take a request for a page that a third node passed on. Returns whether it counts."""
+        if not self._accept_journal(read.puller, read.boot, dict(read.journal_ends)):
+            return False
+        return self.hear(read.puller, read.boot, reading=0, same_ring=same_ring)
+
+    def hear_relayed_reply(self, page: RelayedReply) -> bool:
+        """Take a page that a third node passed on. Returns whether it counts."""
+        return self._accept_journal(page.source, page.reply.boot, dict(page.journal_ends))
+
+    def _accept_journal(self, origin: NodeId, boot: BootId, ends_ms: dict[BootId, int]) -> bool:
+        """Check a node's journal as a handshake would: an old one could bring purged keys back."""
+        is_current = self._routes.known_boots.without_journal(origin, boot, ends_ms) == NO_BOOT
+        if not is_current:
+            self.recovery.counters.transfer_refused += 1
+        return is_current
 
     def note_other_ring(self, sender: NodeId, digest: int, own_digest: int) -> bool:
         """Note that a peer's frame names another ring. Returns whether to report that now.

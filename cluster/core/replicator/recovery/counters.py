@@ -12,7 +12,7 @@ class RecoveryCounters:
         transfer_keys_given: records in the pages sent to other nodes.
         transfer_partitions_same: partitions not sent because the other node already has the same
             records.
-        transfer_refused: requests for pages that were refused.
+        transfer_refused: requests for pages, and relayed pages, that were refused.
         transfer_relayed: requests for pages, and their answers, that were passed on between two
             nodes whose link is broken.
         transfer_records_invalid: pulled pages that were not merged because of malformed records.

@@ -16,7 +16,6 @@ from cluster.core.messages.popularity import PopularKeys
 from cluster.core.messages.transfer import RelayedRead, RelayedReply, TransferReply
 from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.replicator.dispatch import Dispatcher
-from cluster.core.values import NO_BOOT
 from cluster.services.hops import work_on_missed
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import TransferHeard
@@ -138,21 +137,10 @@ class PeerFrames:
         receiver = message.source if isinstance(message, RelayedRead) else message.puller
         if receiver != self._node.node_id:
             self._relay(receiver, message)
-        elif self._is_from_old_journal(message):
-            self._dispatcher.recovery.counters.transfer_refused += 1
         elif isinstance(message, RelayedRead):
             self._serve_relayed_read(ctx, sender, message)
-        else:
+        elif self._dispatcher.hear_relayed_reply(message):
             self._node.refs.rebalancer.tell(TransferHeard(message.source, message.reply))
-
-    def _is_from_old_journal(self, message: RelayedMessage) -> bool:
-        """Whether a handshake with this node would refuse the journal of the message's origin."""
-        if isinstance(message, RelayedRead):
-            origin, boot = message.puller, message.boot
-        else:
-            origin, boot = message.source, message.reply.boot
-        known_boots = self._coordinator.routes.known_boots
-        return known_boots.without_journal(origin, boot, dict(message.journal_ends)) != NO_BOOT
 
     def _relay(self, receiver: str, message: RelayedMessage) -> None:
         """Pass a message on if its receiver can take it. If not, the puller asks again."""
@@ -167,8 +155,8 @@ class PeerFrames:
         """Serve a request as if it had come from the puller itself, and answer through `relay`."""
         header = FrameHeader(clock=0, epoch=read.epoch, digest=read.digest)
         same_ring = header.digest == self._mail.ring.header.digest
-        if not self._dispatcher.hear(read.puller, read.boot, header.clock, same_ring):
-            return  # the puller is fenced
+        if not self._dispatcher.hear_relayed_read(read, same_ring=same_ring):
+            return
         batch = PeerBatch(read.puller, read.boot, header, [read.request], size_bytes=0)
         (reply,) = self._recovering.on_peer(ctx, batch, read.request, same_ring=same_ring)
         assert isinstance(reply, TransferReply), "that is the answer to a request for a page"
