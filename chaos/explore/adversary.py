@@ -240,14 +240,24 @@ class Adversary(Moves):
         if self._chance(0.6):  # new owners last
             target.sort(key=lambda name: name not in world.view.table.rows[0])
         if "quiet" not in self._troubles and not is_secret and self._chance(0.5, "restart"):
-            yield from self._miss(target[0])
-            yield from (("kill", target[-1]), ("start", target[-1]))
-            yield from self._shun()
+            yield from self._read_after_loss(missing=target[0], losing=target[-1])
         elif "quiet" not in self._troubles and self._chance(0.4):
             writer = f"c{target[0][1]}" if self._chance(0.7, "direct") else self._node()
             yield from (("hold", writer, name) for name in target[1:])
             yield from self._call("set", writer, 0)
         yield from self._decide("finish", target if is_secret else world.names)
+
+    def _read_after_loss(self, missing: str, losing: str) -> Iterator[Step]:
+        """Read as a change ends, after one owner has missed a write and another has lost it."""
+        yield from self._miss(missing)
+        yield from (("kill", losing), ("start", losing))
+        if self._chance(0.5):
+            yield from self._shun()
+            return
+        silent = [name for name in self._world.nodes if name not in (losing, missing)]
+        yield from (("hold", name, losing) for name in silent)
+        yield "get", losing, "x", self._pick("QA")
+        yield from (("ring", missing, "finish"), ("wait", "55"))
 
     def _outlast_ring(self) -> Iterator[Step]:
         """Begin a proposal at a new owner, whose answers come only after the ring change."""

@@ -86,6 +86,9 @@ class Moves:
         high = max(self._world.nodes.values(), key=lambda each: each.skew_ms).name
         low = self._caller()
         low = self._caller() if low == high else low
+        if low != high and self._chance(0.2, "registers"):
+            yield from self._overtake_guess(high, low)
+            return
         if self._chance(0.5):
             yield from self._call("set", low, 0.8)
             yield "wait", "1"
@@ -97,6 +100,15 @@ class Moves:
             yield "hold", high, low
         yield from self._call("set", high, self._pick((0, 0, self._hold_chance)))
         yield from self._call("set", low, 0.8)
+
+    def _overtake_guess(self, high: str, low: str) -> Iterator[Step]:
+        """Make a key a register, while a guess below a complete write is still under way."""
+        peers = [name for name in self._world.nodes if name != low]
+        yield from (("hold", high, low), ("set", high, "x"))
+        yield from (("hold", low, name) for name in peers)
+        yield "set", low, "x"
+        yield from (("park", low, name) for name in peers)
+        yield from (("free", high, low), ("set", low, "x"), ("incr", low, "x"))
 
     def _miss(self, other: str = "") -> Iterator[Step]:
         """Let one node miss a write."""

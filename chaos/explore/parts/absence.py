@@ -24,10 +24,15 @@ class Absence(WorldPart):
         if view.is_changing:
             yield from self._end_change(rng)
         elif not view.void:
-            yield from self._leave(rng, rng.choice(view.holders[PARTITION_OF["x"]]))
+            leave = self._leave if rng.randrange(8) else self._leave_with_late_write
+            yield from leave(rng, rng.choice(view.holders[PARTITION_OF["x"]]))
         elif not rng.randrange(5):
             yield from self._return_unnoticed(rng, min(view.void))
-        elif rng.randrange(3):
+        elif not rng.randrange(5):
+            yield from self._return_and_forget(rng, min(view.void))
+        elif not rng.randrange(6):
+            yield from self._restart_holder(rng)
+        elif rng.randrange(2):
             yield from self._purge(rng)
         else:
             yield from self._return(rng, min(view.void))
@@ -50,13 +55,29 @@ class Absence(WorldPart):
         missing = rng.choice(others)
         yield from [("suspect", absent, missing)] * rng.randrange(2)
         yield from self._call(rng, [absent], "set")
-        leaves = (
-            [("kill", absent)] if not rng.randrange(5) else [*self._on_all_links("suspect", absent)]
-        )
+        cut_off = [*self._on_all_links("suspect", absent)]
+        stays_connected: list[Step] = []  # as with a full disk
+        leaves = rng.choice(([("kill", absent)], cut_off, cut_off, cut_off, stays_connected))
         begins = ("ring", rng.choice(others), "void" + absent[1])
         yield from [*leaves, begins] if rng.randrange(3) else [begins, *leaves]
         if rng.randrange(4):
             yield from self._end_change(rng)
+
+    def _leave_with_late_write(self, rng: random.Random, absent: str) -> Iterator[Step]:
+        """Send a write to an owner as it becomes void; purge its delete, and let it return."""
+        others = self._others(absent)
+        driver = rng.choice(others)
+        yield "ring", driver, "void" + absent[1]
+        yield from (("pull", name) for name in others)
+        yield from (("gather",), ("set", driver, "x", "O"), ("ring", driver, "finish"))
+        yield "delete", driver, "x", "Q"
+        yield from self._compare_and_purge(self.world.owners_of("x"))
+        yield from (("ring", absent, "return"), ("pull", absent))
+
+    def _compare_and_purge(self, holders: list[str]) -> Iterator[Step]:
+        digits = "".join(name[1] for name in holders)
+        yield from [("age",), ("compare", digits)] * 2
+        yield "purge", digits
 
     def _end_change(self, rng: random.Random) -> Iterator[Step]:
         """Pull and finish, perhaps with a call or a restart in between; or cancel."""
@@ -69,26 +90,29 @@ class Absence(WorldPart):
                 yield from self._call(rng, world.names)
             yield "pull", name
         if not rng.randrange(6):
-            name = rng.choice(target)
-            yield from (("kill", name), ("start", name), ("pull", name))
+            yield from self._restart(rng.choice(target))
         driver = rng.choice(target)
         if not rng.randrange(4):  # its messages are made for this ring, and leave in the next one
             yield from (("gather",), ("set", driver, "x", "O"))
         yield "ring", driver, "finish" if rng.randrange(8) else "cancel"
+        if rng.randrange(2):
+            yield from self._restart_holder(rng)
+
+    def _restart(self, name: str) -> Iterator[Step]:
+        yield from (("kill", name), ("start", name), ("pull", name))
+
+    def _restart_holder(self, rng: random.Random) -> Iterator[Step]:
+        """Let an owner of `x` lose its memory, so that the others have to have each write."""
+        holders = list(self.world.view.holders[PARTITION_OF["x"]])
+        yield from self._restart(rng.choice(holders))
+        yield from self._call(rng, holders, "get")
 
     def _purge(self, rng: random.Random) -> Iterator[Step]:
-        """Let the remaining owners purge a delete, or restart one of them."""
+        """Let the remaining owners purge a delete; the void member may return then."""
         holders = list(self.world.view.holders[PARTITION_OF["x"]])
-        if not rng.randrange(3):
-            name = rng.choice(holders)
-            yield from (("kill", name), ("start", name), ("pull", name))
-            yield from self._call(rng, holders, "get")
-            return
-        digits = "".join(name[1] for name in holders)
         yield from self._call(rng, holders, "delete")
         for _ in range(rng.choice((1, 2))):
-            yield from [("age",), ("compare", digits)] * 2
-            yield "purge", digits
+            yield from self._compare_and_purge(holders)
         if rng.randrange(2):
             yield from self._return(rng, min(self.world.view.void, default=holders[0]))
 
@@ -105,29 +129,34 @@ class Absence(WorldPart):
         if is_second_away:
             yield from self._call(rng, others, "set")
             yield from self._on_all_links("suspect", second)
-        if rng.randrange(4):
-            yield from self._take_place(rng, absent)
+        if rng.randrange(2 if is_second_away else 4):
+            yield "ring", absent, "return"
+            yield from self._call(rng, [absent, *others])
+            yield "pull", absent
         else:  # as nodes of 0.5.0 do
             yield "ring", driver, "void" + second[1] * is_second_away
             yield from self._end_change(rng)
         if not rng.randrange(3):
-            yield from (("kill", driver), ("start", driver), ("pull", driver))
+            yield from self._restart(driver)
         yield from (("repair", absent, name, "x") for name in others if not rng.randrange(3))
         yield from self._call(rng, [absent], "get")
 
-    def _take_place(self, rng: random.Random, absent: str) -> Iterator[Step]:
-        """Decide the return, and recover. The member may forget a write in between."""
+    def _return_and_forget(self, rng: random.Random, absent: str) -> Iterator[Step]:
+        """Let the member return, take a write and restart, perhaps with the ring before."""
         others = self._others(absent)
-        yield "ring", absent, "return"
-        if not rng.randrange(3):
-            partner, missing = rng.sample(others, 2)
-            yield from (("pull", absent), ("suspect", partner, missing))
-            yield from self._call(rng, [partner], "set")
-            yield from (("kill", absent), ("start", absent, *[missing] * rng.randrange(2)))
-            yield from (("suspect", absent, partner), ("pull", absent))
-        else:
-            yield from self._call(rng, [absent, *others])
-            yield "pull", absent
+        bystanders = [name for name in others if name not in self.world.owners_of("x")]
+        unaware = bystanders[: rng.choice((0, 1, 1))]
+        aware = [name for name in others if name not in unaware]
+        partner, missing = rng.sample(aware, 2)
+        yield "start", absent
+        yield from self._on_all_links("trust", absent)
+        yield from (("pause", name) for name in unaware)
+        yield from (("ring", absent, "return"), ("pull", absent), ("suspect", partner, missing))
+        yield from self._call(rng, [partner], "set")
+        yield from (("kill", absent), ("start", absent, *unaware))
+        yield from (("suspect", absent, partner), ("pull", absent))
+        yield from self._call(rng, [absent], "get")
+        yield from (("resume", name) for name in unaware)
 
     def _return_unnoticed(self, rng: random.Random, absent: str) -> Iterator[Step]:
         """Let a write span the return, and the others purge its delete before they hear of that."""
@@ -140,10 +169,9 @@ class Absence(WorldPart):
         yield "ring", absent, "return"
         yield from self._on_all_links("suspect", absent)
         holders = [name for name in self.world.owners_of("x") if name != absent]
-        digits = "".join(name[1] for name in holders)
         yield from (("get", holders[0], "x", "Q"), ("delete", holders[0], "x", "Q"))
-        yield from [("age",), ("compare", digits)] * 2
-        yield from (("purge", digits), ("heal",), ("pull", absent))
+        yield from self._compare_and_purge(holders)
+        yield from (("heal",), ("pull", absent))
         yield from self._call(rng, [absent], "get")
 
     def situations(self) -> Iterator[tuple[Hashable, int]]:

@@ -93,7 +93,7 @@ class Evicting(WorldPart):
         yield "set", first, "x", "A"
         for step, fate in ((("set", first, "x"), "park"), (self._ending(rng, first), "lose")):
             yield from (("hold", first, behind), step, ("wait", "12"), (fate, first, behind))
-        yield from [("drop", first), ("drop", second)] * bool(rng.randrange(4))
+        yield from [("drop", first), ("drop", second)] * rng.randrange(2)
         if others and rng.randrange(2):
             reader = others[0]
             yield "ring", reader, "".join(sorted(name[1] for name in (second, behind, reader)))
