@@ -2,10 +2,12 @@
 
     python -m tests.chaos.explore.mutation [NAME ...]
 
-searches for each with default options, and prints the CPU seconds and a shrunk schedule.
+searches for each among the schedules that `python -m chaos explore` plays for one seed, and prints
+the theme that has found it. Themes do not affect each other, so their order changes only the time.
 
-A table in `mutants/*.toml` has `why`, `schedule` and an edit: in `file`, the text `old` within a
-function becomes `new`. `also` may list further edits.
+A table in `mutants/*.toml` has `why`, a `schedule` that shows the fault, the `theme` to search
+first, and an edit: in `file`, the text `old` within a function becomes `new`. `also` may list
+further edits.
 """
 
 import argparse
@@ -15,9 +17,7 @@ import functools
 import gc
 import importlib
 import inspect
-import itertools
 import sys
-import time
 import tomllib
 from pathlib import Path
 from types import CodeType
@@ -65,26 +65,33 @@ def mutated(name):
         yield
 
 
-def hunt(name, first_seed, seconds, themes):
-    """Search until a schedule fails with the mutant and holds without. Returns whether one does."""
-    began = time.process_time()
-    searches = (search(seed, SCHEDULES_PER_SEED, themes) for seed in itertools.count(first_seed))
-    results = enumerate(itertools.chain.from_iterable(searches), 1)
-    while True:
+def first_failure(seed, themes):
+    """Return the first schedule that fails, with theme, number and broken promise; else None."""
+    for theme in themes:
+        results = search(seed, SCHEDULES_PER_SEED // len(THEMES), [theme])
+        for number, (schedule, broken) in enumerate(results, 1):
+            if broken is not None:
+                return schedule, theme, number, broken
+    return None
+
+
+def hunt(name, seed, *, shrinks):
+    """Return whether the search finds a schedule that fails with the mutant, and holds without."""
+    themes = sorted(THEMES, key=lambda theme: theme != MUTANTS[name]["theme"])
+    with mutated(name):
+        failure = first_failure(seed, themes)
+    if failure is None:
+        say(f"{name}: NOT FOUND in {SCHEDULES_PER_SEED} schedules")
+        return False
+    schedule, theme, number, broken = failure
+    if replay(schedule) is not None:
+        say(f"{name}: FAILS WITHOUT THE MUTANT: {schedule}")
+        return False
+    say(f"{name}: schedule {number} of the theme {theme}: {broken.rule}")
+    if shrinks:
         with mutated(name):
-            count, (schedule, broken) = next(
-                each for each in results if each[1][1] or time.process_time() > began + seconds
-            )
-            cost = f"{time.process_time() - began:.1f} CPU seconds, {count} schedules"
-            if broken is None:
-                say(f"{name}: NOT FOUND in {cost}")
-                return False
-        if replay(schedule) is None:
-            with mutated(name):
-                schedule = shrink(schedule, broken.rule)
-            say(f'{name}: {cost}: {broken.rule}\n  schedule = "{schedule}"')
-            return True
-        say(f"FAILS WITHOUT THE MUTANT: {schedule}")
+            say(f'  schedule = "{shrink(schedule, broken.rule)}"')
+    return True
 
 
 def say(text):
@@ -94,12 +101,11 @@ def say(text):
 def main():
     parser = argparse.ArgumentParser(description="Search for mutants of the rules.")
     parser.add_argument("names", nargs="*", default=list(MUTANTS), metavar="NAME")
-    parser.add_argument("--from", dest="first", type=int, default=0, metavar="SEED")
-    parser.add_argument("--seconds", type=float, default=300, help="of CPU for each, at most")
-    parser.add_argument("--themes", nargs="+", choices=THEMES, default=list(THEMES))
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--shrink", action="store_true", help="print a short schedule, too")
     told = parser.parse_args()
     gc.set_threshold(20_000)  # as the command does
-    found = [hunt(name, told.first, told.seconds, told.themes) for name in told.names]
+    found = [hunt(name, told.seed, shrinks=told.shrink) for name in told.names]
     say(f"{sum(found)} of {len(found)} found")
     return not all(found)
 

@@ -6,6 +6,7 @@
 import pytest
 
 from chaos.explore.replay import replay
+from chaos.explore.search import THEMES
 from tests.chaos.explore.mutation import MUTANTS, mutated
 
 
@@ -17,3 +18,7 @@ def test_the_schedule_of_a_mutant_fails_with_it_and_holds_without(name):
     assert broken is not None
     assert not broken.rule.startswith(("NameError", "AttributeError", "TypeError")), "a stale edit"
     assert replay(schedule) is None
+
+
+def test_each_mutant_names_a_theme_of_the_search():
+    assert {mutant["theme"] for mutant in MUTANTS.values()} <= set(THEMES)
