@@ -138,7 +138,9 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
             await _end_changes(world)
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
         buggify_sites.stop()
-        await world.demand_one_leader()
+        # That site lets leaders hand over after a few commits, so each node may do so once.
+        hands_over_soon = "ordered_small_pages" in plan.sites
+        await world.demand_one_leader(hand_overs=len(world.nodes) if hands_over_soon else 1)
         cached_calls.judge()
         for count in counts:
             await count.judge()

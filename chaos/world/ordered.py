@@ -247,8 +247,12 @@ class Transacting(Faults):
                         return False
         return True
 
-    async def demand_one_leader(self) -> None:
-        """Check that `WATCH` survives while some nodes lose each other's database messages."""
+    async def demand_one_leader(self, *, hand_overs: int = 1) -> None:
+        """Check that `WATCH` survives while some nodes lose each other's database messages.
+
+        Args:
+            hand_overs: how often a leader may hand over meanwhile, which ends all watches.
+        """
         if not self._used:
             return
         ready = await self._ready()
@@ -257,8 +261,11 @@ class Transacting(Faults):
             return
         for used in self._used.values():
             cut = self.drop(apart, apart, rate=1.0, message="OrderedPart")
-            try:  # twice, since a leader may hand over
-                if not (await self._watch_at(used, apart) or await self._watch_at(used, apart)):
+            try:
+                for _ in range(hand_overs + 1):
+                    if await self._watch_at(used, apart):
+                        break
+                else:
                     self._does_not_work(used, f"with {', '.join(apart)} apart: watches fail")
             except ClusterError as error:
                 self._does_not_work(used, f"with {', '.join(apart)} apart: {error}")
