@@ -266,7 +266,8 @@ class SimulatedWorld(World):
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of the node's own record, tombstones included.
 
-        None stands for no record, an expired one, or a tombstone that other owners may have purged.
+        None stands for no record, an expired or evicted one, or a tombstone that other owners may
+        have purged.
         """
         life = self.cluster.lives[node]
         try:
@@ -276,6 +277,9 @@ class SimulatedWorld(World):
             raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
         if held is None or records.is_expired(held, life.node.wall_ms()):
             return None
+        is_marker = records.expiry_of(held) and not records.has_value(held)
+        if is_marker and self.may_evict:
+            return None  # a watermark may stand for it, also after clocks were set back
         stamp = Stamp(held[:STAMP_BYTES])
         may_be_purged = self.may_evict and life.node.wall_ms() - stamp.wall_ms > EARLY_REPAIR_MS
         if may_be_purged and records.is_tombstone(held):
