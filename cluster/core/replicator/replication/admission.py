@@ -108,9 +108,9 @@ class Admission:
         return None
 
     def _lacks_owners(self, request: ClientRequest) -> bool:
-        """Whether some key of a request has too few reachable owners for its level."""
+        """Whether every key of a request has too few reachable owners for its level."""
         routes = map(self._routes.route, self._routes.groups_of(request.keys))
-        return not all(route.serves[request.level] for route in routes)
+        return not any(route.serves[request.level] for route in routes)
 
 
 def why_unavailable(request: PendingRequest, need: int, route: Route) -> str:

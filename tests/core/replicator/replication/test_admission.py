@@ -39,3 +39,14 @@ def test_a_void_node_that_reaches_the_owners_takes_the_write_over():
     cluster = WithVoidN1()
     hand_over_to_n1(cluster)
     assert cluster.nodes["n1"].coordinator.counters.direct_taken_over == 1
+
+
+def test_a_batch_is_taken_over_if_some_of_its_keys_have_enough_owners():
+    cluster = Cluster(5)
+    coordinator = cluster.nodes["n1"].coordinator
+    for peer in ("n2", "n3"):
+        coordinator.peer_down(peer)
+    keys = [b"key-%d" % number for number in range(50)]
+    cluster.submit("n1", Delete(1, Level.QUORUM, cluster.now + 2, keys, tried=stamp(2, 2)))
+    cluster.run()
+    assert coordinator.counters.direct_taken_over == 1
