@@ -3,6 +3,7 @@
 `search_plans` plants a bug, and fails unless some plan violates the given property.
 """
 
+import attrs
 import pytest
 
 from chaos.history.violation import CACHED_RESULTS
@@ -26,4 +27,11 @@ from tests.chaos.kit.search import search_plans
     ],
 )
 def test_the_swarm_finds_a_bug_of_cached_functions(bug, seeds, pytestconfig):
-    search_plans(bug, map(draw, seeds), CACHED_RESULTS, pytestconfig, is_rare=False)
+    plans = (draw(seed, ("delay", "redis"), nodes=3) for seed in seeds)
+    fitting = (only_cached_calls(plan) for plan in plans if "resp" in plan.options)
+    search_plans(bug, fitting, CACHED_RESULTS, pytestconfig, is_rare=False)
+
+
+def only_cached_calls(plan):
+    """Leave out the other loads, which use other keys and take most of a run's time."""
+    return attrs.evolve(plan, loads=(), sites=(), outcast=None)
