@@ -49,7 +49,7 @@ from cluster.process.memory import (
     MACHINE,
     SystemLimit,
     SystemMemory,
-    release_memory_when_tight,
+    release_free_memory,
     show_memory,
 )
 from cluster.process.otlp import check_exporter
@@ -141,7 +141,7 @@ async def _as_process(
             nursery.start_soon(StallDetector(node.system.trace).run)
             nursery.start_soon(collect_rarely_under_load)
             nursery.start_soon(memory.follow, partial(_log_resize, node.config))
-            nursery.start_soon(release_memory_when_tight, machine)
+            nursery.start_soon(release_free_memory, machine)
             nursery.start_soon(_stop_if_drained, node, stop)
             nursery.start_soon(_announce, node, boots.is_first)
             yield nursery

@@ -41,6 +41,10 @@ RELEASE_PAUSES: Final = 100
 took: the node cannot allocate meanwhile."""
 TIGHT_SHARE: Final = 3
 """Memory is tight when the process can grow by less than its size divided by this."""
+GROWN_SHARE: Final = 32
+"""Free memory is also given back when the process exceeds the most that it has needed, by that
+size divided by this. Refilling the gaps of deleted records causes no release: with many gaps, one
+takes a quarter of a second for each GiB."""
 
 _SIZE: Final = 0
 _RESIDENT: Final = 1
@@ -172,23 +176,29 @@ class SystemMemory:
                 on_change(self.container)
 
 
-async def release_memory_when_tight(machine: MachineMemory) -> None:
-    """Let glibc give free memory back to the system whenever little is left, until cancelled.
+async def release_free_memory(machine: MachineMemory) -> None:
+    """Let glibc give free memory back if little is left or the process has grown, until cancelled.
 
-    By itself it gives back only the end of its heap. Other C libraries need no such call.
+    By itself it gives back only the end of its heap. Records split the gaps that large buffers
+    leave, so the next such buffer extends the heap again. Other C libraries need no such call.
     """
     trim = getattr(ctypes.CDLL(None), "malloc_trim", None)
     if trim is None:
         return
     trim.argtypes = (ctypes.c_size_t,)
+    needed = machine.resident_bytes()  # the most that a release has left
     while True:
         await trio.sleep(RELEASE_S)
         resident = machine.resident_bytes()
-        spare = machine.spare()
-        if min(machine.planned_bytes() - resident, spare.above_reserve) < resident // TIGHT_SHARE:
+        room = min(machine.planned_bytes() - resident, machine.spare().above_reserve)
+        is_tight = room < resident // TIGHT_SHARE
+        has_grown = resident > needed + needed // GROWN_SHARE
+        if is_tight or has_grown:
             began_s = time.thread_time()
             trim(0)
-            await trio.sleep((time.thread_time() - began_s) * RELEASE_PAUSES)
+            took_s = time.thread_time() - began_s
+            needed = max(needed, machine.resident_bytes())
+            await trio.sleep(took_s * RELEASE_PAUSES)
 
 
 def show_memory(registry: Registry, container_bytes: Callable[[], int]) -> None:

@@ -1,21 +1,25 @@
 """The limits of the system, read from directories that look like those of Linux."""
 
+import ctypes
 import errno
 import os
 import resource
 from pathlib import Path
+from types import SimpleNamespace
 
 import pytest
 import trio
 
 from actors.testing import virtual
 from cluster.config import load
+from cluster.core.storage.memory.sizing import MachineMemory, Spare
 from cluster.core.telemetry.metrics import Registry
 from cluster.process.memory import (
     CONTAINER_BYTES,
     FOLLOW_S,
     RESIDENT_BYTES,
     SystemMemory,
+    release_free_memory,
     resident_bytes,
     show_memory,
     system_limits,
@@ -198,3 +202,36 @@ def test_the_gauges_show_the_resident_memory_and_the_limit(tmp_path):
     show_memory(registry, lambda: 300 * MIB)
     assert registry.find(CONTAINER_BYTES).labels().value == 300 * MIB
     assert 10 * MIB < registry.find(RESIDENT_BYTES).labels().value < MACHINE
+
+
+@virtual()
+async def test_free_memory_is_given_back_after_growth_and_when_little_is_left(monkeypatch):
+    heap = SimpleNamespace(used=320 * MIB, free=0, spare=2000 * MIB)
+
+    def trim(_padding):
+        heap.free = 0
+
+    async def resident_mib_after(*, used, free):
+        heap.used, heap.free = used * MIB, free * MIB
+        await trio.sleep(60)
+        return machine.resident_bytes() // MIB
+
+    monkeypatch.setattr(ctypes, "CDLL", lambda _name: SimpleNamespace(malloc_trim=trim))
+    machine = MachineMemory(
+        container_bytes=lambda: 4000 * MIB,
+        memory_max=lambda: 0,
+        resident_bytes=lambda: heap.used + heap.free,
+        spare=lambda: Spare("the container's limit", 4000 * MIB, heap.spare, reserve_bytes=0),
+    )
+    async with trio.open_nursery() as nursery:
+        nursery.start_soon(release_free_memory, machine)
+        await trio.sleep(1)
+        assert await resident_mib_after(used=320, free=10) == 330
+        assert await resident_mib_after(used=320, free=11) == 320
+        assert await resident_mib_after(used=640, free=5) == 640
+        assert await resident_mib_after(used=100, free=540) == 640, "deletes cause no release"
+        assert await resident_mib_after(used=130, free=540) == 130
+        assert await resident_mib_after(used=500, free=20) == 520, "nor does refilling"
+        heap.spare = 100 * MIB
+        assert await resident_mib_after(used=500, free=20) == 500
+        nursery.cancel_scope.cancel()
