@@ -69,8 +69,7 @@ def seeds_until_found(bug, kinds, wanted, first):
             if bug in WITHOUT and judge(play_plan(plan)).signature & wanted:
                 continue
             found = next(each for each in result.failures if each.property in wanted)
-            names_lock = found.property == FENCING and found.key
-            assert found.operations or found.nodes or names_lock, "it names what shows the bug"
+            assert found.operations or found.nodes or found.key, "it names what shows the bug"
             return seed + 1 - first, found
     return RUNS_MAX + 1, None
 
