@@ -235,10 +235,15 @@ class AnswerError(CoreError):
     """Raised for bytes that are no answer of a node."""
 
 
+def without_negative_zero(number: float) -> float:
+    """Turn -0 into 0, as Redis does when it stores a score in a small sorted set."""
+    return number + 0.0
+
+
 def number_text(number: float) -> bytes:
     """A number as Redis writes it: as short as possible, without a fraction if it has none."""
     if -_EXACT <= number <= _EXACT and number == int(number):
-        return b"%d" % number
+        return b"%.0f" % number  # keeps the sign of -0
     if not isfinite(number):
         return repr(number).encode()
     shortest = Decimal(repr(number)).normalize()

@@ -8,7 +8,7 @@ from typing import Final
 
 import attrs
 
-from cluster.redis.core.commands.answers import NO_LIST, Answer, Pairs
+from cluster.redis.core.commands.answers import NO_LIST, Answer, Pairs, without_negative_zero
 from cluster.redis.core.commands.cell import SYNTAX, CommandError, count_in, integer, no_float
 from cluster.redis.core.commands.hashes import chosen, picks_in, without
 from cluster.redis.core.commands.interface import Scores, Value
@@ -71,7 +71,7 @@ def zadd(cell: Value, arguments: Sequence[bytes]) -> Answer:
         before = members.get(member)
         score = _new_score(before, given, options)
         if score is not None and score != before:
-            members[member] = score
+            members[member] = without_negative_zero(score)
             if before is None:
                 added += 1
             changed += 1

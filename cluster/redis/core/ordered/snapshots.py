@@ -13,7 +13,7 @@ from typing import Final, TypeAlias, TypeVar
 import attrs
 
 from cluster.core.values import hash_of
-from cluster.redis.core.commands.answers import number_text
+from cluster.redis.core.commands.answers import number_text, without_negative_zero
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.all_keys import SAMPLES
 from cluster.redis.core.ordered.commands.entries import RowStream, words_in
@@ -278,5 +278,6 @@ def _member_of(kind: str, place: bytes, value: bytes) -> Member:
         return [id_text(int.from_bytes(place)), *words_in(value)]
     name, end = layout.sized_at(value)
     if kind == "zset":
-        return [number_text(layout.DOUBLE.unpack(value[end:])[0]), name]
+        (score,) = layout.DOUBLE.unpack(value[end:])
+        return [number_text(without_negative_zero(score)), name]
     return [name, value[end:]] if kind == "hash" else [name]

@@ -166,6 +166,11 @@ class Bridge:
             self.count(value)
             yield key, value
 
+    def signed_zero(self, table: Any, key: bytes) -> float:
+        """Read a zero from a table with its sign, which lupa drops when it makes an `int` of it."""
+        is_negative = self._lua.execute("local t, key = ... return 1 / t[key] < 0", table, key)
+        return -0.0 if is_negative else 0.0
+
     def sequence(self, items: Iterable[Any]) -> Any:
         """Make a table with the keys 1, 2 and so on."""
         return self._lua.table_from(list(items))

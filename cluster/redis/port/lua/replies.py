@@ -84,7 +84,7 @@ def from_lua(bridge: Bridge, value: Any, protocol: int, depth: int = 0) -> Answe
     if depth >= DEPTH_MAX:
         raise TooDeepError("reached lua stack limit")
     fields = fields_of(bridge, value)
-    if (marked := _marked(bridge, fields)) is not None:
+    if (marked := _marked(bridge, value, fields)) is not None:
         return marked
     items: list[Answer] = []
     if bridge.type_of(fields.get(b"map")) == "table":
@@ -106,14 +106,14 @@ def fields_of(bridge: Bridge, table: Any) -> dict[bytes | int, Any]:
     return {key: value for key, value in bridge.pairs(table) if type(key) in (bytes, int)}
 
 
-def _marked(bridge: Bridge, fields: dict[bytes | int, Any]) -> Answer:
+def _marked(bridge: Bridge, table: Any, fields: dict[bytes | int, Any]) -> Answer:
     """The single value that a table such as `{ok = 'OK'}` stands for; None for other tables."""
     for name, answer_type in ((b"err", Problem), (b"ok", str)):
         if isinstance(text := fields.get(name), bytes):
             line = text.partition(b"\0")[0].decode(errors="surrogateescape")
             return answer_type(line.strip("\r\n") if answer_type is Problem else line)
     if bridge.type_of(fields.get(b"double")) == "number":
-        return float(fields[b"double"])
+        return float(fields[b"double"]) or bridge.signed_zero(table, b"double")
     if isinstance(digits := fields.get(b"big_number"), bytes):
         return BigNumber(digits.replace(b"\r", b" ").replace(b"\n", b" "))
     if bridge.type_of(fields.get(b"verbatim_string")) == "table":

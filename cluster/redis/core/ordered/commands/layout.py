@@ -51,6 +51,7 @@ from hashlib import blake2b
 from typing import Final
 
 from cluster.core.values import KEY_BYTES_MAX
+from cluster.redis.core.commands.answers import without_negative_zero
 from cluster.redis.core.ordered.rows import Rows
 
 KEY: Final = b"k"
@@ -125,7 +126,7 @@ def sized_at(data: bytes, at: int = 0) -> tuple[bytes, int]:
 
 def sortable(score: float) -> bytes:
     """Bytes that have the order of the scores."""
-    bits = int.from_bytes(DOUBLE.pack(score + 0.0))  # the sum turns -0 into 0
+    bits = int.from_bytes(DOUBLE.pack(without_negative_zero(score)))
     return number_bytes(bits ^ (_ALL_BITS if bits & _SIGN else _SIGN))
 
 

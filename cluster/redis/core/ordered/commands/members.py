@@ -8,6 +8,7 @@ from math import inf
 from operator import indexOf
 from typing import Final, Generic, TypeVar
 
+from cluster.redis.core.commands.answers import without_negative_zero
 from cluster.redis.core.commands.packed import Ranked
 from cluster.redis.core.ordered.commands import layout
 from cluster.redis.core.ordered.commands.collection import RowCollection
@@ -247,7 +248,7 @@ class RowSortedSet(_RowNames[float]):
         return layout.DOUBLE.pack(value)
 
     def _decoded(self, data: bytes) -> float:
-        return float(layout.DOUBLE.unpack(data)[0])
+        return without_negative_zero(layout.DOUBLE.unpack(data)[0])
 
 
 def _entry(name: bytes, score: float) -> bytes:

@@ -9,6 +9,15 @@ from cluster.redis.core.ordered.commands.blocking import wait_of
 from tests.redis.core.ordered.commands.run import Store
 
 TALKS = {
+    "a computed zero has a sign, and a stored one has none": """
+        ZINCRBY a -0 x                      -0
+        ZSCORE a x                          0
+        ZUNION 1 a WEIGHTS -1 WITHSCORES    *2 x -0
+        ZINTER 1 a WEIGHTS -1 WITHSCORES    *2 x -0
+        ZUNIONSTORE b 1 a WEIGHTS -1        :1
+        ZSCORE b x                          0
+        ZRANGE b 0 -1 WITHSCORES            *2 x 0
+    """,
     "rename and copy": """
         RENAME a b                          -ERR no such key
         RPUSH a x y                         :2
