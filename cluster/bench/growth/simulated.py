@@ -269,7 +269,9 @@ class _Simulation:
             for load in CALL_LOADS:
                 call = call_of(cache, data, load.cell)
                 counts = []
-                for number in range(CALLS):  # the first ones open connections
+                for number in range(CALLS):
+                    await call(number)  # opens connections, and probes a node after a pause
+                    await trio.sleep(AFTER_S)
                     with self._counting(is_decoded=True) as received:
                         await call(number)
                         await trio.sleep(AFTER_S)
