@@ -39,6 +39,9 @@ FINISHING_S: Final = 0.4
 cycles smaller, since a request needs the time of several cycles for its messages. Less would
 not help beside hundreds of clients: their requests would share so few rounds that most are refused,
 which costs nearly as much as to serve them together."""
+SLOW_CYCLE_S: Final = 0.2
+"""A cycle that takes longer is slow; see `FairLine.is_overdue`. This is less than `FINISHING_S`, or
+a node would begin requests with a timeout of a second that it cannot finish."""
 IDLE_WAITS: Final = 4
 IDLE_WAIT_S: Final = 0.001
 """A node that does not become idle begins the next cycle after this many waits of this length. No
@@ -234,7 +237,7 @@ class FairLine(Generic[T]):
         """
         timeout_s = deadline - arrived_at
         waited_s = now - arrived_at
-        if self._finished_in_s > FINISHING_S:
+        if self._finished_in_s > SLOW_CYCLE_S:
             return waited_s + min(self._finished_in_s, timeout_s / 4) > timeout_s / 2
         is_behind = now - self._busy_since > timeout_s or self._cycle_work < SMALL_CYCLE_WORK
         return is_behind and waited_s > timeout_s / 2

@@ -47,5 +47,6 @@ async def test_far_more_calls_arrive_than_can_be_served_in_time(world):
         async with world.open_load(call) as load:
             world.limit_cpu("n*", 0.02)
             capacity = await load.measure_capacity(callers=2)
-            period = await load.run(rate=5 * capacity, seconds=5)
-    world.found(check_goodput(period.last(2).goodput, capacity, 5, world.now_s()))
+            period = await load.run(rate=5 * capacity, seconds=12)
+    # Answers come in bursts, so a few seconds say little about the rate.
+    world.found(check_goodput(period.last(10).goodput, capacity, 5, world.now_s()))

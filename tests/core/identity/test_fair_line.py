@@ -191,7 +191,7 @@ def test_a_node_that_needs_small_cycles_refuses_although_its_line_was_empty():
     assert line.is_overdue(arrived_at=100.0, deadline=102.0, now=101.1)
 
 
-@pytest.mark.parametrize(("finished_in_s", "wait_s_max"), [(0.45, 0.55), (5.0, 0.5)])
+@pytest.mark.parametrize(("finished_in_s", "wait_s_max"), [(0.25, 0.75), (5.0, 0.5)])
 def test_the_time_of_a_slow_cycle_counts_as_waited(finished_in_s, wait_s_max):
     line = FairLine()
     line.next_cycle(finished_in_s, 0.0)
