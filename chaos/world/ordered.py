@@ -343,6 +343,8 @@ class Transacting(Faults):
         try:
             if used.has_events.is_set() and not self.may_lose_commits:
                 async with self._ordered_client(used.keys) as client:
+                    ready = await self._ready()
+                    await client.connect(ready[0])
                     await self._hear_events_of(used, self._writer(used, client))
         finally:
             used.is_settled.set()
