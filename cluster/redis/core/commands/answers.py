@@ -243,7 +243,7 @@ def without_negative_zero(number: float) -> float:
 def number_text(number: float) -> bytes:
     """A number as Redis writes it: as short as possible, without a fraction if it has none."""
     if -_EXACT <= number <= _EXACT and number == int(number):
-        return b"%.0f" % number  # keeps the sign of -0
+        return b"%d" % number if number else b"%.0f" % number  # the slower form keeps -0
     if not isfinite(number):
         return repr(number).encode()
     shortest = Decimal(repr(number)).normalize()
