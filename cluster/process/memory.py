@@ -42,9 +42,9 @@ took: the node cannot allocate meanwhile."""
 TIGHT_SHARE: Final = 3
 """Memory is tight when the process can grow by less than its size divided by this."""
 GROWN_SHARE: Final = 32
-"""Free memory is also given back when the process exceeds the most that it has needed, by that
-size divided by this. Refilling the gaps of deleted records causes no release: with many gaps, one
-takes a quarter of a second for each GiB."""
+"""Free memory is also given back when the process is 1/32 larger than after any earlier release.
+So refilling the gaps of deleted records causes no release. With many gaps, a release takes a
+quarter of a second for each GiB."""
 
 _SIZE: Final = 0
 _RESIDENT: Final = 1
