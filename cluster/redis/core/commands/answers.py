@@ -236,7 +236,7 @@ class AnswerError(CoreError):
 
 
 def without_negative_zero(number: float) -> float:
-    """Turn -0 into 0, as Redis does when it stores a score in a small sorted set."""
+    """Turn -0 into 0, as Redis does in small sorted sets and in the commands of scripts."""
     return number + 0.0
 
 

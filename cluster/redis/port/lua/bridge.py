@@ -99,6 +99,7 @@ class Bridge:
 
     Attributes:
         null: the value `cjson.null`.
+        is_negative_zero: calls that function of the sandbox by `pcall`.
     """
 
     def __init__(
@@ -119,10 +120,11 @@ class Bridge:
             self._checked_at_s + limits.steps * STEP_S + (PAUSING_S if spend else 0)
         )
         self.null: Any = None
+        self.is_negative_zero: Any = None
 
     def close(self) -> None:
         """Let go of the state, which refers to this: then both are freed at once."""
-        self._lua = self.null = None
+        self._lua = self.null = self.is_negative_zero = None
 
     def limit_memory(self, is_limited: bool) -> None:
         """Switch the limit of the state's memory on or off."""
@@ -166,10 +168,16 @@ class Bridge:
             self.count(value)
             yield key, value
 
-    def signed_zero(self, table: Any, key: bytes) -> float:
-        """Read a zero from a table with its sign, which lupa drops when it makes an `int` of it."""
-        is_negative = self._lua.execute("local t, key = ... return 1 / t[key] < 0", table, key)
-        return -0.0 if is_negative else 0.0
+    def signed(self, value: Any, table: Any, key: Any = None) -> Any:
+        """Give a zero the sign back that lupa has dropped; other values stay as they are.
+
+        The value was read from the table at this key. Without a key, it is a key of the table.
+        """
+        if value != 0 or value is False:
+            return value
+        # Only the hook that ends a script makes this fail, and the script then takes no more step.
+        has_returned, is_negative = self.is_negative_zero(table, key)
+        return -0.0 if has_returned and is_negative else value
 
     def sequence(self, items: Iterable[Any]) -> Any:
         """Make a table with the keys 1, 2 and so on."""

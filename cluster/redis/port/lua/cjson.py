@@ -75,7 +75,11 @@ def _written(bridge: Bridge, value: Any, depth: int) -> bytes:
         raise LibraryError(f"Cannot serialise {kind}: type not supported")
     if depth > DEPTH_MAX:
         raise TooDeepError(f"Cannot serialise, excessive nesting ({depth})")
-    return _table_written(bridge, list(bridge.pairs(value)), depth + 1)
+    pairs = [
+        (bridge.signed(key, value), bridge.signed(item, value, key))
+        for key, item in bridge.pairs(value)
+    ]
+    return _table_written(bridge, pairs, depth + 1)
 
 
 def _escaped(bridge: Bridge, byte: bytes) -> bytes:

@@ -113,7 +113,7 @@ def _marked(bridge: Bridge, table: Any, fields: dict[bytes | int, Any]) -> Answe
             line = text.partition(b"\0")[0].decode(errors="surrogateescape")
             return answer_type(line.strip("\r\n") if answer_type is Problem else line)
     if bridge.type_of(fields.get(b"double")) == "number":
-        return float(fields[b"double"]) or bridge.signed_zero(table, b"double")
+        return float(bridge.signed(fields[b"double"], table, b"double"))
     if isinstance(digits := fields.get(b"big_number"), bytes):
         return BigNumber(digits.replace(b"\r", b" ").replace(b"\n", b" "))
     if bridge.type_of(fields.get(b"verbatim_string")) == "table":

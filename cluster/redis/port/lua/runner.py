@@ -6,7 +6,7 @@ and so is its work: instructions, calls and converted values all count as steps.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache
+from functools import cache, partial
 from hashlib import sha1
 from importlib import resources
 from math import floor
@@ -21,6 +21,7 @@ from cluster.redis.core.commands.answers import (
     ErrorCause,
     Problem,
     number_text,
+    without_negative_zero,
 )
 from cluster.redis.core.commands.cell import CommandError
 from cluster.redis.core.commands.shebang import flags_of
@@ -210,7 +211,9 @@ class _Host:
         functions = self.call, self.call_with, self.tick, bridge.limit_memory, self.note_limit
         maxima = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
         errors = limits.too_slow.encode(), limits.too_large.encode()
-        run, bridge.null = lua.execute(_sandbox(), *functions, *maxima, *errors)
+        sandbox = lua.execute(_sandbox(), *functions, *maxima, *errors)
+        run, bridge.null, pcall, is_negative_zero = sandbox
+        bridge.is_negative_zero = partial(pcall, is_negative_zero)
         return run(lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
 
     def answer_of(self, source: bytes, is_done: bool, result: Any, line: int) -> Answer:
@@ -243,8 +246,9 @@ class _Host:
         return self.fault is None
 
     def call_with(self, library: bytes, name: bytes, table: Any, count: int) -> tuple[Any, ...]:
-        """As `call`, for more arguments than the stack of Lua has room for."""
-        return self.call(library, name, *[table[at + 1] for at in range(count)])
+        """As `call`, for arguments that keep -0, or are too many for the stack of Lua."""
+        arguments = [self._bridge.signed(table[key], table, key) for key in range(1, count + 1)]
+        return self.call(library, name, *arguments)
 
     def call(self, library: bytes, name: bytes, *arguments: Any) -> tuple[Any, ...]:
         """Call a function; returns True and its results, or False and its error."""
@@ -286,7 +290,10 @@ class _Host:
         elif not _WORD_TYPES.issuperset(map(type, words)):
             problem = "Lua redis lib command arguments must be strings or integers"
         else:
-            texts = [word if type(word) is bytes else number_text(float(word)) for word in words]
+            texts = [
+                word if type(word) is bytes else number_text(without_negative_zero(word))
+                for word in words
+            ]
             answer = self._execute(texts)
             if isinstance(answer, Problem):
                 self._note(texts, answer)

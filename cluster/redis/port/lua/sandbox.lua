@@ -51,6 +51,17 @@ local function results(has_returned, is_done, ...)
   return ...
 end
 
+-- These functions tell -0 from 0. Python can learn the sign of a zero only from a table.
+local writes_numbers = {encode = true, pack = true, sha1hex = true}
+
+-- Tells the sign of the zero at a key of a table; without a key, of the zero that is a key.
+local function is_negative_zero(values, key)
+  if key ~= nil then return 1 / values[key] < 0 end
+  for each in next, values do
+    if each == 0 then return 1 / each < 0 end
+  end
+end
+
 -- Lua reports a lack of memory by a jump, which must not leave Python. So Python counts for itself.
 local function call(library, name, ...)
   local count = select('#', ...)
@@ -60,12 +71,11 @@ local function call(library, name, ...)
       if type(given[at]) == 'string' then bytes = bytes + #given[at] end
     end
     if bytes > memory then refuse(too_large) end
-    if count > 7000 then
-      limit_memory(false)
-      return results(pcall(python_with, library, name, given, count))
-    end
   end
   limit_memory(false)
+  if count > 7000 or writes_numbers[name] then
+    return results(pcall(python_with, library, name, {...}, count))
+  end
   return results(pcall(python, library, name, ...))
 end
 
@@ -233,4 +243,4 @@ local function run(script, keys, arguments)
   return is_done, result, failed_at
 end
 
-return run, null
+return run, null, pcall, is_negative_zero
