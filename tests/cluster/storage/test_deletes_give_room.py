@@ -129,7 +129,7 @@ async def test_without_eviction_tombstones_wait_for_an_owner_that_is_away():
             await cache.set("new", VALUE)
         for fault in cut:
             fault.stop()
-        await trio.sleep(150)
+        await trio.sleep(PURGED_S)  # leaves that differ in the first comparison need a second proof
         assert await metric(cluster, "tombstone_bytes") == [0, 0, 0]
         await cache.set("new", VALUE)
         assert await cache.get_many(kept | deleted, consistency=ALL) == kept
