@@ -16,6 +16,7 @@ from actors.tracing import explain_calls
 from cluster.client import connect
 from cluster.client.control.link import ask_node
 from cluster.client.machine.call_log import REPORT_AFTER_S
+from cluster.client.machine.core import REPORTS_HELD_S
 from cluster.launch import launch_cluster
 from tests.process.kit.breaking import through
 from tests.process.kit.outside_faults import DelayingProxy, flood, node_with_slow_disk
@@ -71,7 +72,8 @@ class Incidents:
                 await trio.sleep(0.3)
                 while nursery.child_tasks and len(calls) < 5:
                     await timed(calls, cache, partial(cache.get_many, keys, consistency="ONE"))
-            await trio.sleep(2 * REPORT_AFTER_S)
+            # Reports wait for a busy node, and this transport loses those that the close sends.
+            await trio.sleep(REPORTS_HELD_S + 2 * REPORT_AFTER_S)
             await cache.get("key")  # it is answered after the reports before it were read
         return max(calls)[1]  # the chain of the slowest call
 
