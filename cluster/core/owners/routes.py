@@ -276,6 +276,10 @@ class Routes:
         """Whether a message can be sent to this peer now."""
         return node in self._reachable
 
+    def reaches_boot(self, boot: BootId) -> bool:
+        """Whether a peer can be reached that runs in this boot."""
+        return boot in self._reachable.values()
+
     def reachable(self) -> tuple[NodeId, ...]:
         """The peers that a message can be sent to now, sorted by id."""
         return tuple(sorted(self._reachable))

@@ -46,6 +46,10 @@ SCHEDULES = {
         "skew=70,0,140 parts=expiry,purging tombstone_ttl_ms=60000: delete n2 x L; add n3 x; hold "
         "n3 n1 0; renew n3 x; ttl 50; renew n3 x; release n3 x; wait 55; get n1 x Q"
     ),
+    "a read does not wait for the seal of a node that has restarted": (
+        "skew=0,30,60 parts=expiry: ttl 50; add n1 x; renew n1 x; kill n2; start n2; hold n1 n3; "
+        "get n3 x Q; hold n1 n2; add n2 x; hold n1 n2 1; kill n2; start n2"
+    ),
 }
 
 

@@ -30,7 +30,7 @@ have held that write (`WriteKind.RECOUNT`).
 """
 
 import enum
-from collections.abc import Collection, Mapping, Sequence
+from collections.abc import Callable, Collection, Mapping, Sequence
 from typing import Final, TypeAlias
 
 import attrs
@@ -103,6 +103,7 @@ class Proposal:
         "_looks",
         "_lost_ballot",
         "_need",
+        "_reaches_boot",
         "_tried",
         "accepted",
         "ancestry",
@@ -129,8 +130,11 @@ class Proposal:
         quorum: int,
         steps: list[AtomicStep],
         joint: JointQuorum | None = None,
+        reaches_boot: Callable[[BootId], bool] = lambda _: True,
     ) -> None:
         """Start with a look; `prepare` or `propose` turn it into an attempt to write."""
+        self._reaches_boot: Final = reaches_boot
+        """Whether a boot is that of a reachable peer. Reads give way to no other proposer."""
         self.key: Final = key
         self.steps = steps
         self.set_owners(owners, quorum, joint)
@@ -234,7 +238,8 @@ class Proposal:
         if not self.reads_expired or promised <= max(self.ballot, self._lost_ballot):
             return False
         age_ms = abs(wall_ms - wall_ms_of(promised))
-        return age_ms < MS_PER_S * self.patience_s and self._looks < GIVE_WAY_LOOKS_MAX
+        has_patience = age_ms < MS_PER_S * self.patience_s and self._looks < GIVE_WAY_LOOKS_MAX
+        return has_patience and self._reaches_boot(boot_of(promised))
 
     # ------------------------------------------------------------------ attempts
 

@@ -21,7 +21,6 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.own_replicas import OwnReplicas
-from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.paxos.atomic import Act, AtomicStep
 from cluster.core.replicator.paxos.ballots import Ballots
 from cluster.core.replicator.paxos.follow_ups import EndProposal, FollowUp
@@ -31,11 +30,7 @@ from cluster.core.replicator.paxos.outcomes import StepOutcomes
 from cluster.core.replicator.paxos.proposal import Next, Proposal
 from cluster.core.replicator.paxos.rounds import PaxosRounds
 from cluster.core.replicator.replication.follow_ups import Agenda
-from cluster.core.storage.clock import (
-    HybridClock,
-    boot_of,
-    hlc_of,
-)
+from cluster.core.storage.clock import HybridClock, hlc_of
 from cluster.core.storage.sealing import is_unsealed_register
 from cluster.core.values import HASH_BITS, Level, hash_of
 
@@ -57,7 +52,6 @@ class Proposer:
 
     def __init__(
         self,
-        settings: Settings,
         time: BatchTime,
         clock: HybridClock,
         routes: Routes,
@@ -71,7 +65,6 @@ class Proposer:
         rounds: PaxosRounds,
         agenda: Agenda[FollowUp],
     ) -> None:
-        self._settings: Final = settings
         self._time: Final = time
         self._clock: Final = clock
         self._routes: Final = routes
@@ -108,7 +101,9 @@ class Proposer:
         """Make a proposal of steps, and start it as cheaply as the local replica allows."""
         route = self._replicas.route_for(key, self._routes.of_key(key))
         joint = route.joints[Level.LINEARIZABLE]
-        proposal = Proposal(key, route.owners, route.quorum, steps, joint)
+        proposal = Proposal(
+            key, route.owners, route.quorum, steps, joint, self._routes.reaches_boot
+        )
         self._queues.begin(proposal)
         has_vote = route.local and route.votes
         held = self._replicas.table.get(key) or b""
@@ -188,8 +183,6 @@ class Proposer:
         if not proposal.reads_expired:
             return False
         promised = self._replicas.promises.open_promise(proposal.key)
-        if not promised or boot_of(promised) == self._settings.boot:
-            return False
         return proposal.gives_way_to(promised, self._time.wall_ms)
 
     def _back_off(self, proposal: Proposal) -> None:

@@ -133,7 +133,6 @@ class CoordinatorParts:
             **shared, acceptor=self.acceptor, hedging=hedging, late_accepts=self.late_accepts
         )
         self.proposer: Final = Proposer(
-            settings,
             time,
             clock,
             routes,

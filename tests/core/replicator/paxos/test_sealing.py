@@ -150,6 +150,17 @@ def test_a_reader_takes_over_from_a_sealer_that_has_failed(timeout_s):
     assert value_of(cluster.reply(request).records[0]) == b""
 
 
+@pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
+@pytest.mark.parametrize("noticed_after_s", [0.0, 0.1])
+def test_a_reader_does_not_wait_for_a_sealer_that_is_out_of_reach(level, noticed_after_s):
+    cluster = left_by_a_sealer()
+    request = cluster.read("n2", [KEY], level)
+    cluster.run(noticed_after_s)
+    cluster.nodes["n2"].coordinator.peer_down("n3")
+    cluster.run(0.3)
+    assert value_of(cluster.reply(request).records[0]) == b""
+
+
 def test_a_reader_stops_giving_way_when_a_write_waits_behind_it():
     cluster = left_by_a_sealer()
     cluster.read("n2", [KEY], Level.LINEARIZABLE)
