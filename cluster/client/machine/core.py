@@ -590,8 +590,7 @@ class ClientCore:
         operations_at = self._operations.tick(now)
         if self._operations.awaits_signs:
             self._operations.awaits_signs = False
-            if now >= self._links.busy_until:  # else their answers are on the way
-                self._silence.probe(self._silence.awaited())
+            self._silence.ask_for_signs(now)
         if now >= self._links.dial_at:
             self._connector.dial(now)
         self.actions.wake_by(

@@ -202,6 +202,18 @@ class SilenceJudge:
                 self._actions.flushes.append(link.address)
                 self._actions.dirty = True
 
+    def ask_for_signs(self, now: float) -> None:
+        """Probe the late nodes, before calls fail because of them.
+
+        While nodes are busy, answers are mostly on the way. But they may be lost, too, so a probe
+        then takes the place of each closing that a node is spared.
+        """
+        late = self.awaited()
+        if now < self._links.busy_until:
+            asked_by = now - CLOSE_AFTER_S
+            late = [link for link in late if max(link.unanswered_since, link.probed_at) <= asked_by]
+        self.probe(late)
+
     def probe_others(self, now: float) -> None:
         """Probe the idle nodes that were not heard since the late ones were asked.
 

@@ -3,6 +3,7 @@
 import pytest
 
 from cluster.client.machine.heartbeat import HEARTBEAT_S
+from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
 from cluster.client.machine.links import BUSY_S, EXPECTED_S
 from cluster.client.machine.silence import BUSY_CLOSE_AFTER_S
 from cluster.core.messages.operations import AtomicKind, FailureCode, Refused
@@ -63,6 +64,18 @@ def test_a_silent_node_is_given_up_later_while_others_are_busy():
         world.get(key)
         world.advance(1.01)
     assert [address for address, _ in world.closed] == [N1]
+
+
+def test_nodes_that_were_busy_are_asked_for_a_sign_of_life_before_a_call_fails():
+    world, key = start(BUSY, BUSY, BUSY)
+    world.hold_replies = set(world.nodes)
+    world.get(key)
+    world.advance(CLOSE_AFTER_S + 1)
+    world.hold_replies = set()  # the held answers are lost
+    read = world.get(key)
+    world.advance(0.1)
+    assert read.done
+    assert read.error is None
 
 
 def refuse_a_write(world, key, took_s=1.1):
