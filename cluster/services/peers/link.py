@@ -70,8 +70,15 @@ DIAL_TIMEOUT_S: Final = 3.0
 REDIAL_FIRST_S: Final = 0.05
 REDIAL_MAX_S: Final = 1.0
 """Longest pause before dialling a node that did not answer; `ring_keeper` relies on it."""
-REDIAL_REFUSED_MAX_S: Final = 30.0
-"""Longest pause before dialling a node that refuses this one."""
+REDIAL_REFUSED_MAX_S: Final = 5.0
+"""Longest pause before dialling a node that refuses this one. A corrected node without seeds stays
+alone for as long, and the doctor goes on naming its old refusal."""
+REDIAL_SECRET_MAX_S: Final = 30.0
+"""The same for a wrong secret, since each such dial uses up a failed attempt of this address."""
+_REDIAL_MAX_S_BY_CAUSE: Final = {
+    DialCause.HANDSHAKE: REDIAL_REFUSED_MAX_S,
+    DialCause.SECRET: REDIAL_SECRET_MAX_S,
+}
 
 TELL_AFTER_S: Final = 5.0
 """How long an address must fail to answer before that is logged: nodes that start together do not
@@ -166,8 +173,8 @@ class Link(Behaviour[LinkMessage]):
         self._peers: Final = peers
         self._options: Final = options
         self._connection: Connection | None = None
-        self._backoff: RetryDelays | None = None
-        self._backoff_refused: RetryDelays | None = None
+        self._backoffs: Final[dict[float, RetryDelays]] = {}
+        """The delays since the last connection, by the longest pause for their kind of failure."""
         self._reason = ""
         """Why the link fails; empty while it is up."""
         self._failing_since = 0.0
@@ -183,8 +190,6 @@ class Link(Behaviour[LinkMessage]):
         """Dial at once; a connection of an earlier incarnation ended with it."""
         if ctx.incarnation > 1:
             self._tell_peers(LinkDown(self._address, "the link crashed"))
-        self._backoff = RetryDelays(REDIAL_FIRST_S, REDIAL_MAX_S, ctx.rng)
-        self._backoff_refused = RetryDelays(REDIAL_FIRST_S, REDIAL_REFUSED_MAX_S, ctx.rng)
         self._dial_timer.restart(ctx, AT_ONCE_S)
 
     def receive(self, ctx: _Context, message: LinkMessage) -> None:
@@ -321,9 +326,7 @@ class Link(Behaviour[LinkMessage]):
                 )
 
     def _on_connected(self, ctx: _Context, message: _Connected) -> None:
-        for backoff in (self._backoff, self._backoff_refused):
-            assert backoff is not None, "set when the actor started"
-            backoff.reset()
+        self._backoffs.clear()
         text = f"{self._address} answers, and accepts this node"
         if self._is_refusal_told:
             self._announce(ctx, "info", text, "completes the handshake with")
@@ -378,7 +381,7 @@ class Link(Behaviour[LinkMessage]):
         if isinstance(error, DuplicateNodeIdError):
             self._on_duplicate_id(error)
         self._note(ctx, reason, cause)
-        self._dial_later(ctx, self._backoff_refused if cause.is_refusal else self._backoff)
+        self._dial_later(ctx, cause)
 
     def _cause_of(self, error: BaseException | None) -> DialCause:
         if isinstance(error, Unauthorized) and self._options.credential is not None:
@@ -403,9 +406,11 @@ class Link(Behaviour[LinkMessage]):
         elif isinstance(error, OutdatedBootError):
             self._options.on_outdated(error.known_boot, str(error))
 
-    def _dial_later(self, ctx: _Context, backoff: RetryDelays | None) -> None:
-        assert backoff is not None, "set when the actor started"
-        delay_s = backoff.next_delay()
+    def _dial_later(self, ctx: _Context, cause: DialCause) -> None:
+        max_s = _REDIAL_MAX_S_BY_CAUSE.get(cause, REDIAL_MAX_S)
+        if max_s not in self._backoffs:
+            self._backoffs[max_s] = RetryDelays(REDIAL_FIRST_S, max_s, ctx.rng)
+        delay_s = self._backoffs[max_s].next_delay()
         if self._options.node.environment.buggify("link_redials_late"):
             delay_s += BUGGIFIED_REDIAL_S
         self._dial_timer.restart(ctx, delay_s)

@@ -9,12 +9,14 @@ import trio
 
 from actors import ActorSystem, ChildSpec, SupervisorSpec
 from actors.testing import Probe, virtual
+from cluster.core.identity.attempts import ATTEMPT_S
 from cluster.core.messages.operations import Origin, ReplicaWrite, ReplicaWriteReply
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.messages.swim import Ping
 from cluster.core.ring.cluster_ids import Introduction
 from cluster.environment import SimulatedEnvironment
 from cluster.errors import ConnectionLost
+from cluster.net.dial_causes import DialCause
 from cluster.net.handshake import accept_handshake
 from cluster.net.simulation.connection import MemoryConnection
 from cluster.net.simulation.network import MemoryNetwork, MemoryTransport
@@ -287,7 +289,7 @@ async def test_a_refusal_is_logged_once_however_often_it_is_repeated():
 
     async with linked(answer=refuse) as (world, _):
         await trio.sleep(600)
-        assert 600 / REDIAL_REFUSED_MAX_S < world.dials < 80, "more and more seldom"
+        assert 1 < world.dials / (600 / REDIAL_REFUSED_MAX_S) < 3, "pauses are half the longest"
         [(level, text)] = world.log
         assert (level, "not today" in text) == ("warning", True)
         [failing] = world.peers.messages
@@ -296,6 +298,14 @@ async def test_a_refusal_is_logged_once_however_often_it_is_repeated():
         world.link.tell_control(DialNow())
         await world.peers.wait_for(lambda m: isinstance(m, LinkUp), timeout_s=0.1)
         assert world.log[1:] == [("info", f"{PEER} answers, and accepts this node")]
+
+
+@virtual()
+async def test_a_wrong_secret_does_not_use_up_the_attempts_of_its_address(monkeypatch):
+    monkeypatch.setattr(Link, "_cause_of", lambda *_: DialCause.SECRET)
+    async with linked(answer=lambda *_: Reject("unknown")) as (world, _):
+        await trio.sleep(600)
+        assert 10 < world.dials < 600 / ATTEMPT_S
 
 
 @virtual()
