@@ -56,8 +56,12 @@ def when_settled(situation: Situation, advice: str) -> str:
         when = "all nodes are ready and reach each other, and no ring change is under way"
         return f"not yet, but when {when}: {advice}"
     if failing := situation.failing_disks:
-        return f"free space on the disk of {', '.join(failing)}, or repair it; then {advice}"
+        return f"{_freeing(failing)}; then {advice}"
     return advice
+
+
+def _freeing(disks: Sequence[str]) -> str:
+    return f"free space on the disk of {', '.join(disks)}, or repair it"
 
 
 def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -> str:
@@ -155,10 +159,7 @@ def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
 
 def for_disks_in_change(disks: Sequence[str]) -> str:
     """Return the advice about a ring change that waits for the disks of these nodes."""
-    return (
-        f"free space on the disk of {', '.join(disks)}, or repair it, or cancel the ring change "
-        "(hypercache cancel)"
-    )
+    return f"{_freeing(disks)}, or cancel the ring change (hypercache cancel)"
 
 
 def for_cuts(situation: Situation) -> str:
@@ -301,8 +302,10 @@ def for_strays(situation: Situation) -> str:
     them = "it" if len(situation.strays) == 1 else "them"
     disks = " an empty --data-dir," if any(each.has_disk for each in situation.strays) else ""
     options = f"--seed {shlex.quote(home.address)},{disks} and no --bootstrap-expect"
+    failing = [each.id for each in situation.strays if each.id in situation.failing_disks]
     steps = [
         f"clusters never merge, so give up the cluster of {ids}",
+        _freeing(failing) if failing else "",  # else an export cannot read ordered databases
         *(f"save its keys by {each}" for each in exports),
         f"only then stop {ids}, and start {them} with {options}",
         *(f"note for when all nodes are ready: {each} --skip-existing" for each in imports),

@@ -95,6 +95,23 @@ async def a_wrong_option(night):
     await night.restart_with_a_wrong_option("n3")
 
 
+async def a_second_cluster_with_a_full_disk(night):
+    await night.begin(3, has_disks=True, is_by_hand=False)
+    await night.restart_as_a_new_cluster("n1")
+    await night.write()
+    await night.fill_disk("n1")
+    await night.write()
+    await trio.sleep(NOTICED_S)
+
+
+async def a_wrong_option_at_the_first_node(night):
+    """Once corrected, it dials no node. The others have come to dial it only rarely."""
+    await night.begin(3, has_disks=False, is_by_hand=True)
+    await trio.sleep(NOTICED_S)
+    await night.restart_with_a_wrong_option("n1")
+    await trio.sleep(40)
+
+
 async def a_first_node_without_its_disk(night):
     """It takes writes alone, and then meets nodes that have loaded their ring from a disk."""
     await night.begin(3, has_disks=True, is_by_hand=True)
@@ -133,7 +150,16 @@ NIGHTS = {
 """Nights in which advice can do harm, each with such an advice as a planted bug."""
 
 
-@pytest.mark.parametrize("faults", [*NIGHTS, a_wrong_option, a_first_node_without_its_disk])
+@pytest.mark.parametrize(
+    "faults",
+    [
+        *NIGHTS,
+        a_wrong_option,
+        a_wrong_option_at_the_first_node,
+        a_second_cluster_with_a_full_disk,
+        a_first_node_without_its_disk,
+    ],
+)
 def test_the_last_replicas_are_kept(faults, any_seed):
     assert run_virtual(play, any_seed, faults, seed=any_seed) == ([], []), "mistakes, lost keys"
 

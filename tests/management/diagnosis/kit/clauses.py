@@ -10,7 +10,7 @@ CLAUSES = {
     r"do not stop .*, which may hold the last replicas of writes": None,
     r"(?:if none answers, )?look for (.*): if the process runs.*": "look_for",
     r"if it has exited, start it (.*)": "start_if_exited",
-    r"(?:then |if none answers, )?start (.*) again, (with the same .*)": "start_again",
+    r"(?:if none answers, )?start (.*) again, (with the same .*)": "start_again",
     r"stop (\w+), which has taken the address of \w+": "stop",
     r"check --target.*": None,
     r"if there is no such node, correct --\w+.*": None,
@@ -24,7 +24,7 @@ CLAUSES = {
     r"nodes refuse each other: correct the option.*": "correct_options",
     r"restart only the node that has it wrong, .*": None,
     r"leave .* running": None,
-    r"(?:then )?run (hypercache .*)": "run",
+    r"run (hypercache .*)": "run",
     r"free space on the disk of (.*?), or .*": "free_disks",
     r"(?:find out what holds up|look for other users of) the disk of (.*?), or .*": "relieve_disks",
     r"end the crashes of (.*): their cause .*": "end_crashes",
@@ -56,7 +56,7 @@ def names_in(text):
 async def follow(advice, operator):
     """Let an operator do what each clause says. Unknown words fail the test."""
     for clause in advice.split("; "):
-        act, arguments = _meaning_of(clause)
+        act, arguments = _meaning_of(clause.removeprefix("then "))
         if act is not None:
             await getattr(operator, act)(*arguments)
 
