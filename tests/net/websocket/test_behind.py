@@ -40,8 +40,9 @@ async def behind():
                 while connection.send_now(FRAME):
                     pass
                 await trio.testing.wait_all_tasks_blocked(QUIET_S)
-            if not connection.has_unsent:  # the last frame has just filled the kernel's buffer
-                connection._stream.take(connection._websocket.framed(FRAME))
+            # A late acknowledgement can still free some room, so more waits than both buffers hold.
+            rest = bytes(connection._stream._rest or b"")
+            connection._stream.take(rest + connection._websocket.framed(FRAME) * 64)
             yield connection, ends[0]
             connection._drop("the test is over")
         nursery.cancel_scope.cancel()
