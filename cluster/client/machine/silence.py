@@ -205,8 +205,8 @@ class SilenceJudge:
     def ask_for_signs(self, now: float) -> None:
         """Probe the late nodes, before calls fail because of them.
 
-        While nodes are busy, answers are mostly on the way. But they may be lost, too, so a probe
-        then takes the place of each closing that a node is spared.
+        While nodes are busy, late answers are mostly on the way, and probes would add to the load.
+        But answers may also be lost, so a silent node still gets one probe in `CLOSE_AFTER_S`.
         """
         late = self.awaited()
         if now < self._links.busy_until:
