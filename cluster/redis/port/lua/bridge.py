@@ -20,7 +20,7 @@ PAUSING_S: Final = 120.0
 SLOW_S: Final = 0.1
 SLOW_STEPS: Final = 1_000
 """If a script takes fewer steps in that time, the time counts as steps, so that it still pauses."""
-CALL_STEPS: Final = 3
+CALL_STEPS: Final = 2
 DEPTH_MAX: Final = 100
 """Most tables within each other."""
 RESULTS_MAX: Final = 7_000
@@ -99,7 +99,7 @@ class Bridge:
 
     Attributes:
         null: the value `cjson.null`.
-        is_negative_zero: calls that function of the sandbox by `pcall`.
+        is_negative_zero: calls that function of the sandbox, at no cost in steps.
     """
 
     def __init__(
@@ -175,9 +175,7 @@ class Bridge:
         """
         if value != 0 or value is False:
             return value
-        # Only the hook that ends a script makes this fail, and the script then takes no more step.
-        has_returned, is_negative = self.is_negative_zero(table, key)
-        return -0.0 if has_returned and is_negative else value
+        return -0.0 if self.is_negative_zero(table, key) else value
 
     def sequence(self, items: Iterable[Any]) -> Any:
         """Make a table with the keys 1, 2 and so on."""

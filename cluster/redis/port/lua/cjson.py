@@ -76,7 +76,7 @@ def _written(bridge: Bridge, value: Any, depth: int) -> bytes:
     if depth > DEPTH_MAX:
         raise TooDeepError(f"Cannot serialise, excessive nesting ({depth})")
     pairs = [
-        (bridge.signed(key, value), bridge.signed(item, value, key))
+        (key or bridge.signed(key, value), item or bridge.signed(item, value, key))
         for key, item in bridge.pairs(value)
     ]
     return _table_written(bridge, pairs, depth + 1)

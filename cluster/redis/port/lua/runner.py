@@ -6,7 +6,7 @@ and so is its work: instructions, calls and converted values all count as steps.
 """
 
 from collections.abc import Callable, Mapping, Sequence
-from functools import cache, partial
+from functools import cache
 from hashlib import sha1
 from importlib import resources
 from math import floor
@@ -212,8 +212,7 @@ class _Host:
         maxima = TICK_INSTRUCTIONS, patterns.WORK_MAX, limits.memory_bytes
         errors = limits.too_slow.encode(), limits.too_large.encode()
         sandbox = lua.execute(_sandbox(), *functions, *maxima, *errors)
-        run, bridge.null, pcall, is_negative_zero = sandbox
-        bridge.is_negative_zero = partial(pcall, is_negative_zero)
+        run, bridge.null, bridge.is_negative_zero = sandbox
         return run(lua.compile(bytecode), bridge.sequence(keys), bridge.sequence(arguments))
 
     def answer_of(self, source: bytes, is_done: bool, result: Any, line: int) -> Answer:

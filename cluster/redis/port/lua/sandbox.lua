@@ -62,6 +62,11 @@ local function is_negative_zero(values, key)
   end
 end
 
+-- A coroutine that is made before the hook is set has none, so a script pays no steps for this.
+local ask_for_sign = coroutine.wrap(function(values, key)
+  while true do values, key = coroutine.yield(is_negative_zero(values, key)) end
+end)
+
 -- Lua reports a lack of memory by a jump, which must not leave Python. So Python counts for itself.
 local function call(library, name, ...)
   local count = select('#', ...)
@@ -243,4 +248,4 @@ local function run(script, keys, arguments)
   return is_done, result, failed_at
 end
 
-return run, null, pcall, is_negative_zero
+return run, null, ask_for_sign

@@ -158,6 +158,26 @@ def test_a_script_is_compiled_once_and_then_runs_as_before(monkeypatch, line):
     assert len(compiled) == 1
 
 
+@pytest.mark.parametrize(
+    ("call", "steps_of_release"),
+    [
+        ("redis.call('get', 0)", 991),
+        ("redis.sha1hex(0)", 863),
+        ("struct.pack('ddddd', 0, 0, 0, 0, 0)", 1218),
+        ("cmsgpack.pack(0, 0)", 826),
+        ("cjson.encode(0)", 826),
+        ("cjson.encode(zeros)", 5818),
+    ],
+)
+def test_a_script_takes_no_more_steps_than_in_0_5_0(monkeypatch, call, steps_of_release):
+    """Otherwise an upgrade would refuse a script that is just below its limit."""
+    monkeypatch.setattr(bridge, "SLOW_S", inf)
+    source = f"local zeros = {{{'0,' * 50}}} for i = 1, 200 do {call} end return 1".encode()
+    steps = []
+    assert run_script(source, [], [], list, VALUE_MAX, spend=lambda n: steps.append(n) or 0) == 1
+    assert sum(steps) <= steps_of_release
+
+
 def test_bytecode_is_refused_even_if_the_node_has_compiled_it():
     bytecode = compiler.bytecode_of_script(b"return 1")
     assert run_script(bytecode, [], [], list, VALUE_MAX).endswith("user_script: binary code")
