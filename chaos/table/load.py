@@ -92,15 +92,23 @@ class ThinLoad:
         with self._noting_failures("a large deletion", keys):
             await self._client.cache.delete_many(keys)
 
+    async def delete_many_registers(self, prefix: str) -> None:
+        """Write and delete as many registers as `delete_much` deletes keys."""
+        for batch in range(MUCH_PER_NODE * len(self._world.nodes) // KEYS):
+            keys = [f"{prefix}-register-{batch}-{number}" for number in range(KEYS)]
+            await self._write_and_delete(keys, Consistency.LINEARIZABLE)
+
     async def leave_markers(self, prefix: str) -> list[str]:
         """Delete some new keys, half of them as registers, and return them."""
         keys = [f"{prefix}-{number}" for number in range(2 * KEYS)]
-        levels = (keys[:KEYS], Consistency.QUORUM), (keys[KEYS:], Consistency.LINEARIZABLE)
-        for some, level in levels:
-            with self._noting_failures("a delete", some):
-                await self._client.cache.set_many(dict.fromkeys(some, 1), consistency=level)
-                await self._client.cache.delete_many(some, consistency=level)
+        await self._write_and_delete(keys[:KEYS], Consistency.QUORUM)
+        await self._write_and_delete(keys[KEYS:], Consistency.LINEARIZABLE)
         return keys
+
+    async def _write_and_delete(self, keys: Sequence[str], level: Consistency) -> None:
+        with self._noting_failures("a delete", keys):
+            await self._client.cache.set_many(dict.fromkeys(keys, 1), consistency=level)
+            await self._client.cache.delete_many(keys, consistency=level)
 
     async def why_unreadable(self, level: str = "QUORUM", within_s: float = 0.0) -> str:
         """Return why the keys of `fill` cannot be read in this time; empty if they can."""

@@ -150,11 +150,13 @@ async def _demand_purges(case: Case, load: ThinLoad) -> None:
     keys = await load.leave_markers("followed")
     since_s = world.now_s()
     holders = await _wait_for_purge(case, keys)
-    marker_bytes = [memory_of(world.cluster, node).marker_bytes for node in holders]
-    if holders and max(marker_bytes) <= OPTIONS["tombstone_max_bytes"]:
-        # Few markers are no reason to make a member void. The thin load would need long for more.
-        await load.delete_much("last")
-        holders = await _wait_for_purge(case, keys)
+    # Few markers are no reason to make a member void. The thin load would need long for more.
+    # Beside a crash loop, ordinary markers may be purged, so that only those of registers pile up.
+    for add_markers in (load.delete_much, load.delete_many_registers):
+        marker_bytes = [memory_of(world.cluster, node).marker_bytes for node in holders]
+        if holders and max(marker_bytes) <= OPTIONS["tombstone_max_bytes"]:
+            await add_markers("last")
+            holders = await _wait_for_purge(case, keys)
     if holders:
         text = (
             f"{', '.join(holders)} did not purge keys in {PURGED_S:g} s, which were deleted at "
