@@ -654,7 +654,8 @@ class ClientCore:
         expected -= absent
         self._links.shun_degraded(now)
         usable = [link for link in members if link.node_id not in absent]
-        if expected and all(link.is_shunned for link in usable):
+        has_good_node = bool(self._links.members) and not all(link.is_shunned for link in usable)
+        if expected and not has_good_node:
             usable = []  # Requests wait a moment for a better node.
         self._route_to(usable, now)
 

@@ -1,8 +1,8 @@
 """Decides which addresses to dial and when: those of the seeds and of the ring members.
 
 Every ring member gets one connection, whatever address it was found at. The seeds are dialled until
-a node has answered, and again whenever no node is connected. This goes on for ever, with backoff,
-so that the client finds a cluster that has moved while the client was cut off.
+a node has sent a ring, and again whenever no node is connected. This goes on for ever, with
+backoff, so that the client finds a cluster that has moved while the client was cut off.
 
 Id and boot identify a node. An address does not: two addresses may lead to the same node, and an
 address may later lead to another node. So each connection has a link of its own, and the link of a
@@ -440,13 +440,24 @@ class Links:
         return due
 
     def expected(self, now: float) -> tuple[frozenset[str], float]:
-        """Return the members that are dialled for the first time, and until when to expect one."""
+        """Return the members that are dialled for the first time, and until when to expect one.
+
+        While only nodes without a ring have answered, these are the addresses of the other seeds.
+        They are expected for a moment after each such answer.
+        """
+        first_dials = [
+            link
+            for link in self.by_address.values()
+            if link.state is LinkState.DIALLING and not link.backoff.failures
+        ]
+        if first_dials and self.up and not self.members:
+            seeds_until = max(link.heard_at for link in self.up.values()) + EXPECTED_S
+            if now < seeds_until:
+                return frozenset(link.address for link in first_dials), seeds_until
         until = {
             link.address: link.dialled_at + EXPECTED_S
-            for link in self.by_address.values()
-            if link.state is LinkState.DIALLING
-            and not link.backoff.failures
-            and now < link.dialled_at + EXPECTED_S
+            for link in first_dials
+            if now < link.dialled_at + EXPECTED_S
         }
         members = self.members
         names = frozenset(each for each in members if not until.keys().isdisjoint(members[each]))
@@ -478,7 +489,8 @@ class Links:
         """Return the links to the addresses of ring members and seeds that should be dialled."""
         away = [self.members[node_id] for node_id in self.members if node_id not in self.up]
         away += [(each,) for node_id, each in self.outsiders.items() if node_id not in self.up]
-        addresses = dict.fromkeys(chain(*away, () if self.up else self._seeds))
+        seeds = () if self.up and self.members else self._seeds
+        addresses = dict.fromkeys(chain(*away, seeds))
         for address in addresses:
             if address not in self.by_address:
                 backoff = RetryDelays(DIAL_BACKOFF_FIRST_S, DIAL_BACKOFF_MAX_S, self._rng)
