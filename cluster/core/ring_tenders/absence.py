@@ -88,6 +88,7 @@ class Observation:
         compared: by node that shares partitions with it, the sum of their comparisons so far. Each
             counts with the share of the leaves that it has found equal.
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
+        is_full: whether it has lately refused a write for lack of memory.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_too_small: whether it is undersized, and has lately refused records.
         is_degraded: whether most peers answer it late, so that missing comparisons are its own
@@ -105,6 +106,7 @@ class Observation:
     is_recovering: bool = False
     compared: Mapping[NodeId, float]
     marker_bytes: int
+    is_full: bool = False
     is_disk_behind: bool = False
     is_too_small: bool = False
     is_degraded: bool = False
@@ -120,7 +122,8 @@ class _Peer:
     """Another owner, as far as purging waits for it.
 
     Attributes:
-        usual_bytes: the least memory of the markers since it was last compared.
+        usual_bytes: the least memory of the markers since it was last compared; at most their
+            limit if this node has been full since.
         compared: its `Observation.compared` then.
         pressed: the observation since which the markers press; None if they do not.
         boot: its last known boot; 0: none.
@@ -129,7 +132,7 @@ class _Peer:
         lacking: how many replicas it had yet to pull at the last observation.
     """
 
-    usual_bytes: int
+    usual_bytes: float
     compared: float = 0.0
     pressed: Observation | None = None
     boot: BootId = 0
@@ -230,12 +233,14 @@ class AbsenceWatch:
                 self._peers[node] = _Peer(min(peer.usual_bytes, seen.marker_bytes))
                 continue
             peer.follow(node, seen)
+            if seen.is_full:  # markers cannot grow here, so all above their limit count as growth
+                peer.usual_bytes = min(peer.usual_bytes, self._marker_bytes_max)
             if not self._presses(peer.usual_bytes, seen.marker_bytes):
                 peer.pressed = None
             elif peer.pressed is None or starts_over:
                 peer.pressed = seen
 
-    def _presses(self, usual_bytes: int, marker_bytes: int) -> bool:
+    def _presses(self, usual_bytes: float, marker_bytes: int) -> bool:
         """Whether the markers have grown so much that purging has to go on.
 
         That is by more than half their limit, or by anything once they take the room of values.

@@ -425,11 +425,13 @@ class PurgingStatus:
         compared: by node that shares partitions with it, the sum of their comparisons since it
             does. Each counts with the share of the leaves that it has found equal.
         is_disk_behind: whether its journal is far behind, or lacks the current ring.
+        is_full: whether it has lately refused a write for lack of memory.
     """
 
     marker_bytes: int
     compared: dict[str, float]
     is_disk_behind: bool
+    is_full: bool
 
 
 @attrs.frozen

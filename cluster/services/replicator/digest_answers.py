@@ -284,7 +284,11 @@ class DigestAnswers:
         journal = self._journal
         lacks_ring = journal is not None and journal.saved.state.ring != journal.ring
         is_disk_behind = lacks_ring or self._is_disk_behind()
-        return PurgingStatus(self._table.marker_bytes, dict(self._compared), is_disk_behind)
+        limit = self._replicas.memory_limit
+        is_full = limit is not None and limit.has_lately_refused(self._time.now)
+        return PurgingStatus(
+            self._table.marker_bytes, dict(self._compared), is_disk_behind, is_full
+        )
 
     def _purge_interval_s(self) -> float:
         often = self._node.environment.buggify("purge_often")

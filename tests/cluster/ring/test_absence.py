@@ -1,7 +1,7 @@
 """A node is away for long: the others purge without it, and it returns by itself."""
 
 import errno
-from contextlib import asynccontextmanager
+from contextlib import asynccontextmanager, suppress
 
 import pytest
 import trio
@@ -10,7 +10,7 @@ from actors.testing import virtual
 from cluster.core.rebalancer import pulls, remote_source
 from cluster.core.ring_keeper.change_driver import STUCK_DISK_S
 from cluster.core.ring_tenders import absence
-from cluster.errors import ClusterError, Unavailable
+from cluster.errors import ClusterError, StoreFull, Unavailable
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.storage.test_memory import metric
 
@@ -387,3 +387,30 @@ async def test_errors_name_a_void_member_and_not_its_placeholder():
     for error in errors:
         assert isinstance(error, ClusterError)
         assert "void:" not in str(error)
+
+
+@pytest.mark.parametrize("is_restarted", [False, True], ids=["running", "after a full stop"])
+@virtual()
+async def test_nodes_that_were_full_of_markers_before_an_absence_take_writes_again(is_restarted):
+    options = OPTIONS | DISKS | {"memory_max_bytes": 40_000}
+    async with memory_cluster(3, boots_max=3, **options) as cluster:
+        async with cluster.client() as cache:
+            with suppress(StoreFull):
+                for number in range(1000):
+                    await cache.set(f"key:{number}", 1)
+                    await cache.delete(f"key:{number}")
+        await trio.sleep(20)  # so that n3 is compared after the last marker
+        cluster.kill("n3")
+        if is_restarted:
+            await cluster.stop("n1")
+            await cluster.stop("n2")
+            await cluster.start("n1", seeds=(), **options)
+            await cluster.start("n2", seeds=("n1",), **options)
+        await trio.sleep(10)
+        async with cluster.client("n1", "n2") as cache:
+            with pytest.raises(StoreFull, match="keys that are gone"):
+                await cache.set("page", "." * 500)
+            await ring_becomes(cluster, "n3")
+            await trio.sleep(PURGED_S)
+            await cache.set("page", "." * 500)
+            assert await cache.get("page") == "." * 500

@@ -169,6 +169,25 @@ def test_markers_that_a_node_loads_or_pulls_at_its_start_are_no_growth():
     assert watcher.due_within(LONG_S, 5 * MARKER_BYTES_MAX, lost=["n3"]) is None
 
 
+@pytest.mark.parametrize(
+    ("marker_bytes", "lost", "void"),
+    [
+        (MARKER_BYTES_MAX + 1, ["n3"], ["n3"]),
+        (MARKER_BYTES_MAX, ["n3"], None),
+        (5 * MARKER_BYTES_MAX, [], None),
+    ],
+)
+def test_after_a_refused_write_markers_above_their_limit_need_not_grow(marker_bytes, lost, void):
+    watcher = Watcher(ring(), usual_bytes=marker_bytes)
+    assert watcher.look(marker_bytes, lost=lost, is_full=True) is None
+    due = watcher.due_within(LONG_S, marker_bytes, lost=lost)
+    assert (due and void_after(due)) == void
+
+
+def test_a_full_node_blames_no_member_that_is_compared():
+    assert Watcher(ring()).due_within(LONG_S, 5 * MARKER_BYTES_MAX, is_full=True) is None
+
+
 def test_a_member_may_restart_and_recover_for_long_while_markers_press():
     watcher = Watcher(ring())
     assert watcher.due_within(40, MARKER_BYTES_MAX, lost=["n3"]) is None

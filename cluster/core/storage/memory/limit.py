@@ -52,7 +52,7 @@ BLAMED_SHARE: Final = 10
 """A refusal names markers as its cause if they take more than this part of `bytes_max`."""
 
 BEHIND_S: Final = 30.0
-"""For how long an undersized node counts as behind once a refusal of it was noticed."""
+"""For how long a refusal counts as recent once it was noticed."""
 
 COUNTER_PER_BYTES: Final = 512
 COUNTERS_MIN: Final = 1 << 12
@@ -150,10 +150,14 @@ class MemoryLimit:
         Then its comparisons must not count. Most of its leaves may be equal, so it would never
         become void, and the markers in the other leaves would never be purged.
         """
+        return self.has_lately_refused(now) and self.is_undersized
+
+    def has_lately_refused(self, now: float) -> bool:
+        """Whether this call, or one in the last `BEHIND_S`, has noticed a new refusal."""
         if self.refusals.value != self._refusals_noticed:
             self._refusals_noticed = self.refusals.value
             self._behind_until = now + BEHIND_S
-        return self.is_undersized and now < self._behind_until
+        return now < self._behind_until
 
     @property
     def held_bytes(self) -> int:
