@@ -25,7 +25,8 @@ ADAPTER = redis
 HOST = {redis}/0
 [session]
 PROVIDER = redis
-PROVIDER_CONFIG = {redis}/0
+; As docs/redis.md advises: after a timeout, Gitea may overwrite a session with an empty one
+PROVIDER_CONFIG = {redis}/0?read_timeout=30s
 [queue]
 TYPE = redis
 CONN_STR = {redis}/0
