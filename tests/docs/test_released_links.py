@@ -8,7 +8,9 @@ from pathlib import Path
 import pytest
 
 ROOT = Path(__file__).parents[2]
-RELEASES = "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40", "9ba68ede"
+RELEASES = (
+    "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40", "9ba68ede", "68fb1495",
+)  # fmt: skip
 SHIPPED = "actors", "chaos", "cluster", "docs/deploy"
 ADDRESS = re.compile(r"(docs/[\w/-]+\.md)(?:#([\w-]+)|, ([A-Z][a-z ]*[a-z])[:)])?")
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)

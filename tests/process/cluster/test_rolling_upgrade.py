@@ -29,7 +29,8 @@ RELEASE_WITH_DISKS = "35fed48b"
 RELEASE_WITH_QUEUES = "2d5185de"
 RELEASE_WITH_TYPES = "09a92d19"
 RELEASE_WITH_CLAIMS = "d251ea40"
-LAST_RELEASE = "9ba68ede"
+RELEASE_WITH_VOID_MEMBERS = "9ba68ede"
+LAST_RELEASE = "68fb1495"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -269,6 +270,7 @@ async def assert_this_release_imports(backup, node):
         pytest.param(RELEASE_WITH_QUEUES, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_TYPES, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_CLAIMS, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_WITH_VOID_MEMBERS, marks=pytest.mark.nightly),
         LAST_RELEASE,
     ],
 )
@@ -286,7 +288,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
             client.hset("saved", "field", "value")
             client.expire("saved", 86_400)
         await trio.run_process([*earlier, "-m", "cluster", "export", backup, "--target", first.ws])
-        if release in (RELEASE_WITH_TYPES, RELEASE_WITH_CLAIMS, LAST_RELEASE):
+        if release not in (RELEASE_WITH_DISKS, RELEASE_WITH_QUEUES):
             await run_every_kind("store", earlier, first)
 
         with Users(cluster, earlier) as users:
@@ -317,7 +319,7 @@ async def test_nodes_with_disks_are_upgraded_under_load_and_keep_everything(tmp_
         assert not list(tmp_path.glob("*-data/*.old")), "a node has set its records aside"
         if release != RELEASE_WITH_DISKS:
             users.queue.assert_all_tasks_are_there_once(first)
-        if release in (RELEASE_WITH_TYPES, RELEASE_WITH_CLAIMS, LAST_RELEASE):
+        if release not in (RELEASE_WITH_DISKS, RELEASE_WITH_QUEUES):
             await run_every_kind("check", python_with(ROOT), first)
 
         await assert_this_release_imports(backup, first)
