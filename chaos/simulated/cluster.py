@@ -39,7 +39,6 @@ from cluster.environment import (
     random_stream,
 )
 from cluster.errors import NodeFailed
-from cluster.net.addresses import parse_address
 from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.network import MemoryNetwork
 from cluster.redis.port.parsing import check_parser
@@ -341,10 +340,11 @@ class SimulatedCluster:
         journal: LoadedJournal | None,
     ) -> Node:
         ports = {}
-        host = parse_address(config.bind)[0]
         for kind in config.resp_addresses:
             check_parser(kind.flag)
-            ports[kind] = MemoryPort(environment.transport, host, environment.random("port"), kind)
+            ports[kind] = MemoryPort(
+                self.network, environment.transport, environment.random("port"), kind
+            )
         node = Node(
             config,
             environment,

@@ -7,6 +7,7 @@ Bytes are cut into frames at random places, so commands and answers arrive in pi
 
 import random
 import zlib
+from collections.abc import Iterable
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -20,7 +21,7 @@ from cluster.gateway.access.arrivals import Arrivals
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.interface import Connection, Transport
 from cluster.net.simulation.connection import MemoryConnection
-from cluster.net.simulation.network import MemoryTransport
+from cluster.net.simulation.network import MemoryNetwork, MemoryTransport
 from cluster.net.simulation.processor import OPENING_S, Contents, Processor
 from cluster.redis.port.port import ACCEPTED_AT_ONCE, Handle, RespStream
 
@@ -223,17 +224,20 @@ class MemoryPort:
     """A `RespPort` on the simulated network.
 
     Args:
+        network: the simulated network.
         transport: of the node.
-        host: its name.
         rng: decides where bytes are cut.
         kind: which port of the node it is.
     """
 
-    def __init__(self, transport: Transport, host: str, rng: random.Random, kind: PortKind) -> None:
+    def __init__(
+        self, network: MemoryNetwork, transport: Transport, rng: random.Random, kind: PortKind
+    ) -> None:
         assert isinstance(transport, MemoryTransport), "the network is simulated"
+        self._network: Final = network
         self._transport: Final = transport
         self._rng: Final = rng
-        self.address: Final = f"{host}:{RESP_PORTS[kind]}"
+        self.address: Final = f"{transport.host}:{RESP_PORTS[kind]}"
 
     async def accept(
         self, connections: trio.Nursery, handle: Handle, arrivals: Arrivals, failures: Counter
@@ -241,18 +245,18 @@ class MemoryPort:
         """Run `handle` for each connection. The transport owns them, and runs until all end."""
         del failures
         serving = trio.CancelScope()
-        open_ends: set[Connection] = set()
+        open_ends: dict[MemoryConnection, None] = {}
         is_over = trio.Event()
 
         async def serve_one(end: Connection) -> None:
             if is_over.is_set():
                 return
-            open_ends.add(end)
             stream = MemoryStream(end, self._rng)
+            open_ends[stream.end] = None
             if await _has_turn(arrivals, stream):
                 self._transport.processor.charge(OPENING_S)
                 await handle(stream)
-            open_ends.remove(end)
+            del open_ends[stream.end]
             if is_over.is_set() and not open_ends:
                 serving.cancel()
 
@@ -261,12 +265,24 @@ class MemoryPort:
                 await self._transport.serve(self.address, serve_one, at_once=ACCEPTED_AT_ONCE)
 
         connections.start_soon(serve)
+        stop_watching = self._network.faults.watch(partial(self._retransmit_closes, open_ends))
         try:
             await trio.sleep_forever()
         finally:
+            stop_watching()
             is_over.set()
             if not open_ends:
                 serving.cancel()
+
+    def _retransmit_closes(self, ends: Iterable[MemoryConnection]) -> None:
+        """Resend the closes that a cut may have dropped, as TCP retransmits a FIN.
+
+        The Redis protocol has no heartbeat, so the node would otherwise keep serving a blocked
+        client until the keep-alive timeout, long after the cut has ended.
+        """
+        for end in ends:
+            if end.is_half_open:
+                self._network.carry_end(end.peer, "closed by the other side")
 
     def poller(self) -> MemoryPoller:
         """Return a new poller for the connections of this port."""

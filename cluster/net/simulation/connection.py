@@ -170,6 +170,11 @@ class MemoryConnection:
             await trio.lowlevel.wait_task_rescheduled(self._abort_wait)
 
     @property
+    def is_half_open(self) -> bool:
+        """Whether the other end is closed, and this one has not learned that yet."""
+        return self._ended is None and self.peer._ended is not None  # noqa: SLF001 - same class
+
+    @property
     def is_readable(self) -> bool:
         """Whether a frame or the end has come."""
         return bool(self._inbox) or self._ended is not None

@@ -154,3 +154,27 @@ def test_a_promise_that_is_cleared_again_and_again_breaks_the_silence():
             await world.settle(idle_s=90)
 
     assert PROMISES_CLEARED in broken_silence(play(scenario))
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize("hangs_up", [True, False])
+def test_a_blocked_client_that_hangs_up_during_a_cut_is_gone_when_the_cut_ends(hangs_up):
+    """A node checks its leader every second for as long as it has a blocked client."""
+
+    async def scenario(world):
+        async with world.client() as client:
+            await client.set("key", "value")
+        host = world.new_client()
+        async with world.redis_link(host) as link:
+            await link.open("n1")
+            await link.send(("SELECT", 16), ("BLPOP", "jobs", 0))
+            await world.sleep(15)  # past the first sweep of the leader
+            cut = world.cut(host, "n1")
+            if hangs_up:
+                await link.close()
+            await world.sleep(0.5)
+            cut.stop()
+            await world.settle(idle_s=3)
+
+    run = play(scenario, options={"resp": "0.0.0.0:6379"})
+    assert [each.property for each in run.violations] == ([] if hangs_up else [IDLE_SILENCE])
