@@ -26,10 +26,12 @@ def new_clock() -> Callable[[], float]:
 
     The nodes do not sleep meanwhile: its leases expire there, and its connections are closed.
     """
+    # On macOS, CLOCK_MONOTONIC includes sleep, although `time.monotonic` does not.
+    name = "CLOCK_MONOTONIC" if sys.platform == "darwin" else "CLOCK_BOOTTIME"
     try:
-        clock = partial(time.clock_gettime, time.CLOCK_BOOTTIME)
+        clock = partial(time.clock_gettime, getattr(time, name))
         clock()
-    except (AttributeError, OSError):  # only Linux has this clock
+    except (AttributeError, OSError):  # for example on Windows
         return time.monotonic
     return clock
 
