@@ -19,6 +19,7 @@ from collections.abc import Callable, Iterable, Mapping
 from typing import Any, Final, TypeVar
 
 from asgiref.sync import sync_to_async
+from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
 from django.core.cache.backends.base import (
     DEFAULT_TIMEOUT,
     BaseCache,
@@ -32,6 +33,7 @@ from cluster.client.adapters.framework_store import FrameworkStore, abandoned_on
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.methods.error_log import warn
+from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import seconds_of
 from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout
 from cluster.plugins import Serializer
@@ -41,6 +43,7 @@ __all__ = ["Cache"]
 R = TypeVar("R")
 
 _ABSENT: Final = object()
+_OUTAGE: Final = (*PASSING, NodeFailed)
 
 
 def _in_thread(name: str) -> Callable[..., Any]:
@@ -61,8 +64,8 @@ class Cache(BaseCache):
         params: Django's settings of this cache. Its `OPTIONS` are the arguments of
             `cluster.client.blocking.connect`, a `serializer` (class or dotted path), and
             `ignore_errors`. With the latter, reads find nothing and writes are dropped while the
-            cluster is unavailable, with a warning in the log. `add`, `incr` and `clear` still raise
-            their errors, since callers rely on their results.
+            cluster is unavailable, with a warning in the log. `add`, `incr` and `decr` then return
+            None. `clear` and the creation of a session still raise their errors.
     """
 
     def __init__(self, location: str | Startable | Iterable[str], params: dict[str, Any]) -> None:
@@ -119,7 +122,7 @@ class Cache(BaseCache):
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
-    ) -> bool:
+    ) -> bool | None:
         """Store a value if the key is absent; returns whether it was.
 
         Of concurrent callers in the whole cluster one succeeds.
@@ -127,10 +130,17 @@ class Cache(BaseCache):
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         store = self._store
-        added = store.client.add(made, stored, ttl or None, timeout=store.left_s) is not None
-        if added and ttl == 0:
-            store.delete_many([made])
-        return added
+
+        def add() -> bool:
+            added = store.client.add(made, stored, ttl or None, timeout=store.left_s) is not None
+            if added and ttl == 0:
+                store.delete_many([made])
+            return added
+
+        # Without an error, Django would try 10,000 session keys before it fails the request.
+        if str(key).startswith(SESSION_PREFIX):
+            return add()
+        return self._call_tolerantly(add, None, _OUTAGE)
 
     def touch(self, key: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None) -> bool:
         """Give a key a new expiry; returns whether the key exists."""
@@ -147,7 +157,7 @@ class Cache(BaseCache):
         made = self._made_key(key, version)
         return self._call_tolerantly(lambda: self._store.delete(made), instead=False)
 
-    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int:
+    def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int | None:
         """Add to the integer that a key holds, in one atomic step; returns the sum.
 
         Raises:
@@ -157,10 +167,14 @@ class Cache(BaseCache):
         made = self._made_key(key, version)
         ttl = self._ttl(DEFAULT_TIMEOUT)
         store = self._store
-        if store.deciding_entry(made, store.left_s) is None:
-            raise ValueError("the key is not there")
-        # If the key expires just now, this counts from 0, and the new key must expire, too.
-        return store.client.incr(made, delta, ttl or None, timeout=store.left_s)
+
+        def incr() -> int:
+            if store.deciding_entry(made, store.left_s) is None:
+                raise ValueError("the key is not there")
+            # If the key expires just now, this counts from 0, and the new key must expire, too.
+            return store.client.incr(made, delta, ttl or None, timeout=store.left_s)
+
+        return self._call_tolerantly(incr, None, _OUTAGE)
 
     def incr_version(self, key: Any, delta: int = 1, version: int | None = None) -> int:
         """Move a value to another version of its key; returns that version.
@@ -274,11 +288,16 @@ class Cache(BaseCache):
         seconds = self.default_timeout if timeout is DEFAULT_TIMEOUT else timeout
         return None if seconds is None else max(0, seconds_of(seconds))
 
-    def _call_tolerantly(self, call: Callable[[], R], instead: R) -> R:
+    def _call_tolerantly(
+        self,
+        call: Callable[[], R],
+        instead: R,
+        errors: tuple[type[ClusterError], ...] = (ClusterError,),
+    ) -> R:
         """Return the result of a call, or `instead` if it fails and errors are ignored."""
         try:
             return call()
-        except ClusterError as error:
+        except errors as error:
             if not self._ignores_errors:
                 raise
             warn("the cache did not do what it was asked for, and the program goes on", error)

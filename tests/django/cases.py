@@ -10,6 +10,7 @@ from concurrent.futures import ThreadPoolExecutor
 import pytest
 from cache.tests import BaseCacheTests, caches_setting_for_tests, redis_excluded_caches
 from django.conf import settings
+from django.contrib.sessions.backends.cache import SessionStore
 from django.core.cache import cache, caches
 from django.core.exceptions import ImproperlyConfigured
 from django.test import SimpleTestCase, TestCase, override_settings
@@ -110,7 +111,16 @@ class AwayTests(SimpleTestCase):
             assert bears.get_or_set("k", lambda: "made") == "made"
             assert asyncio.run(bears.aget_or_set("k", "made")) == "made"
         assert 0 < len(logs.output) < 9, "repeats are counted"
-        for promise in (lambda: bears.add("k", 1), lambda: bears.incr("k"), bears.clear):
+        assert [bears.add("k", 1), bears.incr("k"), bears.decr("k")] == [None] * 3
+        assert asyncio.run(bears.aadd("k", 1)) is asyncio.run(bears.aincr("k")) is None
+        session = SessionStore()
+        session._cache = bears
+        for promise in (
+            lambda: strict.add("k", 1),
+            lambda: strict.incr("k"),
+            bears.clear,
+            session.create,
+        ):
             with pytest.raises(Unavailable):
                 promise()
 
