@@ -48,6 +48,7 @@ from cluster.core.storage.record import (
     EXPIRY_BYTES,
     FLAGS_AT,
     HEADER_BYTES,
+    KEPT,
     TOMBSTONE,
     ends_by_its_ballot,
     expiry_marker,
@@ -84,6 +85,8 @@ _EXPIRING_VALUE_FLAGS: Final = frozenset(
 """The flags of records that have both a value and an expiry."""
 
 _EXPIRES_OR_DELETED: Final = EXPIRES | TOMBSTONE
+_COUNTED: Final = _EXPIRES_OR_DELETED | KEPT
+"""The flags of records that `_count_in` has to see. A lock without an expiry has only KEPT."""
 
 _SWEEP_WORTH: Final = 8
 """A sweep was worthwhile if at least one in this many of the records it looked at had expired."""
@@ -365,9 +368,12 @@ class RecordTable:
             held_records = partitions[partition]
             held = held_records.get(key)
             if held is None:
-                is_plain = not record[FLAGS_AT] & _EXPIRES_OR_DELETED
+                is_plain = not record[FLAGS_AT] & _COUNTED
                 if not is_plain:
-                    may_be_purged = record[HEADER_BYTES:_EXPIRY_END] <= purged.expiries[partition]
+                    may_be_purged = (
+                        record[HEADER_BYTES:_EXPIRY_END] <= purged.expiries[partition]
+                        and record[FLAGS_AT] & _EXPIRES_OR_DELETED
+                    )
                     if may_be_purged and purged.has(partition, hashed >> leaf_shift, record):
                         continue
                     self._count_in(partition, key, record)
@@ -375,7 +381,7 @@ class RecordTable:
                 if key >= PREFIX:
                     self.reserved += _is_reserved_value(key, record)
             elif record > held:
-                is_plain = not (record[FLAGS_AT] | held[FLAGS_AT]) & _EXPIRES_OR_DELETED
+                is_plain = not (record[FLAGS_AT] | held[FLAGS_AT]) & _COUNTED
                 if not is_plain:
                     if _was_later(held, record):
                         continue
@@ -443,7 +449,7 @@ class RecordTable:
             if horizon < held < LOWEST_BALLOT:  # `Overwritten.note`
                 overwritten.marks[hashed ^ hash(old_version[:LAST_BYTE])] = old_version[LAST_BYTE]
                 marked.append(old_version)
-            if held[FLAGS_AT] & _EXPIRES_OR_DELETED:
+            if held[FLAGS_AT] & _COUNTED:
                 self._count_out(partition, key, held)
                 old_version = version(held)
             if stale is None:
@@ -481,9 +487,9 @@ class RecordTable:
         held = [*records.values()]
         size = sum(map(len, records)) + sum(map(len, held))
         self._bytes += size + RECORD_OVERHEAD_BYTES * len(records)
-        if max(map(flags_of, held), default=0) >= EXPIRES:
+        if max(map(flags_of, held), default=0) >= KEPT:
             for key, record in records.items():
-                if record[FLAGS_AT] & _EXPIRES_OR_DELETED:
+                if record[FLAGS_AT] & _COUNTED:
                     self._count_in(partition, key, record)
         self.digests.rebuild(partition)
 
@@ -665,7 +671,7 @@ class RecordTable:
         return dropped
 
     def _count_in(self, partition: int, key: bytes, record: bytes) -> None:
-        """Add a record that expires or is a tombstone to the counts, and plan its sweep."""
+        """Add an expiring record, a tombstone or a lock to the counts, and plan its sweep."""
         flags = record[FLAGS_AT]
         if flags & _EXPIRES_OR_DELETED:
             self.digests.note_marker(partition, record)
@@ -689,6 +695,9 @@ class RecordTable:
                 self.gone_register_bytes += _size_of(key, record)
             self._spared[partition] += 1
             self._marker_bytes += _size_of(key, record)
+        elif flags & KEPT and is_held_lock(key, record):
+            self._spared[partition] += 1
+            self.locks.count(partition, key, record, change=1)
 
     def _count_out(self, partition: int, key: bytes, record: bytes) -> None:
         """Take a record that leaves the table out of the counts of `_count_in`."""
@@ -710,6 +719,9 @@ class RecordTable:
                 self.gone_register_bytes -= _size_of(key, record)
             self._spared[partition] -= 1
             self._marker_bytes -= _size_of(key, record)
+        elif flags & KEPT and is_held_lock(key, record):
+            self._spared[partition] -= 1
+            self.locks.count(partition, key, record, change=-1)
 
     def _next_due(self, wall: bytes) -> int | None:
         """The next partition to sweep: round robin, so the one not swept for longest."""
@@ -754,8 +766,8 @@ class RecordTable:
 
 
 def is_held_lock(key: bytes, record: bytes) -> bool:
-    """Whether a record is the lock of a client, and has an expiry, as a lock that is in use has."""
-    return bool(record[FLAGS_AT] & EXPIRES) and is_lock(record) and not key.startswith(PREFIX)
+    """Whether a record is the lock of a client, with or without an expiry."""
+    return bool(record[FLAGS_AT] & _COUNTED) and is_lock(record) and not key.startswith(PREFIX)
 
 
 def _size_of(key: bytes, record: bytes) -> int:

@@ -15,7 +15,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import wall_ms_of
 
 LockKind: TypeAlias = tuple[int, int]
-"""The number of bits in a lock's ttl, in milliseconds, and in the length of its value."""
+"""Number of bits in a lock's ttl in milliseconds (0: no expiry), and in the length of its value."""
 
 LockGroup: TypeAlias = tuple[LockKind, int]
 """A kind, and the bytes of key and value."""
@@ -32,7 +32,8 @@ def group_of(key: bytes, lock: bytes) -> LockGroup | None:
 
 
 def _ttl_and_lengths(key: bytes, lock: bytes) -> LockGroup:
-    ttl_ms = rec.expiry_of(lock) - (wall_ms_of(lock))
+    expiry_ms = rec.expiry_of(lock)
+    ttl_ms = 0 if expiry_ms == rec.NO_EXPIRY else expiry_ms - wall_ms_of(lock)
     value_bytes = len(lock) - rec.VALUE_AT[lock[rec.FLAGS_AT]]
     kind = ttl_ms.bit_length(), value_bytes.bit_length()
     return kind, min(len(key) + value_bytes, LENGTH_BYTES_MAX)

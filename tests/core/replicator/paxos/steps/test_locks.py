@@ -78,11 +78,11 @@ def test_a_lock_has_a_short_value(size, is_lock):
     assert is_spared(record_after(None, add(b"\x01" + bytes(size)))) == is_lock
 
 
-def test_a_lock_is_spared_only_while_it_has_an_expiry():
+def test_a_lock_is_spared_with_or_without_an_expiry():
     taken = record_after(None, command("setnx token"))
-    assert not is_spared(taken)
+    assert is_spared(taken)
     assert is_spared(record_after(taken, command("expire 10")))
-    assert not is_spared(record_after(taken, command("expire 10"), command("persist")))
+    assert is_spared(record_after(taken, command("expire 10"), command("persist")))
 
 
 @pytest.mark.parametrize(
@@ -168,3 +168,29 @@ def test_a_table_counts_the_values_that_may_go_before_locks():
     assert table.values_in(0) == 1
     table.free_dropped(100)
     assert table.values_in(0) == 1
+
+
+@pytest.mark.parametrize("is_restored", [False, True])
+@pytest.mark.parametrize("ending", ["del", "set other", "expire 1", "remove", "drop"])
+def test_a_table_counts_locks_without_an_expiry_until_they_end(is_restored, ending):
+    table, lock = RecordTable(1), record_after(None, command("set token nx"))
+    keys = [b"%02d" % number for number in range(40)]
+    if is_restored:
+        table.restore(0, dict.fromkeys(keys, lock))
+    else:
+        table.apply_many(keys, [lock] * 40)
+    assert (table.values_in(0), table.locks.counts[0]) == (0, 40)
+    assert not table.locks.unspared(11 * table.held_bytes)
+    assert table.locks.unspared(9 * table.held_bytes)
+    if ending == "remove":
+        for key in keys:
+            table.remove(key)
+    elif ending == "drop":
+        table.drop(0)
+        table.free_dropped(100)
+    else:
+        table.apply_many(keys, [record_after(lock, command(ending))] * 40)
+        table.expire(WALL_MS + 2_000, 100)
+    assert table.locks.counts == [0, 0]
+    assert not table.locks.unspared(0)
+    assert table.values_in(0) == (40 if ending == "set other" else 0)
