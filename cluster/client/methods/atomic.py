@@ -6,6 +6,7 @@ after the whole step, never in between.
 
 import inspect
 from collections.abc import Callable, Mapping
+from functools import partial
 from typing import Any, Final, TypeVar
 
 from cluster.client.entry import Consistency, Stamp
@@ -26,7 +27,8 @@ from cluster.client.values import (
     ttl_to_ms,
 )
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.storage.record import has_value, stamp_of
+from cluster.core.storage.integers import integer_of_body
+from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
 T = TypeVar("T")
@@ -48,7 +50,7 @@ class AtomicCache(DataCache):
     ) -> Stamp | None:
         """Store a value if the key is absent; returns its stamp, or None if the key exists.
 
-        A value of up to 128 bytes with a `ttl` may be a lock, so a full node spares it, unless
+        A value of up to 128 bytes may be a lock, so a full node spares it, unless
         such values take more than a tenth of its memory.
 
         Args:
@@ -105,9 +107,14 @@ class AtomicCache(DataCache):
                 raise InvalidValue("replace: give expected or expected_value, not both")
             condition = self._values.encode(expected_value)
         body = self._encode_value(value)
-        stamp, _ = await self._decide(
-            key, AtomicKind.REPLACE, body=body, condition=condition, ttl=ttl, timeout=timeout
+        attempt = partial(
+            self._decide, key, AtomicKind.REPLACE, body=body, ttl=ttl, timeout=timeout
         )
+        stamp, found = await attempt(condition=condition)
+        if not stamp and type(expected_value) is int and has_value(found):
+            held = body_of(found)  # `incr` stores its sum without the serializer
+            if held != condition and integer_of_body(held) == expected_value:
+                stamp, _ = await attempt(condition=held)
         return Stamp(stamp) if stamp else None
 
     async def incr(
@@ -134,7 +141,8 @@ class AtomicCache(DataCache):
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the amount is not an integer of 64 bits, or the ttl is not allowed.
-            WrongValue: the value is not an integer, or the sum has more than 64 bits.
+            WrongValue: the value is not an integer, was stored with a serializer, or the sum has
+                more than 64 bits.
         """
         body = body_of_amount(amount)
         _, record = await self._decide(

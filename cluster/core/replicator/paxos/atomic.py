@@ -361,6 +361,11 @@ def _sum(
     amount = integer_of_body(step.body)
     assert amount is not None, "checked when the request came"
     if before is None:
+        if held and rec.flags_of(held) & rec.ENCODING_MASK == rec.CUSTOM:
+            return held, (
+                "the value was stored with a serializer, so nodes cannot count it: delete it, "
+                "and give the counter its initial value with incr(key, value)"
+            )
         return held, f"the key holds {_kind_of(held)}, no integer: delete it to count from 0"
     total = before + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
