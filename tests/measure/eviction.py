@@ -107,13 +107,16 @@ def hits_of_lfu(trace, rng):
     cache, written, hits = Cache(rng), {}, 0
     for at, number in enumerate(trace):
         popularity.note((key_of(number),))
+        popularity.check_evictions((key_of(number),), lambda _, read=number: read in cache.places)
         if number in cache.places:
             hits += 1
         else:
             if len(cache.keys) >= FIT:
-                victim = min(
+                ranked = sorted(
                     cache.draw(), key=lambda each: (popularity.of(key_of(each)), written[each])
                 )
+                victim, survivor = ranked[0], ranked[SAMPLE * 3 // 4]
+                popularity.regret.watch(key_of(victim), key_of(survivor), FIT)
                 cache.drop(victim)
                 del written[victim]
             cache.add(number)

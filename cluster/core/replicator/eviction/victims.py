@@ -111,6 +111,7 @@ class VictimSampler:
         self._under_way: Final = under_way
         self.bytes_max = bytes_max
         self._choices = 0
+        self._capacity = 0
 
     def victims(
         self,
@@ -133,7 +134,8 @@ class VictimSampler:
         """
         if self._choices % CHOICES_PER_COUNT == 0:
             table = self._table
-            self._popularity.age_for(len(table) - table.tombstones - table.gone)
+            self._capacity = len(table) - table.tombstones - table.gone
+            self._popularity.age_for(self._capacity)
         self._choices += 1
         self._popularity.count_noted()
         fresh = (max(wall_ms - FRESH_MS, 0) << COUNTER_BITS).to_bytes(READING_BYTES, "big")
@@ -149,6 +151,9 @@ class VictimSampler:
             worst = [(key, record) for key, record in worst if record < LOWEST_BALLOT]
             popular_bytes_max = 0
         victims_max = min(most, ceil(len(found) / DRAWN_PER_VICTIM))
+        survivors = worst[max(victims_max, len(worst) * 3 // 4) :]
+        for (victim, _), (survivor, _) in zip(worst[:victims_max], survivors, strict=False):
+            self._popularity.regret.watch(victim, survivor, self._capacity)
         del worst[victims_max:]
         if popular_bytes_max is None or not worst:
             return worst

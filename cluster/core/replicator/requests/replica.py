@@ -269,7 +269,7 @@ class Replica:
                     table.apply(key, record)
             raise NoRoomError(f"{self._settings.node_id} {memory_limit.why_full()}")
         self._replicas.check_replaced(keys, records)
-        held = table.get_many(keys)
+        held = table.peek_many(keys)
         lost = table.apply_many(keys, records)
         if isinstance(table, EvictingTable):
             table.queue_markers(keys, records, lost)

@@ -58,8 +58,14 @@ class EvictingTable(RecordTable):
 
     def get_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """Return the record of each key, or None, and count a use of each key."""
-        self.popularity.note(keys)
+        popularity = self.popularity
+        popularity.note(keys)
+        if popularity.regret.watched:
+            popularity.check_evictions(keys, self._is_stored)
         return self.peek_many(keys)
+
+    def _is_stored(self, key: bytes) -> bool:
+        return has_value(self.get(key))
 
     def read_many(self, keys: Sequence[bytes]) -> list[bytes | None]:
         """As `get_many`, but a missing key has the eviction marker that its watermark implies."""

@@ -10,7 +10,8 @@ Policy", ACM Transactions on Storage 13, 2017), with two differences:
 * **Uses are noted first and counted later.** Noting a batch of keys extends a list. When the list
   is long, one in `SAMPLED` of its keys is counted, since popularity is a matter of proportions.
 * **Ageing is incremental.** A few counters are halved whenever keys are counted. Halving all at
-  once would block the event loop if the table is large.
+  once would block the event loop if the table is large. It speeds up when evictions show that the
+  counts are outdated (`regret`).
 
 Other owners see other uses of a key. So a key is noted as **risen** whenever its count reaches a
 power of two, and they are told. Ageing lets a key that stays popular rise again and again.
@@ -19,12 +20,13 @@ The sketch takes two bytes for each counter of a row, and no memory for each key
 clock, has no randomness, and decides nothing.
 """
 
-from collections.abc import Iterable, Mapping, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from itertools import islice
 from typing import Final
 
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.ring.ring import RingView
+from cluster.core.storage.memory.regret import Regret
 from cluster.core.values import NodeId, hash_of
 
 NOTED_MAX: Final = 1024
@@ -48,6 +50,10 @@ USES_PER_KEY: Final = 8
 PACE_MAX: Final = 1024
 """Most counters that are halved for one key; then `NOTED_MAX` uses take 0.05 ms more."""
 
+OUTDATED_HALVINGS: Final = 3
+OUTDATED_SLICE: Final = 1 << 16
+"""How often outdated counters are halved, and how many of them in one step."""
+
 
 class Popularity:
     """A count-min sketch of how often keys are used; see the module."""
@@ -57,10 +63,12 @@ class Popularity:
         "_first",
         "_mask",
         "_offset",
+        "_outdated",
         "_owed",
         "_pace",
         "_second",
         "noted",
+        "regret",
         "risen",
     )
 
@@ -82,6 +90,9 @@ class Popularity:
         self._pace = 1
         """Counters of a row for each key that fits."""
         self._offset = 0
+        self._outdated = 0
+        """Counters to halve in addition to the regular ageing."""
+        self.regret: Final = Regret()
         self.noted: list[bytes] = []
         """Keys that were used and are not counted yet."""
         self.risen: Final[dict[int, int]] = {}
@@ -101,6 +112,11 @@ class Popularity:
         noted.extend(keys)
         if len(noted) >= NOTED_MAX:
             self.count_noted()
+
+    def check_evictions(self, reads: Sequence[bytes], is_stored: Callable[[bytes], bool]) -> None:
+        """Age faster if these reads show that the wrong keys are being evicted."""
+        if self.regret.judge(reads, is_stored):
+            self._outdated = OUTDATED_HALVINGS * len(self._first)
 
     def count_noted(self) -> None:
         """Count a sample of the noted keys.
@@ -157,7 +173,9 @@ class Popularity:
         """Halve as many counters as these uses require, beginning where the last call ended."""
         self._owed += uses * self._pace
         due, self._owed = divmod(self._owed, USES_PER_KEY)
-        due = min(due, len(self._first))
+        extra = min(self._outdated, OUTDATED_SLICE, len(self._first))
+        self._outdated -= extra
+        due = min(due + extra, len(self._first))
         start = self._aged_to
         end = self._aged_to + due
         self._aged_to = end & self._mask
