@@ -318,9 +318,10 @@ class _NotingCache(Cache):
         vars(self).update(vars(cache))
         self.count = 0
 
-    async def incr(self, *arguments: Any, **options: Any) -> int:
-        self.count = await super().incr(*arguments, **options)
-        return self.count
+    async def _decide(self, *arguments: Any, **options: Any) -> tuple[bytes, bytes | None]:
+        stamp, record = await super()._decide(*arguments, **options)
+        self.count = self._sum(record)
+        return stamp, record
 
 
 def _stored(value: str) -> str | int:

@@ -8,11 +8,11 @@
         ...
 
 A window of `per` seconds begins with the first hit, and the clocks of the nodes decide when it
-ends. Each hit is one atomic step on one key. So a window never allows more hits than the limit.
+ends. Hits are counted atomically in one key. So a window never allows more hits than the limit.
 Within `per` seconds that span two windows there may be twice as many.
 
-While the cluster does not answer, every hit is allowed, so that a failing cache does not stop the
-service.
+If the cluster cannot count a hit, each client enforces the limit on the hits that it knows of. So a
+failing cache neither stops the service nor lets a flood through.
 """
 
 from collections.abc import Callable, Coroutine
@@ -21,22 +21,20 @@ from typing import TYPE_CHECKING, Any, Final, Generic, TypeVar, overload
 
 import attrs
 
+from cluster.client.adapters.hit_counter import Rule, counter_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, run_with
-from cluster.client.drivers.time_check import check_time
 from cluster.client.methods import cache as _cache
-from cluster.client.methods.calls import cluster_time_s
-from cluster.client.methods.error_log import warn
-from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import (
     Duration,
     Key,
+    check_amount,
     check_timeout,
     encode_key,
     plain_number,
     seconds_of,
     ttl_to_ms,
 )
-from cluster.errors import ClusterError, InvalidValue, StoreFull
+from cluster.errors import InvalidValue
 
 __all__ = ["Hit", "RateLimit"]
 
@@ -81,8 +79,8 @@ class RateLimit(Generic[H]):
         name: of the limit. All limits of the same name in the cluster share their counters.
         limit: how many hits a window allows.
         per: length of a window in seconds.
-        strict: whether errors of the cluster are raised. Otherwise every hit is allowed while the
-            cluster does not answer.
+        strict: whether errors of the cluster are raised. Otherwise this client counts the hits
+            itself while the cluster cannot.
         timeout: seconds for which a hit may wait for the cluster.
 
     Raises:
@@ -133,13 +131,10 @@ class RateLimit(Generic[H]):
         self._suffix = SUFFIX
         if b":" in self._name:  # then only its length tells where the name ends in a key
             self._suffix += b"%d" % len(self._name)
-        self._limit = limit
-        self._per_s = seconds_of(per)
-        self._strict = strict
-        self._timeout_s = check_timeout(timeout)
+        self._rule = Rule(limit, seconds_of(per), check_timeout(timeout), bool(strict))
 
     def hit(self, who: Key = "-", cost: int = 1) -> H:
-        """Count a hit, whether it is allowed or not; await it unless the cache is one for threads.
+        """Count a hit and return whether it is allowed; await it unless the client is blocking.
 
         Args:
             who: a user, address or the like whose hits are counted separately.
@@ -153,29 +148,13 @@ class RateLimit(Generic[H]):
         if type(cost) is not int or cost < 1:
             raise InvalidValue(f"a hit counts as 1 or more, not {cost!r:.80}")
         key = encode_key(self._name + b":" + encode_key(who) + self._suffix)
-        hit: H = run_with(cache_from(self._cache), partial(self._hit, key, cost))
+        hit: H = run_with(cache_from(self._cache), partial(self._hit, key, check_amount(cost)))
         return hit
 
     async def _hit(self, key: bytes, cost: int, cache: _cache.Cache) -> Hit:
-        try:
-            count = await cache.incr(key, cost, self._per_s, timeout=self._timeout_s)
-        except (*PASSING, StoreFull) as error:
-            if self._strict:
-                raise
-            warn("a hit was not counted, and allowed", error)
-            return Hit(is_allowed=True, left=self._limit)
-        if count <= self._limit:
-            return Hit(is_allowed=True, left=self._limit - count)
-        return Hit(is_allowed=False, left=0, retry_after_s=await self._left_s(key, cache))
-
-    async def _left_s(self, key: bytes, cache: _cache.Cache) -> float:
-        """Return the seconds until the window ends; after an error, a whole window."""
-        try:
-            entry = await cache.get_entry(key, timeout=self._timeout_s)
-        except ClusterError:
-            return self._per_s
-        if entry is None or entry.expires_at is None:
-            return 0.0
-        driver = cache._driver  # noqa: SLF001 - they are of one package
-        await check_time(driver, driver.deadline(self._timeout_s))
-        return max(0.0, entry.expires_at - cluster_time_s(driver))
+        counter = counter_of(cache, key, self._rule)
+        left = self._rule.limit - await counter.position(cache, cost)
+        if left >= 0:
+            return Hit(is_allowed=True, left=left)
+        now = cache._driver.now()  # noqa: SLF001 - same package
+        return Hit(is_allowed=False, left=0, retry_after_s=max(0.0, counter.ends_at - now))

@@ -1,14 +1,19 @@
 """Limits on how often something may happen, counted over the whole cluster."""
 
+import asyncio
 import enum
+from concurrent.futures import ThreadPoolExecutor
 
 import pytest
 import trio
 
 from cluster.client import blocking
+from cluster.client.adapters import hit_counter
+from cluster.client.asyncio import connect as connect_asyncio
 from cluster.client.limiting import Hit, RateLimit
+from cluster.core.messages.operations import Atomic, FailureCode, Refused
 from cluster.errors import InvalidKey, InvalidValue, Unavailable
-from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, run_in
+from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, mute, run_in
 
 
 @in_time
@@ -45,7 +50,7 @@ async def test_limits_whose_names_begin_alike_count_apart(town):
 
 
 @in_time
-async def test_everything_is_allowed_while_the_cluster_is_away(town):
+async def test_the_client_enforces_the_limit_during_an_outage(town):
     async with town.client("a") as cache:
         limit = RateLimit(cache, "logins", 1, per=60)
         await limit.hit()
@@ -53,7 +58,12 @@ async def test_everything_is_allowed_while_the_cluster_is_away(town):
         for node in town.nodes:
             town.stop(node)
         await trio.sleep(1)
-        assert await limit.hit() == Hit(is_allowed=True, left=1)
+        assert not (await limit.hit()).is_allowed
+        assert await limit.hit("grace") == Hit(is_allowed=True, left=0)
+        assert allowed(await burst([limit], 20)) == [0]
+        await trio.sleep(61)
+        assert (await limit.hit()).is_allowed
+        assert (await limit.hit("ada")).is_allowed
         with pytest.raises(Unavailable):
             await RateLimit(cache, "logins", 1, per=60, strict=True).hit()
 
@@ -91,3 +101,139 @@ async def test_the_numbers_may_be_members_of_an_enumeration(town):
     async with town.client("a") as cache:
         limit = RateLimit(cache, "api", plan.LIMIT, per=plan.PER)
         assert await limit.hit("ada", plan.COST) == Hit(is_allowed=True, left=3)
+
+
+async def burst(limits, count):
+    hits = []
+
+    async def hit(limit):
+        hits.append(await limit.hit("ada"))
+
+    async with trio.open_nursery() as nursery:
+        for limit in limits * count:
+            nursery.start_soon(hit, limit)
+    return hits
+
+
+def allowed(hits):
+    return sorted(hit.left for hit in hits if hit.is_allowed)
+
+
+def answer_with(town, script):
+    for node in town.nodes:
+        node.script = script
+
+
+def overloaded(message):
+    if not isinstance(message, Atomic):
+        return NotImplemented
+    return Refused(message.request_id, FailureCode.OVERLOADED, "busy")
+
+
+@in_time
+async def test_a_burst_at_two_clients_gets_exactly_the_limit_with_few_requests(town):
+    async with town.client("a") as one, town.client("b") as other:
+        limits = [RateLimit(cache, "api", 150, per=60) for cache in (one, other) * 100]
+        assert allowed(await burst(limits, 1)) == list(range(150))
+        assert len(town.requests(Atomic)) <= 4
+        assert await one.get("api:ada:rate") == 200
+
+
+@pytest.mark.parametrize("script", [overloaded, mute])
+def test_without_a_count_a_burst_is_refused_and_other_users_pass(script):
+    async def check(town):
+        async with town.client("a") as cache:
+            limit = RateLimit(cache, "api", 5, per=60)
+            await limit.hit("grace", 3)
+            answer_with(town, script)
+            assert allowed(await burst([limit], 50)) == []
+            assert allowed([await limit.hit("grace") for _ in range(4)]) == [0, 1]
+            assert await limit.hit("alan") == Hit(is_allowed=True, left=4)
+
+    in_time(check)()
+
+
+@in_time
+async def test_a_hit_waits_out_a_short_overload(town):
+    async def recover():
+        await trio.sleep(5)
+        answer_with(town, None)
+
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        await cache.incr("api:ada:rate", 5, 60)
+        answer_with(town, overloaded)
+        nursery.start_soon(recover)
+        assert not (await RateLimit(cache, "api", 5, per=60, timeout=20).hit("ada")).is_allowed
+
+
+@in_time
+async def test_repeated_refusals_send_one_request_per_second_and_notice_a_reset(town):
+    async with town.client("a") as cache:
+        limit = RateLimit(cache, "api", 1, per=60)
+        await burst([limit], 20)
+        before = len(town.requests(object))
+        for _ in range(100):
+            await trio.sleep(0.035)
+            hit = await limit.hit("ada")
+            assert not hit.is_allowed
+        assert hit.retry_after_s == pytest.approx(56.5, abs=0.2)
+        assert len(town.requests(object)) - before == 3
+        await cache.delete("api:ada:rate")
+        await trio.sleep(1)
+        assert allowed([await limit.hit("ada") for _ in range(3)]) == [0]
+        await cache.delete("api:ada:rate")
+        assert (await limit.hit("ada")).is_allowed, "at once, after only a few refusals"
+
+
+@in_time
+async def test_a_cancelled_hit_does_not_delay_or_double_the_others(town):
+    async def hit_until_cancelled(limit, scope):
+        with scope:
+            await limit.hit("ada")
+
+    async with town.client("a") as cache:
+        started = trio.current_time()
+        for number in range(40):
+            limit, scope = RateLimit(cache, str(number), 5, per=60), trio.CancelScope()
+            async with trio.open_nursery() as nursery:
+                nursery.start_soon(hit_until_cancelled, limit, scope)
+                nursery.start_soon(limit.hit, "ada", 2)
+                for _ in range(number % 5):
+                    await trio.lowlevel.checkpoint()
+                scope.cancel()
+            assert await cache.get(f"{number}:ada:rate") in (2, 3)
+        assert trio.current_time() - started < hit_counter.STALL_S
+
+
+def test_a_client_remembers_only_recent_counters_and_those_in_use(monkeypatch):
+    monkeypatch.setattr(hit_counter, "COUNTERS_MAX", 2)
+    counters, rule = hit_counter._Counters(), hit_counter.Rule(1, 60, 1, strict=False)
+    first = counters.get(b"a", rule)
+    for first.pending in (1, 0):
+        counters.get(b"b", rule)
+        counters.get(b"c", rule)
+        assert (counters.get(b"a", rule) is first) == bool(first.pending)
+
+
+def burst_of_threads(addresses):
+    with blocking.connect(*addresses, timeout=PATIENCE_S) as cache, ThreadPoolExecutor(16) as pool:
+        limit = RateLimit(cache, "api", 50, per=600, timeout=PATIENCE_S)
+        return list(pool.map(limit.hit, ["ada"] * 300))
+
+
+def burst_of_asyncio(addresses):
+    async def main():
+        async with connect_asyncio(*addresses, timeout=PATIENCE_S) as cache:
+            limit = RateLimit(cache, "api", 50, per=600, timeout=PATIENCE_S)
+            return await asyncio.gather(*map(limit.hit, ["ada"] * 300))
+
+    return asyncio.run(main())
+
+
+@pytest.mark.parametrize("send", [burst_of_threads, burst_of_asyncio])
+def test_a_burst_gets_exactly_the_limit_in_the_other_clients(send):
+    async def check(town):
+        assert allowed(await trio.to_thread.run_sync(send, town.addresses)) == list(range(50))
+        assert len(town.requests(Atomic)) < 150
+
+    run_in("websocket", check, NODES, {})
