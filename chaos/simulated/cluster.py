@@ -398,11 +398,13 @@ class SimulatedCluster:
             except NodeFailed:
                 if node.has_old_journal and node.journal is not None:
                     await set_journal_aside(node.journal)
-                if not node.is_fenced:
+                if not (node.is_fenced or node.is_rolled_back):
                     boots_left = 0 if node.serving.is_set() else boots_left - 1
                 if not (node.outdated_by and boots_left):
                     raise
                 journal = await self._load(node.config)
+                if journal is not None and node.is_rolled_back:
+                    journal.found.note_rolled_back()
                 life.earlier.append(node)
                 life.node = self._make_node(
                     node.config, _environment_of(node), node.outdated_by, journal

@@ -115,6 +115,7 @@ class Boots:
         self._http: list[socket.socket] = []
         self._resp: Final[dict[PortKind, list[socket.socket]]] = {}
         self._above: BootId = 0
+        self._is_rolled_back = False
         notify_after_fork(self)
 
     @classmethod
@@ -163,7 +164,7 @@ class Boots:
         Peers may know a later boot of this node, because its wall clock was ahead in its last boot.
         Then it starts again, with a boot id that is later still. But if it has already served, it
         fails: the records that it held are lost, and whatever supervises it should notice. A node
-        that was fenced always starts again, with its journal.
+        that was fenced, or whose journal is rolled back, always starts again, with its journal.
 
         Raises:
             NodeFailed: see `Node.run`.
@@ -178,6 +179,7 @@ class Boots:
                 if failure is None:
                     return node
                 self._above = above = node.outdated_by
+                self._is_rolled_back = node.is_rolled_back
                 boots_left = await _prepare_restart(config, node, failure, boots_left)
                 above_ms = above >> COUNTER_BITS  # 0 if it has failed for another reason
                 if not (boots_left and 0 < above_ms < WALL_MS_MAX):
@@ -188,6 +190,8 @@ class Boots:
     async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
         config, certificates = self._config, self._certificates
         journal = None if self._directory is None else await _load(config, self._directory)
+        if journal is not None and self._is_rolled_back:
+            journal.found.note_rolled_back()
         environment, faults = _environment(
             config, self._budget, certificates, self.faults, self._plugins.transport
         )
@@ -254,7 +258,7 @@ async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boot
     """Set an outdated journal aside after a failed boot. Returns how many boots may follow."""
     if node.has_old_journal and node.journal is not None:
         await _set_aside(config, node.journal)
-    if node.is_fenced:
+    if node.is_fenced or node.is_rolled_back:
         logger.warning("{}", failure)
         return boots_left
     return 0 if node.serving.is_set() else boots_left - 1
@@ -319,7 +323,7 @@ async def _set_aside(config: Config, journal: LoadedJournal) -> None:
     logger.error(
         "--data-dir: this node has run without {} since it was last used here: its records are not "
         "used, since values could come back; the other owners send theirs. The old files are kept "
-        "with the ending .old",
+        "with the ending .old. To restore all nodes from snapshots, see --accept-old-journals",
         config.data_dir,
     )
 

@@ -14,7 +14,7 @@ from cluster.assembly.wiring import Wiring, resp_advertised
 from cluster.client.drivers.limits import SESSION_ID_BITS
 from cluster.config.redis_ports import PortKind
 from cluster.core.membership.tickets import LastTickets
-from cluster.core.owners.known_boots import BootRows, KnownBoots
+from cluster.core.owners.known_boots import KnownBoots
 from cluster.core.ring_keeper.founding import FIRST_STARTUP_WAIT_S
 from cluster.core.ring_tenders.absence import AbsenceWatch
 from cluster.core.values import Level
@@ -90,13 +90,15 @@ class GatewayParts:
     client_environment: Callable[[], Environment]
 
 
-def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: BootRows) -> SupervisorSpec:
+def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None) -> SupervisorSpec:
     """Return the specification of the gateway actors that this node has.
 
-    `saved` has the known boots from its journal; it is empty without a disk.
+    `saved` has the known boots from its journal; it is None without a disk.
     """
     boots = KnownBoots()
-    boots.restore(saved)
+    if saved is not None:
+        boots.restore(saved.as_rows())
+        boots.journals.merge(*saved.journals.as_rows())
     tickets = LastTickets()
     specs = [
         ordered_spec(wiring, gateway.bind, gateway.client_environment),

@@ -40,6 +40,7 @@ from cluster.client.drivers.limits import FRAME_BYTES_MAX
 from cluster.client.drivers.trio_block import real_environment
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
+from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
 from cluster.core.storage.memory.sizing import MachineMemory
 from cluster.core.telemetry.spans import EndedSpan
@@ -163,6 +164,8 @@ class Node:
         )
         self.journal: Final = journal
         self._log: Final = self._wiring.log
+        if found is not None and config.accept_old_journals:
+            self._accept_old_journals(found)
         self.config: Final = config
         self.environment: Final = environment
         self.wall_ms: Final = self._wiring.environment.wall_ms
@@ -172,7 +175,9 @@ class Node:
         self.outdated_by: BootId = 0
         """The next boot id must exceed this, since a peer refuses this boot; 0: none does."""
         self.has_old_journal = False
-        """Whether a peer knows of changes that the loaded journal lacks. It must be set aside."""
+        """Whether the loaded journal could resurrect purged keys. It must be set aside."""
+        self.is_rolled_back = False
+        """Whether the next boot has to begin with `FoundJournal.note_rolled_back`."""
         self._outdated = ""
         self._told_to_stop = False
         self._faults: Final = faults
@@ -371,7 +376,7 @@ class Node:
                 *((journal_spec(wiring, journal, on_failure, self._inherit),) if journal else ()),
                 replicator_spec(lambda: self._replicator.actor),
                 repair_spec(wiring),
-                gateway_spec(wiring, gateway, found.known_boots.as_rows() if found else ()),
+                gateway_spec(wiring, gateway, found.known_boots if found else None),
             ),
             intensity=0,
         )
@@ -406,6 +411,13 @@ class Node:
         limits = ConnectionLimits(frame_bytes_max=FRAME_BYTES_MAX)
         return RealEnvironment(None, faulty.around(plain.transport, limits))
 
+    def _accept_old_journals(self, found: FoundJournal) -> None:
+        found.known_boots.journals.forget_floors()
+        self._log.warning(
+            "--accept-old-journals: keys that were deleted after the oldest snapshot was taken "
+            "may come back; remove the option before the next start"
+        )
+
     def _on_bound(self, address: str) -> None:
         self.address = self._bind = address
         self.bound.set()
@@ -414,14 +426,14 @@ class Node:
         """Exit, since peers no longer count answers of this boot; they may accept a later one.
 
         Args:
-            known: a boot of this node that they know. If it is earlier than this boot, the journal
-                lacks changes of it. 0: no restart would help, since another node has this one's id
-                or the journal has failed.
+            known: see `Reject.known_boot`. 0: no restart would help, since another node has this
+                one's id or the journal has failed.
             reason: the message for users.
         """
         if known:
             self.outdated_by = max(known, self.boot, self.outdated_by)
             self.has_old_journal |= known < self.boot
+            self.is_rolled_back |= known == self.boot
         self._outdated = reason
         self.system.stop()
 

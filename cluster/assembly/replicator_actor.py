@@ -9,6 +9,7 @@ from cluster.config import Config
 from cluster.config.requests import USUAL_FRAME_BYTES
 from cluster.core.journal.found import FoundJournal
 from cluster.core.journal.ledger import FlushAnswers, JournalLedger
+from cluster.core.owners.peer_journals import NO_POSITION
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.memory.limit import make_table
@@ -54,7 +55,8 @@ def journal_spec(
         files=journal.files,
         boots=wiring.journal_boots,
         ends_ms=wiring.journal_ends_ms,
-        is_damaged=found.replay is not None and not found.is_whole,
+        position=NO_POSITION if found.replay is None else found.replay.position,
+        is_damaged=found.replay is not None and not found.replay.is_whole,
         inherit=inherit,
         on_failure=on_failure,
     )

@@ -86,6 +86,8 @@ class Wiring:
         self.journal_boots: Final = () if replay is None else tuple(replay.boots)
         self.has_saved_ring: Final = replay is not None and bool(replay.ring)
         self.journal_ends_ms: Final = () if replay is None else tuple(replay.ends_ms)
+        is_whole = journal is not None and journal.is_whole
+        self._journal_position: Final = () if replay is None else ((*replay.position, is_whole),)
         self.trace: Final = trace
         self._find_actor: Final = find_actor
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
@@ -119,6 +121,7 @@ class Wiring:
             node_id=self.config.node_id,
             boot=self.boot,
             journal_ends=tuple(zip(self.journal_boots, self.journal_ends_ms, strict=True)),
+            journal_position=self._journal_position,
             environment=self.environment,
             registry=self.registry,
             refs=NodeRefs.found_by(self._find_actor, self.absent),
@@ -167,6 +170,7 @@ class Wiring:
             compression="" if config.compression == "none" else config.compression,
             journal_boots=self.journal_boots,
             journal_ends_ms=self.journal_ends_ms,
+            journal_position=self._journal_position,
         )
 
     def happened(self, kind: str, subject: str, text: str) -> None:

@@ -4,7 +4,7 @@ from typing import ClassVar, Final
 
 import attrs
 
-from cluster.parsing.option_table import option
+from cluster.parsing.option_table import option, switch
 from cluster.parsing.values import between, duration_s, path
 
 _INTERVAL: Final = between(duration_s, "10ms", "1h")
@@ -40,3 +40,9 @@ class DiskOptions:
         "most seconds of writes that a power cut may lose; 0: write to the disk before each answer",
     )
     """That holds as long as the disk keeps up."""
+
+    accept_old_journals: bool = switch(
+        "accept-old-journals",
+        "restore all nodes from snapshots of different ages; deleted keys may come back",
+    )
+    """Give it to all nodes, for one start only. See docs/operating/backups.md."""

@@ -29,6 +29,7 @@ class NodeContext:
         node_id: id of this node.
         boot: id of its current boot.
         journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
+        journal_position: see `Hello`.
         environment: clocks, randomness and network.
         registry: the node's metrics.
         refs: the other actors.
@@ -46,6 +47,7 @@ class NodeContext:
     node_id: NodeId
     boot: BootId
     journal_ends: tuple[tuple[BootId, int], ...] = ()
+    journal_position: tuple[tuple[BootId, int, bool], ...] = ()
     environment: NodeClock
     registry: Registry
     refs: NodeRefs

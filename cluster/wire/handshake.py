@@ -63,7 +63,7 @@ class Hello:
         keeps_hints: whether a node keeps hints for coordinators that own no replica. Nodes that do
             not must not be sent `DirectMissed`.
         journal_boots: the boots in which a node has used the journal that it has loaded, ascending;
-            empty if it began without records. See `known_boots`.
+            empty if it began without records. See `peer_journals`.
         journal_end_ms: until when that journal was written, in milliseconds since the epoch.
         has_ordered: whether a node knows ordered databases. Nodes that do not must not be sent
             `OrderedPart`.
@@ -76,6 +76,8 @@ class Hello:
             up to release 0.4.0.
         journal_ends_ms: until when the journal was written in each of `journal_boots`; empty up to
             release 0.5.0.
+        journal_position: one item with the boot and flush number of that journal's position, and
+            whether the node takes it to be whole; empty without one, and up to release 0.6.0.
     """
 
     version_min: int
@@ -100,6 +102,7 @@ class Hello:
     is_to_seed: bool = False
     knows_void: bool = False
     journal_ends_ms: list[int] = attrs.field(factory=list)
+    journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
 
     def journal_end_by_boot(self) -> dict[int, int]:
         """Return until when the journal was written in each of its boots, at the latest."""
@@ -220,7 +223,8 @@ class Reject:
         reason: message for users.
         myself: whether a node has dialled itself, as seed lists may cause.
         known_boot: a later boot in which the dialling node was already connected; 0 if there is
-            none.
+            none. Its own boot means that its journal is rolled back, an earlier one that it is
+            outdated.
         namesake: address of another running node with the id of the dialling one; empty if there is
             none.
         taken: whether the node that answers has that id itself, and keeps it.
@@ -241,7 +245,7 @@ class LocalNode:
 
     `value_max` and `frame_max` are in bytes. `address` is where other nodes dial this one.
     `machine_ms` reads the clock of its machine; with None, the clock is not sent. `compression` is
-    the option `--compression`. `journal_boots` and `journal_ends_ms` are those of `Hello`,
+    the option `--compression`. The fields about the journal are those of `Hello`,
     `takes_any_keys` is that of `Welcome`.
     """
 
@@ -259,6 +263,7 @@ class LocalNode:
     compression: str = ""
     journal_boots: Sequence[int] = ()
     journal_ends_ms: Sequence[int] = ()
+    journal_position: Sequence[tuple[int, int, bool]] = ()
     takes_any_keys: bool = False
 
     def hello(self) -> Hello:
@@ -282,6 +287,7 @@ class LocalNode:
             tag_max=PEER_TAG_MAX,
             knows_void=True,
             journal_ends_ms=list(self.journal_ends_ms),
+            journal_position=list(self.journal_position),
         )
 
 
@@ -319,7 +325,7 @@ def judge(
         mine: describes this node.
         ring: the ring view for the `Welcome`, as `RingView.as_wire`.
         known_boot: the highest boot in which the dialling node was ever connected; 0 for never.
-        without_journal: a boot in which it ran without the journal that it has loaded; 0 for none.
+        without_journal: `Reject.known_boot` if the journal that it has loaded is refused, else 0.
         stops: whether this node is about to stop, so that another node may take its id.
         cluster_ids: the cluster ids of this node and its boot.
         is_new: whether it has started empty, and shares no ring with other nodes yet.
@@ -437,8 +443,8 @@ def _journal_refusal(hello: Hello, mine: LocalNode, without_journal: int) -> Rej
     if not without_journal:
         return None
     return Reject(
-        f"node {mine.node_id} knows of changes in boot {without_journal:016x} of node {hello.id} "
-        "that its --data-dir lacks: the records there are out of date",
+        f"node {mine.node_id} knows of changes that the --data-dir of node {hello.id} lacks: "
+        "the records there are out of date",
         known_boot=without_journal,
     )
 

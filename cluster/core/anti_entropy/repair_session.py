@@ -77,6 +77,9 @@ class RepairSession:
         self.peer: Final = peer
         self.boot: Final = boot
         self.result: Final = SessionResult(wall_ms)
+        self.own_flushes: int | None = None
+        self.their_flushes: int | None = None
+        """The highest `DigestReply.flushes` of each side."""
         self.ring: Final = geometry.ring
         self._geometry: Final = geometry
         self._began: Final = now
@@ -199,8 +202,10 @@ class RepairSession:
             return []
         if own:
             part.own = answer
+            self.own_flushes = _highest_flushes(self.own_flushes, answer)
         else:
             part.theirs = answer
+            self.their_flushes = _highest_flushes(self.their_flushes, answer)
             self.result.bytes_in += _size_of(answer)
             self.result.bytes_out += _size_of_question(part)
         return self._part_done(part) if part.done else []
@@ -246,6 +251,12 @@ class RepairSession:
 _NUMBER_BYTES: Final = 9
 """Size of a 64-bit number in msgpack."""
 _ITEM_BYTES: Final = 5
+
+
+def _highest_flushes(known: int | None, answer: Answer) -> int | None:
+    if isinstance(answer, RecordsReply) or answer.flushes is None:
+        return known
+    return answer.flushes if known is None else max(known, answer.flushes)
 
 
 def _size_of(answer: Answer) -> int:

@@ -91,7 +91,7 @@ class FlushStart:
 
 @attrs.frozen
 class ChangesToSave:
-    """Answers `question`; for `clock`, `ceiling` and `known_boots`, see `Moment`.
+    """Answers `question`; for `clock`, `ceiling`, `known_boots` and `peer_journals`, see `Moment`.
 
     Attributes:
         start: given in the answer to `BeginTurn`, unless that has only the ceiling.
@@ -104,6 +104,7 @@ class ChangesToSave:
     ceiling: int
     clock: int = 0
     known_boots: Sequence[Any] = ()
+    peer_journals: Sequence[Any] = ()
     start: FlushStart | None = None
     portions: tuple[Portion, ...] = ()
     has_more: bool = False
@@ -116,6 +117,7 @@ class ChangesSaved:
 
     Attributes:
         flush: the last flush of this boot that is saved.
+        numbered: the flushes of this boot that have advanced the `JournalPosition`.
         at: all changes before this time are saved; on the node's clock.
         state: the state in that flush.
         ceiling: the highest ceiling; see `Moment`.
@@ -124,6 +126,7 @@ class ChangesSaved:
     """
 
     flush: int = 0
+    numbered: int = 0
     at: float = 0.0
     state: SavedState = attrs.field(factory=SavedState)
     ceiling: int = NO_CEILING

@@ -34,7 +34,7 @@ class FoundJournal:
         records: the records read from it, until `restore` hands them over.
         size_bytes: its size.
         known_boots: the boots of other nodes. The replicator continues them.
-        is_whole: whether there was a journal, and that was undamaged.
+        is_whole: whether there was a journal, and it is neither damaged nor rolled back.
         replicas: the row of the states of its replicas; empty: unknown.
         vote: the vote on the next ring that it cast last; empty: unknown.
         founding: the boots of the founders of `ring`; empty: unknown.
@@ -48,13 +48,14 @@ class FoundJournal:
         self.records = records
         self.size_bytes: Final = size_bytes
         self.known_boots: Final = KnownBoots()
-        self.is_whole: Final = replay is not None and replay.is_whole
+        self.is_whole = replay is not None and replay.is_whole
         self._ring_row = () if replay is None else replay.ring
         rows = _StateRows()
         if replay is not None:
             self.known_boots.restore(replay.known_boots)
+            self.known_boots.journals.merge(*replay.peer_journals)
             rows = _StateRows(*replay.state[: len(attrs.fields(_StateRows))])
-        self.replicas: Final = rows.replicas if self.is_whole else ()
+        self.replicas = rows.replicas if self.is_whole else ()
         self.vote: Sequence[Any] = _frozen(rows.vote) if self.is_whole else ()
         self.founding: Final[tuple[tuple[NodeId, BootId], ...]] = _frozen(rows.founding)
         self._cluster_ids_row: Final = rows.cluster_ids
@@ -79,6 +80,12 @@ class FoundJournal:
         """The most watermarks that the journal has for one partition."""
         saved = () if self.replay is None else self.replay.watermarks.values()
         return max(map(len, saved), default=0) // READING_BYTES
+
+    def note_rolled_back(self) -> None:
+        """Keep the records, but forget vote and replica states: peers know of later flushes."""
+        self.is_whole, self.replicas, self.vote = False, (), ()
+        if self.replay is not None:
+            self.replay.is_closed = False
 
     def start_at(self, node: NodeId, place: NodePlace) -> bool:
         """Note where the node runs now, before any of its parts is made.

@@ -31,9 +31,7 @@ from cluster.core.values import BootId, NodeId
 BEHIND_S: Final = 30.0
 """A journal that is further behind than this keeps owners from purging.
 
-They purge a delete on two comparisons with every owner, more than 65 s apart. So what an owner held
-at the first one is on its disk at the second one, and a purged delete cannot be undone by a crash.
-If the owner has restarted in between, it has pulled the delete again (`note_completed`).
+Comparisons with its node do not count then, so the node becomes void if tombstones pile up.
 """
 
 BUSY_FLUSHES: Final = 120
@@ -215,6 +213,7 @@ class JournalLedger:
             ceiling,
             clock=self.clock.last,
             known_boots=self.known_boots.as_rows(),
+            peer_journals=self.known_boots.journals.as_rows(),
             start=start,
             portions=portions,
             has_more=has_more,

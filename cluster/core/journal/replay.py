@@ -15,6 +15,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.journal.loaded_limit import LoadedLimit
+from cluster.core.owners.peer_journals import NO_POSITION, JournalPosition
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import (
@@ -73,7 +74,7 @@ class Moment:
 
     Attributes:
         wall_ms: wall clock when it was written, or that of an earlier frame if that was later.
-            It stands still in each boot until a replica is complete; see `known_boots`.
+            It stands still in each boot until a replica is complete, as 0.6.0 expects.
         clock: the highest clock reading that the node had issued or seen.
         ring: the ring that the node used, as `RingSpec.as_wire` gives it; empty: none, or the
             one of the frame before.
@@ -88,6 +89,8 @@ class Moment:
         ceiling: a clock reading that the tokens of locks stay below, until the next one is on the
             disk; 0: that of the frame before. It counts even if its flush does not.
         aside: the numbers and endings of earlier segments that are still to be set aside.
+        position: the `JournalPosition` of the flush; empty up to release 0.6.0.
+        peer_journals: `PeerJournals.as_rows`; empty: those of the frame before.
     """
 
     wall_ms: int = 0
@@ -100,6 +103,8 @@ class Moment:
     state: Sequence[Any] = ()
     ceiling: int = 0
     aside: Sequence[tuple[int, str]] = ()
+    position: Sequence[int] = ()
+    peer_journals: Sequence[Any] = ()
 
 
 class Replay:
@@ -110,6 +115,8 @@ class Replay:
         clock: the highest clock reading.
         boots: the boots in which the journal was used, ascending.
         known_boots: boots of other nodes; see `Moment`.
+        position: that of the last flush.
+        peer_journals: the last `Moment.peer_journals`.
         wall_ms: wall clock of the last frame.
         is_closed: whether nothing that was acknowledged is missing: see `Moment.is_last`.
         is_strict: whether the last boot acknowledged nothing before it was on the disk.
@@ -135,6 +142,8 @@ class Replay:
         self.boots: list[BootId] = []
         self._ends_ms: Final[dict[BootId, int]] = {}
         self.known_boots: Sequence[Any] = ()
+        self.position = NO_POSITION
+        self.peer_journals: Sequence[Any] = ()
         self.wall_ms = 0
         self.is_closed = self.is_strict = False
         self.saved_ms = 0
@@ -209,6 +218,8 @@ class Replay:
         self.state = moment.state or (self.state if moment.began_ms else ())
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
+        self.position = JournalPosition(*moment.position or (self.boot, 0))
+        self.peer_journals = moment.peer_journals or self.peer_journals
         self.settle_flush(is_complete=True)
 
     @property

@@ -31,6 +31,7 @@ class SavedReplicas:
             none.
         epoch: of the ring that this is about. The journal has it with the ring.
         unsynced: partitions of the target table that are not complete. It follows from the above.
+        is_reconciled: whether each replica that was loaded has been pulled or dropped since.
     """
 
     states: tuple[tuple[ReplicaState, int], ...] = ()
@@ -39,6 +40,7 @@ class SavedReplicas:
     doubt_ms: int = 0
     epoch: int = 0
     unsynced: int = 0
+    is_reconciled: bool = False
 
     def may_be_compared_in(self, boot: BootId) -> bool:
         """Whether any replica may be complete in this boot, so that comparisons with it count."""

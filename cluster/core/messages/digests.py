@@ -71,6 +71,8 @@ class DigestReply:
         interval_ms: level 0: this node begins a comparison within this time after its replicas have
             changed; 0: it does not promise that.
         purges_early: level 0: whether this node purges tombstones early if all owners do.
+        flushes: the numbered flushes that its journal has saved in this boot; 2**64 - 1: it has
+            no journal. None up to release 0.6.0.
     """
 
     exchange_id: int
@@ -85,6 +87,7 @@ class DigestReply:
     refused: int = 0
     interval_ms: int = 0
     purges_early: bool = False
+    flushes: int | None = None
 
 
 @attrs.frozen
@@ -122,6 +125,7 @@ class Compared:
             of the two then begins the next comparison once its own sum is another. None: the
             receiver must not rely on that.
         purges_early: whether both nodes purge tombstones early.
+        flushes: the sender's last `DigestReply.flushes` in the comparison.
     """
 
     at_ms: int
@@ -130,6 +134,7 @@ class Compared:
     lacking_leaves: list[int] | None = None
     root: int | None = None
     purges_early: bool = False
+    flushes: int | None = None
 
 
 Question: TypeAlias = DigestRequest | RecordsRequest

@@ -118,6 +118,7 @@ class RelayedRead:
         source: the owner that it asks.
         request: its request.
         journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
+        journal_position: see `Hello`.
     """
 
     puller: str
@@ -127,6 +128,7 @@ class RelayedRead:
     source: str
     request: TransferRead
     journal_ends: list[tuple[int, int]]
+    journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
 
 
 @attrs.frozen
@@ -138,12 +140,14 @@ class RelayedReply:
         source: the owner that answers.
         reply: its answer.
         journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
+        journal_position: see `Hello`.
     """
 
     puller: str
     source: str
     reply: TransferReply
     journal_ends: list[tuple[int, int]]
+    journal_position: list[tuple[int, int, bool]] = attrs.field(factory=list)
 
 
 @attrs.frozen
@@ -162,6 +166,8 @@ class WarmBits:
         disk: the state of the sender's journal as one item; empty if it has none.
         memory_bytes: the sender's `--memory-max`, or else the highest that fits its machine; 0 up
             to release 0.5.0.
+        floors: nodes, each with the boot and flush that purges have relied on. Sent to a peer that
+            has confirmed nothing yet, and during a ring change.
     """
 
     version: int
@@ -171,6 +177,7 @@ class WarmBits:
     epoch: int = 0
     disk: list[DiskNews] = attrs.field(factory=list)
     memory_bytes: int = 0
+    floors: list[tuple[str, int, int]] = attrs.field(factory=list)
 
 
 @attrs.frozen

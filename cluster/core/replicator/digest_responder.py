@@ -31,6 +31,7 @@ from cluster.core.messages.digests import (
     shared_with_all,
 )
 from cluster.core.messages.operations import NOT_REFUSED, FailureCode
+from cluster.core.owners.peer_journals import UNNUMBERED
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, Held, packed, root_sum
 from cluster.core.storage.record import version
@@ -91,6 +92,7 @@ class DigestResponder:
         reply_bytes_max: int = REPLY_BYTES_MAX_DEFAULT,
         recovering: Callable[[], int] = lambda: 0,
         is_behind: Callable[[], bool] = lambda: False,
+        flushes: Callable[[], int] = lambda: UNNUMBERED,
         interval_ms: int = 0,
         purges_early: bool = False,
     ) -> None:
@@ -103,6 +105,7 @@ class DigestResponder:
             reply_bytes_max: most bytes of one answer, at most half a frame.
             recovering: returns the partitions whose local replica is not complete yet, as a bitmap.
             is_behind: whether the journal or memory of this node lacks too much for purging.
+            flushes: returns `DigestReply.flushes`.
             interval_ms: the interval of this node's own comparisons; 0: it begins none.
             purges_early: whether this node purges tombstones early if all owners do.
         """
@@ -112,6 +115,7 @@ class DigestResponder:
         self._bytes_max: Final = reply_bytes_max
         self._which_are_recovering: Final = recovering
         self._is_behind: Final = is_behind
+        self._flushes: Final = flushes
         self._interval_ms: Final = interval_ms
         self._purges_early: Final = purges_early
         self._shared: dict[NodeId, list[int]] = {}
@@ -292,4 +296,4 @@ class DigestResponder:
         """Return an answer with these fields; all others are empty."""
         head = question.exchange_id, self._boot, question.level
         empty = DigestReply(*head, items=[], sums=b"", counts=[], pairs=[], warming=b"", hinted=[])
-        return attrs.evolve(empty, **answered)
+        return attrs.evolve(empty, flushes=self._flushes(), **answered)

@@ -17,6 +17,7 @@ from cluster.core.messages.transfer import (
     WarmBits,
     WarmBitsHeard,
 )
+from cluster.core.owners.peer_journals import JournalClaim, JournalVerdict
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.common.output import NodeReply, NodeRequest
 from cluster.core.replicator.recovery.recovery import Recovery
@@ -24,7 +25,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.replicator.requests.direct import DirectOwner
 from cluster.core.replicator.requests.paxos_replica import PaxosReplica
 from cluster.core.replicator.requests.replica import TOMBSTONE_TTL_MS_DEFAULT, Replica
-from cluster.core.values import NO_BOOT, BootId, NodeId
+from cluster.core.values import BootId, NodeId
 
 OTHER_RING_AGAIN_S: Final = 0.1
 """Seconds between two reports that a peer uses the same other ring."""
@@ -91,17 +92,22 @@ class Dispatcher:
 
     def hear_relayed_read(self, read: RelayedRead, *, same_ring: bool) -> bool:
         """Take a request for a page that a third node passed on. Returns whether it counts."""
-        if not self._accept_journal(read.puller, read.boot, dict(read.journal_ends)):
+        if not self._accept_journal(read.puller, read.boot, read):
             return False
         return self.hear(read.puller, read.boot, reading=0, same_ring=same_ring)
 
     def hear_relayed_reply(self, page: RelayedReply) -> bool:
         """Take a page that a third node passed on. Returns whether it counts."""
-        return self._accept_journal(page.source, page.reply.boot, dict(page.journal_ends))
+        return self._accept_journal(page.source, page.reply.boot, page)
 
-    def _accept_journal(self, origin: NodeId, boot: BootId, ends_ms: dict[BootId, int]) -> bool:
+    def _accept_journal(
+        self, origin: NodeId, boot: BootId, told: RelayedRead | RelayedReply
+    ) -> bool:
         """Check a node's journal as a handshake would: an old one could bring purged keys back."""
-        is_current = self._routes.known_boots.without_journal(origin, boot, ends_ms) == NO_BOOT
+        claim = JournalClaim.from_wire(dict(told.journal_ends), told.journal_position)
+        known = self._routes.known_boots
+        verdict = known.journals.judge(origin, boot, claim)
+        is_current = verdict is JournalVerdict.CURRENT and boot >= known.latest(origin)
         if not is_current:
             self.recovery.counters.transfer_refused += 1
         return is_current

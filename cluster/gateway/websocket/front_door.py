@@ -35,6 +35,7 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.core.identity.usage import InFlight
 from cluster.core.membership.tickets import LastTickets
 from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.owners.peer_journals import JournalClaim, JournalVerdict
 from cluster.core.ring.cluster_ids import merged
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.telemetry.metrics import Counter
@@ -233,6 +234,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._ring_by = -math.inf
         """Until when clients wait for the first ring."""
         self._peer_sessions: dict[int, PeerConnection] = {}
+        self._peer_hellos: Final[dict[int, Hello]] = {}
         self._peer_scopes: dict[int, trio.CancelScope] = {}
         self._clients: Final = GracefulClose()
         self._metrics: Final = FrontDoorMetrics(
@@ -278,7 +280,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case ShakinessChanged():
                 self._options.access_control.turns.set_degraded(is_degraded=message.is_degraded)
             case BootsKnown():
-                self._options.known_boots.restore(message.rows)
+                self._on_journals_known(message)
             case _Listening():
                 self._on_listening(ctx, message.address)
             case Republish():
@@ -418,15 +420,13 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         view = self._ring.view
         ring_on_wire = None if view is None else list(view.as_wire())
         is_alone = view is None or [each.id for each in view.everyone()] == [self._node.node_id]
-        known_boot = self._boots.get(hello.id, 0)
+        known_boot = max(self._boots.get(hello.id, 0), self._options.known_boots.latest(hello.id))
         answer = judge(
             hello,
             self._local,
             ring_on_wire,
             known_boot,
-            self._options.known_boots.without_journal(
-                hello.id, hello.boot, hello.journal_end_by_boot()
-            ),
+            self._journal_refusal(hello),
             stops=reader_context.draining,
             cluster_ids=reader_context.cluster_ids_told,
             is_new=is_alone and not self._options.has_saved_ring,
@@ -443,6 +443,26 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             )
             return welcome if refusal is None else Reject(refusal)
         return answer
+
+    def _journal_refusal(self, hello: Hello) -> int:
+        """Return the `Reject.known_boot` that refuses a peer's journal; 0 if it is accepted."""
+        claim = _claim_of(hello)
+        match self._options.known_boots.journals.judge(hello.id, hello.boot, claim):
+            case JournalVerdict.OUTDATED:
+                return claim.position.boot
+            case JournalVerdict.ROLLED_BACK:
+                return hello.boot
+            case JournalVerdict.CURRENT:
+                return 0
+
+    def _on_journals_known(self, news: BootsKnown) -> None:
+        """Record positions, and disconnect peers that were accepted before a floor was known."""
+        self._options.known_boots.restore(news.boots)
+        self._options.known_boots.journals.merge(news.reached, news.floors, news.legacy)
+        raised = {node for node, _, _ in news.floors}
+        for number, hello in self._peer_hellos.items():
+            if hello.id in raised and self._journal_refusal(hello):
+                self._peer_scopes[number].cancel("its journal is outdated")
 
     def _other_boot(self, hello: Hello) -> PeerConnection | None:
         """The connection of a node with the same id in another boot; None if there is none."""
@@ -581,10 +601,12 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         if cluster_ids != reader_context.cluster_ids:
             reader_context.cluster_ids = cluster_ids
             self._tell_cluster_ids()
-        # Without a journal, the node shows that no earlier journal of it is current any more.
-        proven = max(hello.journal_boots, default=hello.boot)
-        self._options.known_boots.note_proven(hello.id, proven)
-        reader_context.replicator.tell_control(BootProven(hello.id, proven))
+        if _claim_of(hello).is_whole:
+            # Without a journal, the node shows that no earlier journal of it is current any more.
+            proven = max(hello.journal_boots, default=hello.boot)
+            is_empty = not hello.journal_boots
+            self._options.known_boots.note_proven(hello.id, proven, began_empty=is_empty)
+            reader_context.replicator.tell_control(BootProven(hello.id, proven, is_empty))
         up = PeerConnection(
             hello.id,
             hello.boot,
@@ -596,7 +618,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             tag_max=hello.tag_max,
             knows_void=hello.knows_void,
         )
-        self._peer_sessions[number] = up
+        self._peer_sessions[number], self._peer_hellos[number] = up, hello
         self._node.refs.peers.tell_control(up)
         scope = self._peer_scopes[number] = trio.CancelScope()
         self._end_older(hello)
@@ -609,7 +631,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             self._node.log("info", f"the connection from {hello.id} ended: {lost}", peer=hello.id)
             raise
         finally:
-            del self._peer_sessions[number], self._peer_scopes[number]
+            del self._peer_sessions[number], self._peer_scopes[number], self._peer_hellos[number]
             if up not in self._peer_sessions.values():
                 self._node.refs.peers.tell_control(attrs.evolve(up, up=False))
 
@@ -618,6 +640,10 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         for number, up in self._peer_sessions.items():
             if up.node_id == hello.id and up.boot < hello.boot:
                 self._peer_scopes[number].cancel("a later boot of this node is connected")
+
+
+def _claim_of(hello: Hello) -> JournalClaim:
+    return JournalClaim.from_wire(hello.journal_end_by_boot(), hello.journal_position)
 
 
 def _note_cut_off(node: NodeContext, count: Counter, remote: str, reason: str) -> None:

@@ -303,11 +303,12 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             lacking_leaves=result.lacking_leaves,
             root=root,
             purges_early=result.purges_early,
+            flushes=session.their_flushes,
         )
         self._tell_equal(
             node, session.boot, report, at_ms=report.at_ms, their_ms=under_way.their_ms
         )
-        self._send(node, report)
+        self._send(node, attrs.evolve(report, flushes=session.own_flushes))
 
     def _log_result(self, node: str, result: SessionResult) -> None:
         """Log a session that had records to repair, or has ended early."""
@@ -387,6 +388,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             lacking_leaves=report.lacking_leaves,
             told_ms=their_ms,
             purges_early=report.purges_early,
+            flushes=report.flushes,
         )
         self._node.refs.replicator.tell(equal)
 

@@ -17,7 +17,7 @@ The rules are in `core.journal`: the files in `frames`, their meaning in `replay
 
 import errno
 import math
-from collections.abc import Callable
+from collections.abc import Callable, Sequence
 from typing import Any, Final, TypeAlias, assert_never
 
 import attrs
@@ -38,6 +38,7 @@ from cluster.core.journal.ledger import CEILING_MS, FlushAnswers
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.journal.upkeep import Upkeep
+from cluster.core.owners.peer_journals import JournalPosition
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import Decision, record_decision
@@ -55,11 +56,7 @@ AGAIN: Final = ExponentialBackoff(0.5, 2.0)
 """Pauses before the journal tries again after its disk has failed."""
 
 SIGN_S: Final = 3.0
-"""How often a frame shows that the journal is in use, though nothing has changed. Without this it
-would look like an old copy, see `known_boots`."""
-
-BOOTS_SAVED_S: Final = 15.0
-"""How often to save the known boots of other nodes, if no node has restarted."""
+"""How often the position advances although nothing has changed. Purging waits for that."""
 
 STRICT_PAUSE_S: Final = 0.5
 """How often changes are saved that no reply waits for, with an interval of 0."""
@@ -86,6 +83,7 @@ class JournalOptions:
         files: the segments.
         boots: the earlier boots in which the journal was used.
         ends_ms: until when it was written in each of these.
+        position: its position when it was loaded.
         is_damaged: whether a part of it could not be loaded.
         inherit: returns what answers for the replicator, once that has ended.
     """
@@ -97,6 +95,7 @@ class JournalOptions:
     on_failure: Callable[[str], None]
     boots: tuple[int, ...]
     ends_ms: tuple[int, ...]
+    position: JournalPosition
     is_damaged: bool
     inherit: Callable[[], FlushAnswers]
 
@@ -122,7 +121,7 @@ class Journal(Behaviour[ToJournal]):
         self._is_strict: Final = not options.interval_s
         self._due_at = 0.0
         """When the next flush is due, on the node's clock; 0: at once."""
-        self._written_at = self._boots_saved_at = self._listed_at = -math.inf
+        self._written_at = self._listed_at = -math.inf
         self._was_last = False
         """`Moment.is_last` as it was saved last."""
         self._number = 0
@@ -131,6 +130,8 @@ class Journal(Behaviour[ToJournal]):
         """Whether a synced frame records that everything before it had been synced."""
         self._in_segment = SavedState()
         """The state that was saved last in this segment."""
+        self._peer_journals: Sequence[Any] = ()
+        """The positions of peers that were saved last in this segment."""
         self._before_bytes: int | None = None
         """`SegmentHead.before_bytes` of the last segment, if this actor has begun it and nothing in
         it counts yet; else None."""
@@ -359,35 +360,44 @@ class Journal(Behaviour[ToJournal]):
         # Even without changes, a frame is due after `SIGN_S`, or for a much higher ceiling.
         is_recent = now < self._written_at + SIGN_S and changes.ceiling < ceiling + RAISED_BY
         adds_nothing = is_empty and self._is_sealed and is_state_saved and is_recent
+        numbered = self._upkeep.saved.numbered
         if not adds_nothing:
-            moment = self._moment(state, start.wall_ms, changes, is_last=is_last)
+            numbered += state.replicas.is_reconciled
+            moment = self._moment(state, start.wall_ms, changes, numbered, is_last=is_last)
             self._written_at, ceiling = now, moment.ceiling
             await self._commit([*unwritten, packed(moment, Portion())])
             self._is_sealed, self._in_segment, self._was_last = is_empty, state, is_last
-        self._report(flush=start.flush, at=start.at, state=state, ceiling=ceiling, failure="")
+            self._peer_journals = changes.peer_journals
+        self._report(
+            flush=start.flush,
+            numbered=numbered,
+            at=start.at,
+            state=state,
+            ceiling=ceiling,
+            failure="",
+        )
         return True
 
     def _moment(
-        self, state: SavedState, began_ms: int, told: ChangesToSave, *, is_last: bool
+        self, state: SavedState, began_ms: int, told: ChangesToSave, numbered: int, *, is_last: bool
     ) -> Moment:
         """Return the contents of the last frame of a flush; parts that are saved are left out."""
         upkeep, before = self._upkeep, self._in_segment if self._number else SavedState()
-        now = self._node.environment.now()
         if upkeep.end_ms or state.replicas.may_be_compared_in(self._node.boot):
             upkeep.end_ms = max(upkeep.end_ms, self._node.environment.wall_ms())
-        is_known = state.boots == before.boots and now < self._boots_saved_at + BOOTS_SAVED_S
-        if not is_known:
-            self._boots_saved_at = now
+        are_peers_saved = self._number and told.peer_journals is self._peer_journals
         return Moment(
             wall_ms=max((upkeep.end_ms, *self._options.ends_ms)),
             clock=told.clock,
             ring=state.ring,
             is_last=is_last,
-            known_boots=() if is_known else told.known_boots,
+            known_boots=() if state.boots == before.boots else told.known_boots,
             began_ms=began_ms,
             state=() if state == before else state.as_rows(),
             ceiling=max(told.ceiling, upkeep.saved.ceiling),
             aside=list(upkeep.aside.items()),
+            position=(self._node.boot, numbered) if numbered else self._options.position,
+            peer_journals=() if are_peers_saved else told.peer_journals,
         )
 
     async def _commit(self, contents: list[bytes]) -> None:
@@ -435,7 +445,7 @@ class Journal(Behaviour[ToJournal]):
         content = START + framed(packed_head(head), synced=0)
         await self._files.create(head.number, content)
         self._number = upkeep.last = head.number
-        self._in_segment, self._was_last = SavedState(), False
+        self._in_segment, self._was_last, self._peer_journals = SavedState(), False, ()
         upkeep.last_bytes, self._before_bytes = 0, head.before_bytes
         upkeep.sizes[head.number] = self._head_bytes = len(content)
 

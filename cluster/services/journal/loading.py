@@ -165,7 +165,7 @@ def _note_gaps(
 async def set_journal_aside(journal: LoadedJournal) -> None:
     """Rename all segments, the oldest first, so that the node starts without records.
 
-    This is needed once another node has found that the journal is out of date (`known_boots`). If
+    This is needed once another node has found that the journal is outdated (`peer_journals`). If
     it is interrupted, other nodes refuse the rest of the journal for the same reason.
 
     Raises:

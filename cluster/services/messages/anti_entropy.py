@@ -14,7 +14,7 @@ class DigestHeard:
     boot: int
     message: DigestReply | RecordsReply | Compared
     clock: int = 0
-    """The last clock reading in a frame of the sender; see `core.owners.known_boots`."""
+    """The last clock reading in a frame of the sender; see `core.owners.peer_journals`."""
 
 
 @attrs.frozen

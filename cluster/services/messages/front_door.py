@@ -60,6 +60,7 @@ class BootProven:
 
     node_id: str
     boot: int
+    began_empty: bool
 
 
 @attrs.frozen

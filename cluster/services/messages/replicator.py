@@ -36,6 +36,7 @@ from cluster.core.messages.transfer import (
     WarmBitsHeard,
 )
 from cluster.core.owners.known_boots import BootRows
+from cluster.core.owners.peer_journals import PositionRow
 from cluster.core.replicator.recovery.majority import PossibleLoss
 from cluster.core.storage.counting import KeyCount, KeySelection
 from cluster.core.telemetry.slow_requests import SlowRequest
@@ -108,9 +109,12 @@ class PeerBatch:
 
 @attrs.frozen
 class BootsKnown:
-    """Tells the front door the rows of `KnownBoots` that have changed."""
+    """Tells the front door the rows of `KnownBoots` and `PeerJournals` that have changed."""
 
-    rows: BootRows
+    boots: BootRows
+    reached: tuple[PositionRow, ...]
+    floors: tuple[PositionRow, ...]
+    legacy: tuple[PositionRow, ...]
 
 
 @attrs.frozen
@@ -244,6 +248,7 @@ class ComparedEqual:
         lacking_leaves: of the equal leaves, those in which one of the two lacks the deleted or
             expired record of a register; None: this was not checked.
         purges_early: whether both nodes purge tombstones early.
+        flushes: the other owner's last `DigestReply.flushes`.
     """
 
     node_id: str
@@ -254,6 +259,7 @@ class ComparedEqual:
     lacking_leaves: list[int] | None = None
     told_ms: int = 0
     purges_early: bool = False
+    flushes: int | None = None
 
 
 @attrs.frozen

@@ -293,6 +293,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
                 source=source,
                 request=request,
                 journal_ends=list(self._node.journal_ends),
+                journal_position=list(self._node.journal_position),
             )
             self._peers.send(relay, Outgoing(header, [read]))
 

@@ -19,6 +19,7 @@ import attrs
 from actors import Context
 from cluster.core.messages.digests import DigestReply, DigestRequest, RecordsReply, RecordsRequest
 from cluster.core.messages.operations import NOT_REFUSED, FailureCode
+from cluster.core.owners.peer_journals import UNNUMBERED, JournalPosition
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.digest_responder import DigestResponder
 from cluster.core.replicator.purging.tombstone_gc import TombstoneGc
@@ -145,6 +146,7 @@ class DigestAnswers:
             reply_bytes_max=settings.reply_bytes_max,
             recovering=lambda: voting.incomplete,
             is_behind=lambda: self._is_disk_behind() or self._is_memory_behind(),
+            flushes=lambda: UNNUMBERED if self._journal is None else self._journal.saved.numbered,
             interval_ms=options.sync_interval_ms,
             purges_early=bool(settings.memory_max),
         )
@@ -157,6 +159,7 @@ class DigestAnswers:
             purges_early=bool(settings.memory_max),
             is_disk_behind=self._is_disk_behind,
             is_current=coordinator.routes.is_current,
+            note_floor=coordinator.routes.known_boots.journals.note_floor,
         )
         self._show_purging()
         self._waiting: deque[_Asked] = deque()
@@ -297,9 +300,11 @@ class DigestAnswers:
     def note_equal(self, told: ComparedEqual) -> None:
         """Note that a comparison has found replicas equal, which allows purging in them."""
         self._note_new_markers()
-        if told.partitions:
-            # Remember by the peer's own clock when its present boot was last compared.
-            self._routes.known_boots.note_comparison(told.node_id, told.boot, told.told_ms)
+        journals = self._routes.known_boots.journals
+        if told.flushes is None and told.partitions:
+            journals.note_legacy_comparison(told.node_id, told.boot, told.told_ms)
+        elif told.flushes and told.flushes != UNNUMBERED:
+            journals.note_reached(told.node_id, JournalPosition(told.boot, told.flushes))
         if shared := self._responder.shared(told.node_id):
             equal = max(0.0, len(told.partitions) - len(told.except_leaves) / LEAVES)
             self._compared[told.node_id] += equal / len(shared)
@@ -312,6 +317,7 @@ class DigestAnswers:
             told.boot,
             told.lacking_leaves,
             purges_early=told.purges_early,
+            flushes=UNNUMBERED if told.flushes is None else told.flushes,
         )
 
     # ------------------------------------------------------------------ questions

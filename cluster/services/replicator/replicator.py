@@ -163,7 +163,9 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._memory: Final = parts.memory
         self._checks_invariants: Final = node.environment.checks_invariants
         self._phase = _Phase.IDLE
-        self._boots_told = self._routes.known_boots.as_rows()
+        self._known_boots: Final = self._routes.known_boots
+        self._boots_told = self._known_boots.as_rows()
+        self._positions_told = self._known_boots.journals.as_rows()
         """The boots of peers that the front door knows of."""
         self._idle_waiters: list[Reply[None]] = []
         """The callers that wait until every request is answered, for a clean shutdown."""
@@ -199,7 +201,9 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case ClientGone():
                 parts.clients.on_gone(message)
             case BootProven():
-                self._routes.known_boots.note_proven(message.node_id, message.boot)
+                self._routes.known_boots.note_proven(
+                    message.node_id, message.boot, began_empty=message.began_empty
+                )
 
             # The journal.
             case BeginTurn() | ContinueTurn():
@@ -368,8 +372,12 @@ class Replicator(Behaviour[ReplicatorMessage]):
             self._parts.recovering.settled(ctx)
         if self._parts.journal is not None:
             self._parts.journal.answer_question(ctx)
-        # The rows stay the same object until a boot changes.
-        if self._routes.known_boots.as_rows() is not self._boots_told:
+        # The rows stay the same objects until they change.
+        known = self._known_boots
+        if (
+            known.as_rows() is not self._boots_told
+            or known.journals.as_rows() is not self._positions_told
+        ):
             self._tell_new_boots()
         if self._memory.refusals.value != self._memory.refusals_recorded:
             self._memory.record_refusals(ctx)
@@ -380,12 +388,15 @@ class Replicator(Behaviour[ReplicatorMessage]):
             self._reply_if_idle()
 
     def _tell_new_boots(self) -> None:
-        """Send the front door the boots of peers that it has not been told of."""
-        told = set(self._boots_told)
-        rows = self._routes.known_boots.as_rows()
-        news = tuple(row for row in rows if row not in told)
-        self._boots_told = rows
-        self._node.refs.front_door.tell_control(BootsKnown(news))
+        """Send the front door the boots and journal positions of peers that have changed."""
+        before = self._boots_told, *self._positions_told
+        self._boots_told = self._known_boots.as_rows()
+        self._positions_told = self._known_boots.journals.as_rows()
+        news = (
+            tuple(sorted(set(rows).difference(told)))
+            for rows, told in zip((self._boots_told, *self._positions_told), before, strict=True)
+        )
+        self._node.refs.front_door.tell_control(BootsKnown(*news))
 
     def _reply_if_idle(self) -> None:
         """Answer `WaitIdle` if no request is under way and no reply waits for the disk."""

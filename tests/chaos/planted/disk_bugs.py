@@ -5,6 +5,7 @@ from contextlib import contextmanager
 from unittest.mock import PropertyMock, patch
 
 from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.owners.peer_journals import JournalPosition
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.loaded_replicas import LoadedReplicas
 from cluster.core.ring.cluster_ids import NodePlace
@@ -88,7 +89,7 @@ def every_boot_has_to_be_saved() -> Iterator[None]:
 
     def proven(boots, node, boot):
         note(boots, node, boot)
-        boots.note_comparison(node, boot, 0)
+        boots.journals.note_floor(node, JournalPosition(boot, 0))
 
     with patch.object(KnownBoots, "note", proven):
         yield

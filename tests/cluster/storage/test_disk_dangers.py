@@ -4,7 +4,7 @@ each.
 
 import errno
 import random
-from contextlib import nullcontext
+from contextlib import contextmanager, nullcontext
 from unittest.mock import PropertyMock, patch
 
 import pytest
@@ -17,7 +17,8 @@ from cluster.core.journal.frames import frames_in
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.replay import Replay
 from cluster.core.messages.paxos import RegisterAccept
-from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.owners.peer_journals import JournalVerdict, PeerJournals
+from cluster.core.replicator.purging import tombstone_gc
 from cluster.core.replicator.recovery.replica_judge import ReplicaJudge
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.clock import HybridClock, ballot
@@ -39,14 +40,23 @@ PURGED_S = 110
 WITH_THE_RULE = pytest.mark.parametrize("holds", [True, False], ids=["rule", "planted bug"])
 
 
-def without(holds, attribute, new):
-    """Plant a bug in `JournalLedger` for the length of a block, unless the rule `holds`."""
-    return nullcontext() if holds else patch.object(JournalLedger, attribute, new)
+@contextmanager
+def purge_whatever_disks_have():
+    """Plant the bug that owners do not wait for each other's disks before they purge."""
+    with (
+        patch.object(JournalLedger, "is_behind", lambda *_: False),
+        patch.object(tombstone_gc, "floor_for", lambda _first, last: last),
+    ):
+        yield
 
 
 def use_old_disks(*, is_on):
     """If `is_on`, plant the bug that nodes use a journal although it is outdated."""
-    return patch.object(KnownBoots, "without_journal", lambda *_: 0) if is_on else nullcontext()
+    return (
+        patch.object(PeerJournals, "judge", lambda *_: JournalVerdict.CURRENT)
+        if is_on
+        else nullcontext()
+    )
 
 
 async def restart(cluster, *names, **options):
@@ -62,7 +72,7 @@ async def restart(cluster, *names, **options):
 @WITH_THE_RULE
 @virtual(horizon_s=1000)
 async def test_nothing_is_purged_while_an_owner_has_it_in_memory_only(holds):
-    with without(holds, "is_behind", lambda *_: False), use_old_disks(is_on=not holds):
+    with nullcontext() if holds else purge_whatever_disks_have(), use_old_disks(is_on=not holds):
         async with memory_cluster(3, data_dir="disk") as cluster, cluster.client() as cache:
             await cache.set_many(OLD, consistency=ALL)
             await trio.sleep(SAVED_S)

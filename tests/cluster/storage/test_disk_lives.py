@@ -16,7 +16,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
-from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.owners.peer_journals import JournalVerdict, PeerJournals
 from cluster.errors import ClusterError
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, memory_cluster
 from tests.cluster.kit.ring_changes import ring_of
@@ -218,7 +218,7 @@ def test_no_value_is_lost_and_none_comes_back(seed):
 
 @pytest.mark.slow
 def test_old_disks_would_bring_values_back():
-    planted = patch.object(KnownBoots, "without_journal", lambda *_: 0)
+    planted = patch.object(PeerJournals, "judge", lambda *_: JournalVerdict.CURRENT)
     with planted, pytest.raises(BaseExceptionGroup) as failed:
         live(3)
     assert failed.group_contains(AssertionError, match="key-")

@@ -7,6 +7,7 @@ import pytest
 import trio
 
 from actors.testing import virtual
+from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.errors import ClusterError, ConfigError, Unavailable
 from cluster.wire import handshake
 from tests.chaos.planted import disk_bugs
@@ -256,7 +257,11 @@ async def test_no_change_begins_while_most_disks_are_full():
 @pytest.mark.swarm
 @WITH_THE_RULE
 @virtual(horizon_s=200)
-async def test_an_empty_node_takes_nothing_from_a_disk_that_another_node_refuses(holds):
+async def test_an_empty_node_takes_nothing_from_a_disk_that_another_node_refuses(
+    holds, monkeypatch
+):
+    # Otherwise n2 learns the floor of n1 from n3, and refuses the disk itself.
+    monkeypatch.setattr(Announcer, "_with_floors", lambda _self, _node, message: message)
     with nullcontext() if holds else disk_bugs.loaded_replicas_are_given_at_once():
         async with with_disks() as cluster:
             await write(cluster, OLD)

@@ -7,6 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.core.messages.transfer import RelayedRead, TransferRead
+from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.services.messages.replicator import PeerBatch
 from cluster.wire.client_messages import FrameHeader
 from tests.cluster.kit.memory_cluster import ALL, QUORUM, memory_cluster
@@ -18,6 +19,12 @@ NAMES = ("n1", "n2", "n3")
 SAVED_S = 1.2
 BACK_S = 15
 PURGED_S = 110
+
+
+@pytest.fixture(autouse=True)
+def relays_learn_no_floors(monkeypatch):
+    """Otherwise the relay itself refuses an old journal, and the two ends are not tested."""
+    monkeypatch.setattr(Announcer, "_with_floors", lambda _self, _node, message: message)
 
 
 async def counted(cluster, name, counter):

@@ -106,8 +106,9 @@ async def test_files_of_format_1_open_for_ever():
         9 * READINGS_PER_MS,
         1_700_000_000_000,
     )
-    assert journal.found.known_boots.as_rows() == (
-        ("n2", BOOT + 1, 0, BOOT + 2, 1_699_999_999_000),
+    assert journal.found.known_boots.latest("n2") == BOOT + 2
+    assert journal.found.known_boots.journals.as_rows()[-1] == (
+        ("n2", BOOT + 2, 1_699_999_999_000),
     )
     assert (found.is_closed, found.is_whole) == (True, True)
     assert [each.id for each in journal.found.ring.members] == ["n1"]

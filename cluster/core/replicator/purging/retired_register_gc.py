@@ -36,6 +36,7 @@ from typing import Final, TypeAlias
 
 import attrs
 
+from cluster.core.owners.peer_journals import JournalPosition, floor_for
 from cluster.core.storage.merkle import LEAVES
 from cluster.core.storage.purge_cutoffs import MESSAGE_LIFETIME_MS
 from cluster.core.storage.table import RecordTable
@@ -48,6 +49,7 @@ _UNSETTLED_MS: Final = -1
 
 Leaf: TypeAlias = int
 """Number of a leaf within its partition, 0 to 255."""
+NoteFloor: TypeAlias = Callable[[NodeId, JournalPosition], None]
 
 
 @attrs.frozen
@@ -55,7 +57,7 @@ class _Comparison:
     """The result of a comparison with another owner for one partition."""
 
     node: NodeId
-    boot: BootId
+    position: JournalPosition
     began_ms: int
     ended_ms: int
     differed: Collection[Leaf]
@@ -71,12 +73,16 @@ class _Partition:
         apart: by other owner, the leaves that have yet to be found equal there. Only comparisons
             that begin after the given time count.
         last: by other owner, its boot, and when the last comparison with it began.
+        equal_at: by other owner and leaf, the position of its journal when they were found equal.
+        positions: by other owner, the position in the last comparison.
         unread: comparisons that `read` has not processed yet.
     """
 
     equal: dict[Leaf, int] = attrs.field(factory=dict)
     apart: dict[NodeId, dict[Leaf, int]] = attrs.field(factory=dict)
     last: dict[NodeId, tuple[BootId, int]] = attrs.field(factory=dict)
+    equal_at: dict[NodeId, dict[Leaf, JournalPosition]] = attrs.field(factory=dict)
+    positions: dict[NodeId, JournalPosition] = attrs.field(factory=dict)
     unread: list[_Comparison] = attrs.field(factory=list)
 
     def note_retired(
@@ -94,39 +100,60 @@ class _Partition:
             apart = self.apart.setdefault(each.node, {})
             boot, last_ms = self.last.get(each.node, _NEVER_COMPARED)
             # After a restart of the other owner, every leaf has to be found equal again.
-            if boot != each.boot:
+            if boot != each.position.boot:
                 apart.update(dict.fromkeys(self.equal.keys() - apart.keys(), _LONG_AGO_MS))
                 last_ms = _LONG_AGO_MS
-            self.last[each.node] = (each.boot, max(last_ms, each.began_ms))
+            self.last[each.node] = (each.position.boot, max(last_ms, each.began_ms))
+            self.positions[each.node] = each.position
             for leaf in each.differed:
                 if leaf in self.equal:
                     apart[leaf] = max(each.ended_ms, apart.get(leaf, 0))
             for leaf in [leaf for leaf, after_ms in apart.items() if each.began_ms > after_ms]:
                 del apart[leaf]
+                self.equal_at.setdefault(each.node, {})[leaf] = each.position
                 self.equal[leaf] = max(each.ended_ms, self.equal[leaf])
         self.unread.clear()
 
-    def pop_settled(self, settled_ms: int) -> set[Leaf]:
+    def pop_settled(self, settled_ms: int, note_floor: NoteFloor) -> set[Leaf]:
         """Remove and return the leaves that have been equal at all other owners since this time."""
         settled = {leaf for leaf, equal_ms in self.equal.items() if equal_ms <= settled_ms}
         settled.difference_update(*self.apart.values())
-        for leaf in settled:
+        for leaf in sorted(settled):
+            firsts = {node: each[leaf] for node, each in self.equal_at.items() if leaf in each}
+            floors = {
+                node: floor
+                for node, first in firsts.items()
+                if (floor := floor_for(first, self.positions[node]))
+            }
+            if len(floors) < len(firsts):  # a disk may still have the record
+                settled.remove(leaf)
+                continue
             del self.equal[leaf]
+            for node, floor in floors.items():
+                note_floor(node, floor)
+                del self.equal_at[node][leaf]
         return settled
 
 
 class RetiredRegisterGc:
     """Removes the retired registers of one table; see the module."""
 
-    def __init__(self, table: RecordTable, is_current: Callable[[NodeId, BootId], bool]) -> None:
+    def __init__(
+        self,
+        table: RecordTable,
+        is_current: Callable[[NodeId, BootId], bool],
+        note_floor: NoteFloor,
+    ) -> None:
         """Start without any comparisons.
 
         Args:
             table: the table.
             is_current: whether no newer boot of a node is known.
+            note_floor: records the position of an owner's journal that a removal relies on.
         """
         self._table: Final = table
         self._is_current: Final = is_current
+        self._note_floor: Final = note_floor
         self._known: Final[dict[int, _Partition]] = {}
 
     def clear(self) -> None:
@@ -144,7 +171,7 @@ class RetiredRegisterGc:
     def compared(
         self,
         other: NodeId,
-        boot: BootId,
+        position: JournalPosition,
         began_ms: int,
         ended_ms: int,
         partitions: Iterable[int],
@@ -154,7 +181,7 @@ class RetiredRegisterGc:
 
         Args:
             other: the other owner.
-            boot: its boot.
+            position: its boot, and the flushes that it has reported.
             began_ms: a time, by any clock, no later than the comparison began.
             ended_ms: wall clock after it had ended.
             partitions: the partitions that were compared completely.
@@ -164,7 +191,7 @@ class RetiredRegisterGc:
         apart: dict[int, set[Leaf]] = {}
         for leaf in differed:
             apart.setdefault(leaf // LEAVES, set()).add(leaf % LEAVES)
-        all_equal = _Comparison(other, boot, began_ms, ended_ms, ())
+        all_equal = _Comparison(other, position, began_ms, ended_ms, ())
         known = self._known
         for partition in (
             known.keys() & self._table.retired_registers.partitions & frozenset(partitions)
@@ -181,7 +208,7 @@ class RetiredRegisterGc:
         """
         known = self._known.setdefault(partition, _Partition())
         known.read()
-        settled = known.pop_settled(self._settled_ms(known, others, wall_ms))
+        settled = known.pop_settled(self._settled_ms(known, others, wall_ms), self._note_floor)
         table, leaf_of = self._table, self._table.digests.leaf_of
         retired = table.retired_registers.in_partition(partition)
         recovered: list[bytes] = []

@@ -16,7 +16,8 @@ the first comparison. Waiting alone would not be enough: an owner that lacks a r
 limit accepts an older value if one arrives in that time, and no node would notice. Leaves that
 differed in either comparison, or in one in between, are left alone.
 4. The journal of this node is not far behind. (A comparison reports no partition as equal if that
-of either node is.)
+of either node is.) Each other owner has saved what it held at the first comparison, and has not
+restarted since the last one. That position of its journal is recorded: see `peer_journals`.
 5. The partition is not about to get other owners. Proofs start again with every epoch of the ring.
 
 A partition's only owner has no other node to compare with. It waits for `MESSAGE_LIFETIME_MS` after
@@ -45,11 +46,12 @@ clock. Otherwise one of them would always lack what another has yet to purge, in
 and retired registers are removed only from leaves that stay equal for a while.
 """
 
-from collections.abc import Callable, Iterable, Sequence
+from collections.abc import Callable, Iterable, Mapping, Sequence
 from typing import Final
 
 import attrs
 
+from cluster.core.owners.peer_journals import UNNUMBERED, JournalPosition, floor_for
 from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterGc
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.clock import READING_BYTES, is_ballot, reading_of
@@ -114,6 +116,8 @@ class _Comparison:
     began_ms: int
     ended_ms: int
     except_leaves: frozenset[int]
+    position: JournalPosition
+    """What the other owner has reported about its journal."""
 
 
 @attrs.frozen
@@ -148,6 +152,7 @@ class TombstoneGc:
         purges_early: bool = False,
         is_disk_behind: Callable[[], bool] = bool,
         is_current: Callable[[NodeId, BootId], bool] = lambda _node, _boot: True,
+        note_floor: Callable[[NodeId, JournalPosition], None] = lambda _node, _floor: None,
     ) -> None:
         """Start without any comparisons.
 
@@ -160,6 +165,7 @@ class TombstoneGc:
             purges_early: whether this node has a memory limit; see the module.
             is_disk_behind: whether the journal of this node is too far behind for purging.
             is_current: whether no newer boot of a node is known.
+            note_floor: records the position of an owner's journal that a purge relies on.
         """
         self._node_id: Final = node_id
         self._table: Final = table
@@ -171,6 +177,8 @@ class TombstoneGc:
         """The owners whose last comparison with this node has agreed on early purging."""
         self._offset_ms: Final = offset_ms
         self._is_disk_behind: Final = is_disk_behind
+        self._is_current: Final = is_current
+        self._note_floor: Final = note_floor
         self._view: RingView | None = None
         self._since_ms = 0
         """When this node adopted the current ring."""
@@ -186,7 +194,7 @@ class TombstoneGc:
         """Partitions that this pass has not looked at yet."""
         self._given_up_rest: list[int] = []
         """Partitions with retired registers that this pass has not looked at yet."""
-        self._retired_gc: Final = RetiredRegisterGc(table, is_current)
+        self._retired_gc: Final = RetiredRegisterGc(table, is_current, note_floor)
         self.counters: Final = TombstoneGcCounters()
 
     @property
@@ -248,6 +256,7 @@ class TombstoneGc:
         lacking_leaves: Sequence[int] | None = None,
         *,
         purges_early: bool = False,
+        flushes: int = UNNUMBERED,
     ) -> None:
         """Note that partitions were compared with another owner. Call `note_new_markers` before.
 
@@ -261,6 +270,7 @@ class TombstoneGc:
             lacking_leaves: leaves in which one of the two nodes lacked a register past its age
                 limit; None if the comparison did not look for that.
             purges_early: whether both nodes purge early.
+            flushes: the numbered flushes that the other owner has saved in this boot.
         """
         if purges_early:
             self._early_peers.add(node_id)
@@ -269,10 +279,11 @@ class TombstoneGc:
         if at_ms > wall_ms + self._offset_ms:
             return
         began_ms = at_ms - self._offset_ms  # by any clock
+        position = JournalPosition(boot, flushes)
         is_proof = began_ms >= self._since_ms  # else they compared under another ring
         if is_proof and lacking_leaves is not None:
             leaves = (*except_leaves, *lacking_leaves)
-            self._retired_gc.compared(node_id, boot, began_ms, wall_ms, partitions, leaves)
+            self._retired_gc.compared(node_id, position, began_ms, wall_ms, partitions, leaves)
         differed: dict[int, set[int]] = {}
         for leaf in except_leaves:
             differed.setdefault(leaf // LEAVES, set()).add(leaf)
@@ -281,7 +292,7 @@ class TombstoneGc:
                 continue
             unequal_leaves = frozenset(differed[partition]) if partition in differed else _NONE
             if began_ms > self._not_before_ms.get(partition, -1):
-                comparison = _Comparison(began_ms, wall_ms, unequal_leaves)
+                comparison = _Comparison(began_ms, wall_ms, unequal_leaves, position)
                 proofs = self._proofs.setdefault(partition, {})
                 proof = proofs.get(node_id)
                 proofs[node_id] = (
@@ -342,24 +353,36 @@ class TombstoneGc:
             began_ms = wall_ms - MESSAGE_LIFETIME_MS
             if began_ms < due_ms or began_ms < self._not_before_ms.get(partition, 0):
                 return 0
-            return self._scan(partition, began_ms, _NONE, limit)
+            return self._scan(partition, began_ms, _NONE, limit, floors={})
         known = self._proofs.get(partition, {})
         proofs = [known[node] for node in others if node in known]
         if len(proofs) < len(others):
             return 0
         settled_ms = max(each.first.ended_ms for each in proofs) + MESSAGE_LIFETIME_MS
-        if any(each.last.began_ms < settled_ms for each in proofs):
-            return 0
         began_ms = min(each.first.began_ms for each in proofs)
-        if began_ms < due_ms:
+        if began_ms < due_ms or any(each.last.began_ms < settled_ms for each in proofs):
             return 0
+        floors = {}
+        for node in filter(known.__contains__, others):
+            floor = floor_for(known[node].first.position, known[node].last.position)
+            if floor is None or not self._is_current(node, floor.boot):
+                return 0
+            floors[node] = floor
         unequal_leaves = _NONE.union(*(each.except_leaves for each in proofs))
-        return self._scan(partition, began_ms, unequal_leaves, limit)
+        return self._scan(partition, began_ms, unequal_leaves, limit, floors)
 
-    def _scan(self, partition: int, began_ms: int, but: frozenset[int], limit: int) -> int:
+    def _scan(
+        self,
+        partition: int,
+        began_ms: int,
+        but: frozenset[int],
+        limit: int,
+        floors: Mapping[NodeId, JournalPosition],
+    ) -> int:
         """Purge the records of a partition that were past their age limit at `began_ms`.
 
-        The leaves in `but` have differed in a comparison, and are left alone.
+        The leaves in `but` have differed in a comparison, and are left alone. The `floors` are
+        recorded if anything is purged.
 
         Returns:
             The work, in records looked at; it stays near `limit`.
@@ -396,6 +419,9 @@ class TombstoneGc:
             if len(purgeable) == purged_max:
                 break
         self.counters.purge_records_scanned += looked
+        if purgeable or self._has_old_watermarks(partition):
+            for node, floor in floors.items():
+                self._note_floor(node, floor)
         self._purge(partition, purgeable)
         if len(purgeable) == purged_max:
             self._rest.append(partition)
@@ -403,6 +429,11 @@ class TombstoneGc:
             kept += self._purge_watermarks(partition, reading_cutoff, but)
             self._on_scanned(partition, kept)
         return looked + PURGE_COST * len(purgeable)
+
+    def _has_old_watermarks(self, partition: int) -> bool:
+        if not isinstance(self._table, FormerlyEvictingTable):
+            return False
+        return bool(self._table.tombstone_for_watermarks(partition))
 
     def _purge_watermarks(
         self, partition: int, reading_cutoff: bytes, unequal_leaves: frozenset[int]

@@ -130,6 +130,10 @@ class Announcements:
         known = self._boots_version
         return frozenset(node for node, peer in self._peers.items() if peer.heard >= known)
 
+    def is_new(self, node: NodeId) -> bool:
+        """Whether a peer has confirmed no announcement in its current boot."""
+        return not self._peers[node].heard
+
     def unheard_boots(self, node: NodeId) -> list[tuple[NodeId, BootId]]:
         """Return the boots that an answer to this peer must carry; none if it knows them all."""
         peer = self._peers.get(node)

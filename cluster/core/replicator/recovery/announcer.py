@@ -7,6 +7,8 @@ is read once, when it is needed. `announcements` decides when each peer is told.
 from collections.abc import Set as AbstractSet
 from typing import Final
 
+import attrs
+
 from cluster.core.messages.transfer import WarmBits, WarmBitsHeard
 from cluster.core.owners.memory_sizes import MemorySizes
 from cluster.core.owners.voting_replicas import VotingReplicas
@@ -116,7 +118,14 @@ class Announcer:
         """Return the announcements to send now, each with its peer."""
         found = self._announcements.due(self._time.now)
         self._counters.warm_bits_told += len(found)
-        return found
+        return [(node, self._with_floors(node, message)) for node, message in found]
+
+    def _with_floors(self, node: NodeId, message: WarmBits) -> WarmBits:
+        """Add the floors for a peer that may pull replicas from which tombstones were purged."""
+        if self._disk is None or not (self._changing_epoch or self._announcements.is_new(node)):
+            return message
+        _, floors, _ = self._routes.known_boots.journals.as_rows()
+        return attrs.evolve(message, floors=list(floors))
 
     @property
     def wake_at(self) -> float | None:

@@ -63,6 +63,7 @@ class LoadedReplicas:
             self.doubt_ms,
             0 if self._view is None else self._view.epoch,
             owned.moving & ~self._synced | owned.target & ~owned.moving & ~self.whole,
+            is_reconciled=not self.loaded,
         )
 
     def state_of(self, partition: int) -> ReplicaState:

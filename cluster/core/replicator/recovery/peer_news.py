@@ -53,6 +53,8 @@ class PeerNews:
             self._counters.warm_bits_refused += 1
             return _IGNORED
         believes_boots = self._coordinator.boot_gossip.learn_from(sender, message.boots)
+        if believes_boots:
+            self._coordinator.routes.known_boots.journals.merge(floors=message.floors)
         is_new = (boot, message.version) > self._latest.get(sender, (0, 0))
         if is_new:
             self._latest[sender] = (boot, message.version)

@@ -7,6 +7,7 @@ compare. `work` lets the named owners purge, or all of them.
 import tracemalloc
 
 from cluster.core.messages.operations import Origin
+from cluster.core.owners.peer_journals import UNNUMBERED, JournalPosition
 from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterGc
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
@@ -157,14 +158,14 @@ def test_a_copy_that_comes_late_meets_no_acknowledged_write():
 
 def test_a_partition_that_always_has_retired_registers_keeps_nothing_of_the_removed_ones():
     table = RecordTable(1)
-    purge = RetiredRegisterGc(table, lambda _node, _boot: True)
+    purge = RetiredRegisterGc(table, lambda _node, _boot: True, lambda _node, _floor: None)
 
     def retire_one_a_minute(minutes):
         for minute in minutes:
             key, wall_ms = b"lock:%d" % minute, minute * 60_000
             table.retired_registers.note(key, ballot(wall_ms << COUNTER_BITS, 1))
             purge.note_retired(0, [key], ["n2"], wall_ms)
-            purge.compared("n2", 1, wall_ms + 1, wall_ms + 2, [0], [])
+            purge.compared("n2", JournalPosition(1, UNNUMBERED), wall_ms + 1, wall_ms + 2, [0], [])
             purge.work(0, ["n2"], wall_ms + 3)
             assert 1 <= table.retired_registers.count <= 4
 
@@ -176,3 +177,15 @@ def test_a_partition_that_always_has_retired_registers_keeps_nothing_of_the_remo
     finally:
         tracemalloc.stop()
     assert kept_bytes < 6_000
+
+
+def test_a_removal_waits_for_the_disk_of_the_other_owner_and_records_its_floor():
+    table, floors = RecordTable(1), {}
+    purge = RetiredRegisterGc(table, lambda _node, _boot: True, floors.__setitem__)
+    table.retired_registers.note(b"lock", ballot(1 << COUNTER_BITS, 1))
+    purge.note_retired(0, [b"lock"], ["n2"], 1)
+    for wall_ms, flushes in ((1_000, 40), (100_000, 41), (200_000, 60)):
+        assert (table.retired_registers.count, floors) == (1, {})
+        purge.compared("n2", JournalPosition(7, flushes), wall_ms, wall_ms, [0], [])
+        purge.work(0, ["n2"], wall_ms)
+    assert (table.retired_registers.count, floors) == (0, {"n2": (7, 42)})

@@ -39,6 +39,7 @@ class Owner:
 
     def __init__(self, view=VIEW, behind=(), node="n1"):
         self.table = RecordTable(256)
+        self.floors, self.restarted = {}, set()
         self.purge = TombstoneGc(
             node,
             self.table,
@@ -46,6 +47,8 @@ class Owner:
             tombstone_ttl_ms=TTL_MS,
             offset_ms=OFFSET_MS,
             is_disk_behind=lambda: bool(behind),
+            is_current=lambda node, _boot: node not in self.restarted,
+            note_floor=self.floors.__setitem__,
         )
         self.purge.set_view(view)
 
@@ -58,11 +61,11 @@ class Owner:
         fold(self.table)
         self.purge.note_new_markers(at_ms)
 
-    def compared(self, at_ms, *names, partitions=(PARTITION,), but=()):
+    def compared(self, at_ms, *names, partitions=(PARTITION,), but=(), **more):
         """Report that these peers had equal partitions, except for the leaves in `but`."""
         self.look(at_ms)
         for name in names:
-            self.purge.compared(name, at_ms, partitions, but, at_ms, 0, ())
+            self.purge.compared(name, at_ms, partitions, but, at_ms, 0, (), **more)
 
     def purges_key(self, at_ms, limit=1000):
         """Purge all that may go at this time; return whether `KEY` is gone."""
@@ -439,3 +442,18 @@ def test_a_new_seal_voids_no_comparison_and_waits_for_its_own(ballot_behind_ms):
     again_ms = SETTLED_MS + MESSAGE_LIFETIME_MS + OFFSET_MS
     owner.compared(again_ms, "n2", "n3")
     assert owner.purges_key(again_ms)
+
+
+def test_a_purge_waits_for_the_disks_and_boots_of_the_owners_and_records_their_floors():
+    owner = Owner()
+    owner.put(deleted(START_MS), START_MS)
+    owner.compared(OLD_MS, "n2", "n3", flushes=40)
+    owner.compared(SETTLED_MS, "n2", "n3", flushes=41)
+    assert not owner.purges_key(SETTLED_MS)
+    owner.compared(SETTLED_MS, "n2", "n3", flushes=60)
+    owner.restarted.add("n3")
+    assert not owner.purges_key(SETTLED_MS)
+    assert owner.floors == {}
+    owner.restarted.clear()
+    assert owner.purges_key(SETTLED_MS)
+    assert owner.floors == {"n2": (0, 42), "n3": (0, 42)}

@@ -1,0 +1,206 @@
+"""Decides whether a peer may use the journal that it has loaded, from recorded journal positions.
+
+**Invariant.** A node purges a tombstone only together with recording, for each other owner, a
+*floor*: a position from which on that owner's journal no longer has the deleted value. So a journal
+at or above its floor cannot resurrect a purged key, and one below it is refused.
+
+A position is a boot id and the number of flushes in that boot. Positions stay ordered when an old
+copy of a journal is restored, because peers refuse a boot id below one that they know, and because
+a journal keeps its old position until all replicas loaded from it were reconciled with their other
+owners. Starting a copy alone, however often, does not make it look current.
+
+Example: n1 finds that n3 has a tombstone, while n3 reports flush 40 of boot 7. Flush 41 may be in
+progress, so the tombstone is on n3's disk by flush 42. A later comparison reports flush 60. Then n1
+purges, and records the floor (7, 42). If n3 restarts with a journal at
+
+* (7, 60) or later, the journal is current;
+* (7, 50), it is rolled back: its records are harmless, but it may lack acknowledged writes;
+* (7, 30), it is outdated: it may have the deleted value.
+
+A boot that begins without a journal is a floor, too: emptying the directories is a way to delete.
+
+Releases up to 0.6.0 neither number flushes nor record purges. A comparison in which one of them took
+part counts as a purge, and is checked by its time on the clock of the journal's own node.
+"""
+
+import enum
+from collections.abc import Iterable, Mapping, Sequence
+from typing import Any, Final, NamedTuple, TypeAlias, TypeVar
+
+import attrs
+
+from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.values import JOURNAL_BOOTS_MAX, NO_BOOT, BootId, NodeId
+
+_P = TypeVar("_P", bound=tuple[int, int])
+
+PositionRow: TypeAlias = tuple[str, int, int]
+"""A node and a position of its journal."""
+JournalRows: TypeAlias = tuple[Sequence[PositionRow], Sequence[PositionRow], Sequence[PositionRow]]
+"""The positions that peers are known to have reached, their floors, and the legacy comparisons."""
+
+UNNUMBERED: Final = (1 << 64) - 1
+"""Reported instead of a flush number by a node without a journal."""
+
+LEGACY_LAG_MS: Final = 33_000
+"""How long before a comparison the current journal of a release up to 0.6.0 may end."""
+
+
+class JournalPosition(NamedTuple):
+    """How far a journal has got. Flush 0 is the start of a boot."""
+
+    boot: BootId
+    flushes: int
+
+
+NO_POSITION: Final = JournalPosition(NO_BOOT, 0)
+
+
+def floor_for(first: JournalPosition, last: JournalPosition) -> JournalPosition | None:
+    """Return the floor for a purge, given what an owner reported in two comparisons.
+
+    None if its disk may still lack what it held during the first one.
+    """
+    if last.flushes == UNNUMBERED:
+        return JournalPosition(last.boot, 0)
+    # After a restart, the first numbered flush has all that the owner pulled from the others.
+    needed = first.flushes + 2 if first.boot == last.boot else 1
+    return JournalPosition(last.boot, needed) if last.flushes >= needed else None
+
+
+class JournalVerdict(enum.Enum):
+    """What a node has to do with the journal that it has loaded."""
+
+    CURRENT = enum.auto()
+    ROLLED_BACK = enum.auto()
+    """Keep the records, but do not rely on the saved votes, or on replicas being complete."""
+    OUTDATED = enum.auto()
+    """Set it aside."""
+
+
+@attrs.frozen
+class JournalClaim:
+    """What a node says about the journal that it has loaded.
+
+    Attributes:
+        ends_ms: the boots that have used it, each with the time of its last frame.
+        position: that of its last flush; flush 0 if a release up to 0.6.0 wrote that.
+        is_whole: whether the node relies on its saved votes and replica states.
+        is_legacy: whether the node runs a release up to 0.6.0.
+    """
+
+    ends_ms: Mapping[BootId, int]
+    position: JournalPosition
+    is_whole: bool = True
+    is_legacy: bool = False
+
+    @classmethod
+    def from_wire(
+        cls, ends_ms: Mapping[BootId, int], told: Sequence[tuple[int, int, bool]]
+    ) -> "JournalClaim":
+        """Read `Hello.journal_position`, or the same field of a relayed message."""
+        if not told:
+            return cls(ends_ms, JournalPosition(max(ends_ms, default=NO_BOOT), 0), is_legacy=True)
+        boot, flushes, is_whole = told[0]
+        return cls(ends_ms, JournalPosition(boot, flushes), is_whole)
+
+    def has_reached(self, wanted: JournalPosition) -> bool:
+        """Whether the journal is at this position or beyond it."""
+        if self.position.flushes:
+            return self.position >= wanted
+        return self.position.boot >= wanted.boot and self.lists(wanted.boot)
+
+    def covers_comparison(self, boot: BootId, at_ms: int) -> bool:
+        """Whether the journal has all that a release up to 0.6.0 may have purged by then."""
+        is_reconciled_since = self.position.flushes > 0 and self.position.boot > boot
+        return is_reconciled_since or self.lists(boot, max(0, at_ms - LEGACY_LAG_MS))
+
+    def lists(self, boot: BootId, until_ms: int = 0) -> bool:
+        """Whether the journal was written in this boot until this time, or began empty later."""
+        used = sorted(self.ends_ms)
+        # A full list omits the boots between its first two. Those ended before the second.
+        if len(used) >= JOURNAL_BOOTS_MAX and used[0] < boot < used[1]:
+            boot = used[1]
+        return boot < used[0] or self.ends_ms.get(boot, -1) >= until_ms
+
+
+class PeerJournals:
+    """Two positions for each node: the highest that it is known to have reached, and its floor."""
+
+    def __init__(self) -> None:
+        self._reached: Final[dict[NodeId, JournalPosition]] = {}
+        self._floors: Final[dict[NodeId, JournalPosition]] = {}
+        self._legacy: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        """By node: boot and time of its last comparison that involved a release up to 0.6.0."""
+        self._rows: JournalRows | None = None
+
+    def note_reached(self, node: NodeId, position: JournalPosition) -> None:
+        """Record a position that the current journal of a node has."""
+        self._raise(self._reached, node, position)
+
+    def note_floor(self, node: NodeId, position: JournalPosition) -> None:
+        """Record that a purge relies on this position."""
+        self._raise(self._floors, node, position)
+
+    def note_legacy_comparison(self, node: NodeId, boot: BootId, their_ms: int) -> None:
+        """Record a comparison with a release up to 0.6.0, at this time on that node's clock."""
+        self._raise(self._legacy, node, (boot, their_ms))
+
+    def _raise(self, known: dict[NodeId, _P], node: NodeId, position: _P) -> None:
+        if position > known.get(node, NO_POSITION):
+            known.pop(node, None)  # the node that was updated least recently comes first
+            known[node], self._rows = position, None
+            if len(known) > MEMBERS_MAX:
+                del known[next(iter(known))]
+
+    def forget_floors(self) -> None:
+        """Treat outdated journals as rolled back, at the risk of resurrecting deleted keys."""
+        for node, floor in self._floors.items():
+            self.note_reached(node, floor)
+        self._floors.clear()
+        self._legacy.clear()
+        self._rows = None
+
+    def floor_of(self, node: NodeId) -> JournalPosition:
+        """Return the highest position of a node that a purge has relied on."""
+        return self._floors.get(node, NO_POSITION)
+
+    def judge(self, node: NodeId, boot: BootId, claim: JournalClaim) -> JournalVerdict:
+        """Judge the journal that a node has loaded at the start of this boot."""
+        if not claim.ends_ms or claim.position == NO_POSITION:  # it has loaded no records
+            return JournalVerdict.CURRENT
+        floor, reached = self.floor_of(node), self._reached.get(node, NO_POSITION)
+        if floor.boot < boot and not claim.has_reached(floor):
+            return JournalVerdict.OUTDATED
+        compared_in, compared_ms = self._legacy.get(node, NO_POSITION)
+        if compared_in < boot and not claim.covers_comparison(compared_in, compared_ms):
+            return JournalVerdict.OUTDATED
+        # A boot may save votes before its first numbered flush.
+        is_listed = not reached.flushes and claim.lists(reached.boot)
+        if reached.boot >= boot or is_listed or claim.has_reached(reached) or not claim.is_whole:
+            return JournalVerdict.CURRENT
+        return JournalVerdict.OUTDATED if claim.is_legacy else JournalVerdict.ROLLED_BACK
+
+    def as_rows(self) -> JournalRows:
+        """Return all positions; the same object until one changes."""
+        if self._rows is None:
+            self._rows = _rows_of(self._reached), _rows_of(self._floors), _rows_of(self._legacy)
+        return self._rows
+
+    def merge(
+        self,
+        reached: Iterable[Sequence[Any]] = (),
+        floors: Iterable[Sequence[Any]] = (),
+        legacy: Iterable[Sequence[Any]] = (),
+    ) -> None:
+        """Add the result of `as_rows`."""
+        for node, boot, flushes in reached:
+            self.note_reached(node, JournalPosition(boot, flushes))
+        for node, boot, flushes in floors:
+            self.note_floor(node, JournalPosition(boot, flushes))
+        for node, boot, their_ms in legacy:
+            self.note_legacy_comparison(node, boot, their_ms)
+
+
+def _rows_of(positions: Mapping[NodeId, tuple[int, int]]) -> Sequence[PositionRow]:
+    return tuple((node, *each) for node, each in positions.items())
