@@ -26,7 +26,10 @@ ALLOWED = {
     ),
     "clock and network are the machine's": (
         "*",
-        "NodeClock AgreedTime SimulatedEnvironment MemoryTransport MemoryConnection Processor",
+        (
+            "NodeClock AgreedTime SimulatedEnvironment MemoryTransport MemoryConnection Processor "
+            "MemoryNetwork"
+        ),
     ),
     "access rules and limits hold for all ports at once": (
         "*",
