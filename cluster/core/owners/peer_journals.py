@@ -19,8 +19,8 @@ purges, and records the floor (7, 42). If n3 restarts with a journal at
 
 A boot that begins without a journal is a floor, too: emptying the directories is a way to delete.
 
-Releases up to 0.6.0 neither number flushes nor record purges. A comparison in which one of them took
-part counts as a purge, and is checked by its time on the clock of the journal's own node.
+Releases up to 0.6.0 neither number flushes nor record purges. A comparison in which one of them
+took part counts as a purge, and is checked by its time on the clock of the journal's own node.
 """
 
 import enum
