@@ -116,7 +116,7 @@ def hits_of_lfu(trace, rng):
                     cache.draw(), key=lambda each: (popularity.of(key_of(each)), written[each])
                 )
                 victim, survivor = ranked[0], ranked[SAMPLE * 3 // 4]
-                popularity.regret.watch(key_of(victim), key_of(survivor), FIT)
+                popularity.watch_eviction(key_of(victim), key_of(survivor), FIT)
                 cache.drop(victim)
                 del written[victim]
             cache.add(number)

@@ -153,7 +153,7 @@ class VictimSampler:
         victims_max = min(most, ceil(len(found) / DRAWN_PER_VICTIM))
         survivors = worst[max(victims_max, len(worst) * 3 // 4) :]
         for (victim, _), (survivor, _) in zip(worst[:victims_max], survivors, strict=False):
-            self._popularity.regret.watch(victim, survivor, self._capacity)
+            self._popularity.watch_eviction(victim, survivor, self._capacity)
         del worst[victims_max:]
         if popular_bytes_max is None or not worst:
             return worst

@@ -50,6 +50,9 @@ USES_PER_KEY: Final = 8
 PACE_MAX: Final = 1024
 """Most counters that are halved for one key; then `NOTED_MAX` uses take 0.05 ms more."""
 
+WATCHED_COUNT_MIN: Final = 4
+"""A new key soon reaches a lower count, so faster ageing would not help it."""
+
 OUTDATED_HALVINGS: Final = 3
 OUTDATED_SLICE: Final = 1 << 16
 """How often outdated counters are halved, and how many of them in one step."""
@@ -112,6 +115,11 @@ class Popularity:
         noted.extend(keys)
         if len(noted) >= NOTED_MAX:
             self.count_noted()
+
+    def watch_eviction(self, victim: bytes, survivor: bytes, capacity: int) -> None:
+        """Offer a decision to `regret`, if the key that stayed has a high count."""
+        if self.of(survivor) >= WATCHED_COUNT_MIN:
+            self.regret.watch(victim, survivor, capacity)
 
     def check_evictions(self, reads: Sequence[bytes], is_stored: Callable[[bytes], bool]) -> None:
         """Age faster if these reads show that the wrong keys are being evicted."""
