@@ -12,7 +12,7 @@ import trio
 
 from chaos.history.violation import NO_WORSE_THAN_DEAD, Violation
 from chaos.simulated.watch import void_members
-from chaos.table.case import UPSET_S, Case
+from chaos.table.case import RECOVERY_S, UPSET_S, Case
 from chaos.table.load import TIMEOUT_S, ThinLoad
 from chaos.world.base import UP
 from cluster.errors import ClusterError
@@ -25,6 +25,8 @@ TAKE_OVER_S: Final = 3.0
 """Seconds in which the void end of a link has to return, once the other end is switched off."""
 WELL_S: Final = (3.0, 20.0, 70.0)
 """How long a node is well before a relapse."""
+RELAPSE_S: Final = 100.0
+"""How long a relapse lasts after a large deletion: long enough for the node to become void."""
 
 
 @attrs.frozen
@@ -243,6 +245,17 @@ async def _relapse(case: Case, _load: ThinLoad) -> None:
     await case.fall_ill()
 
 
+async def _relapse_and_fill_disk(case: Case, load: ThinLoad) -> None:
+    """Fill another node's disk while the sick node is healthy again, but still in its backoff."""
+    await _relapse(case, load)
+    await case.world.sleep(UPSET_S)
+    await load.delete_much("late")
+    await case.world.sleep(RELAPSE_S)
+    await case.cure()
+    await case.world.sleep(RECOVERY_S)
+    await _fill_other_disk(case, load)
+
+
 _ALL: Final = (
     SecondEvent("none", "nothing else happens", _nothing),
     SecondEvent("deletion", "a client deletes many keys at once", _delete_much),
@@ -279,6 +292,12 @@ _ALL: Final = (
         _cut_power,
         needs_disks=True,
         is_early=True,
+    ),
+    SecondEvent(
+        "relapse_and_disk_fills",
+        "the illness comes back and ends, and then the disk of another node fills",
+        _relapse_and_fill_disk,
+        needs_disks=True,
     ),
 )
 

@@ -16,7 +16,7 @@ from chaos.clients.loading_twice import load_twice
 from chaos.clients.redis.link import ErrorReply
 from chaos.history.result import FailedCall
 from chaos.history.violation import LONG_ABSENCE, Violation
-from chaos.swarm.trials.absence import TIMEOUT_S, WAYS, absent, spare_node
+from chaos.swarm.trials.absence import ISOLATE, TIMEOUT_S, WAYS, absent, spare_node
 from chaos.swarm.trials.weaker_levels import compare_levels
 from chaos.world import World
 from cluster.client import Cache
@@ -57,6 +57,11 @@ purge takes up to six minutes. Without a limit, both come `TOMBSTONE_TTL_S` late
 LOOK_EVERY_S: Final = 50.0
 BACK_S: Final = 60.0
 """Seconds within which the node has to serve again."""
+RELAPSE_KEYS: Final = 300
+RELAPSE_S: Final = 90.0
+"""So many deletes make an absent node void within this time."""
+NEEDED_S: Final = 20.0
+"""Seconds within which a healthy void node has to return once the others need it."""
 KEYS: Final = 10
 """Keys that are deleted during the absence, and as many that are kept."""
 
@@ -98,6 +103,27 @@ class LongAbsence:
                 await self._work_without(node, client.cache, 0 if has_limit else TOMBSTONE_TTL_S)
                 await compare_levels(world, reader, seen)
             await self._demand_return(node, client, doomed + kept)
+            if not world.violations:
+                await self.relapse(node, client.cache)
+
+    async def relapse(self, node: str, cache: Cache) -> None:
+        """Make a node void again, and demand that a second fault ends its backoff."""
+        world = self._world
+        async with absent(world, node, ISOLATE):
+            await cache.delete_many([f"relapse-{number}" for number in range(RELAPSE_KEYS)])
+            await world.sleep(RELAPSE_S)
+        await world.sleep(BACK_S)
+        members = (await world.ask(node, "ring"))["nodes"]
+        others = [each["id"] for each in members if each["id"] != node]
+        one, other = self._rng.sample([each for each in others if each in world.up()], 2)
+        fault = world.partition(one, other)
+        await world.sleep(NEEDED_S)
+        members = (await world.ask(node, "ring"))["nodes"]
+        if any(each["void"] for each in members if each["id"] == node):
+            text = f"{node} is healthy but still void, {NEEDED_S:g} s after {one} has lost {other}."
+            world.found([Violation(LONG_ABSENCE, text, at_s=world.now_s(), nodes=(node,))])
+        fault.stop()
+        await world.settle(idle_s=0.0)
 
     async def _work_without(self, away: str, cache: Cache, tombstone_ttl_s: float) -> None:
         """Play the load until memory is level. Report it if a call fails or the time is up."""

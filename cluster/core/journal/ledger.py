@@ -226,6 +226,14 @@ class JournalLedger:
         """Whether the disk is so far behind the memory that no owner may purge anything."""
         return now - self.saved.at > BEHIND_S or self.saved.at <= self._complete_at
 
+    def holds_up_quorums(self, now: float, wall_ms: int) -> bool:
+        """Whether the disk fails, or is too slow for locks and commits."""
+        if self.saved.failure:
+            return True
+        if self.is_strict:
+            return now - self.saved.at > CEILING_MS / 1000
+        return self.saved.ceiling < self.clock.read(wall_ms)
+
     def note_saved(self, report: ChangesSaved) -> None:
         """Take a report of the journal."""
         assert self.saved.flush <= report.flush <= self.flush, "reports come in order"

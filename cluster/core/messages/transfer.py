@@ -168,6 +168,8 @@ class WarmBits:
             to release 0.5.0.
         floors: nodes, each with the boot and flush that purges have relied on. Sent to a peer that
             has confirmed nothing yet, and during a ring change.
+        needs_void: whether the sender needs the void members back, since it cannot form all
+            quorums with the remaining owners.
     """
 
     version: int
@@ -178,6 +180,7 @@ class WarmBits:
     disk: list[DiskNews] = attrs.field(factory=list)
     memory_bytes: int = 0
     floors: list[tuple[str, int, int]] = attrs.field(factory=list)
+    needs_void: bool = False
 
 
 @attrs.frozen

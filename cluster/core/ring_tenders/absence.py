@@ -91,6 +91,7 @@ class Observation:
         is_full: whether it has lately refused a write for lack of memory.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_too_small: whether it is undersized, and has lately refused records.
+        needing_void: the nodes that ask the void members to skip their pause.
         is_degraded: whether most peers answer it late, so that missing comparisons are its own
             fault.
         is_hasty: whether to act at once, as if memory were short; only simulations set it.
@@ -109,6 +110,7 @@ class Observation:
     is_full: bool = False
     is_disk_behind: bool = False
     is_too_small: bool = False
+    needing_void: AbstractSet[NodeId] = frozenset()
     is_degraded: bool = False
     is_hasty: bool = False
 
@@ -276,7 +278,9 @@ class AbsenceWatch:
         if view.is_changing or seen.is_disk_behind:
             return False
         has_broken_link = not holders <= seen.reachable | seen.suspected | seen.lost
-        has_waited = seen.is_hasty or not (seen.is_degraded or _is_in_pause(own, seen.wall_ms))
+        # The pause lets the others purge, which they cannot do while one of them is impaired.
+        must_pause = _is_in_pause(own, seen.wall_ms) and holders.isdisjoint(seen.needing_void)
+        has_waited = seen.is_hasty or not (seen.is_degraded or must_pause)
         return is_needed or (has_waited and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:

@@ -406,6 +406,7 @@ class RecoveryStatus:
         loss: the writes that may be lost; None: there are none, or that was acknowledged.
         without_room: the undersized peers that have no room for new keys.
         is_too_small: whether this node is undersized, and has lately refused records.
+        needing_void: the peers that have announced that they need the void members back.
     """
 
     recovering: int
@@ -415,6 +416,7 @@ class RecoveryStatus:
     loss: PossibleLoss | None = None
     without_room: frozenset[str] = frozenset()
     is_too_small: bool = False
+    needing_void: frozenset[str] = frozenset()
 
 
 @attrs.frozen

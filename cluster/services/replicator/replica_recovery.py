@@ -101,7 +101,14 @@ class _WaitOver:
     """The other owners have had their time to start."""
 
 
-RecoveryTimer: TypeAlias = _News | _FreeDropped | _PassOnStrays | _WaitOver | SumsDue
+@attrs.frozen
+class _CheckNeed:
+    """Time to check whether the void members are needed."""
+
+
+NEED_CHECK_S: Final = 1.0
+
+RecoveryTimer: TypeAlias = _CheckNeed | _News | _FreeDropped | _PassOnStrays | _WaitOver | SumsDue
 
 
 class ReplicaRecovery:
@@ -154,6 +161,7 @@ class ReplicaRecovery:
         self._free_timer: Final = Timer(_FreeDropped())
         self._stray_timer: Final = Timer(_PassOnStrays())
         self._wait_timer: Final = Timer(_WaitOver())
+        self._need_timer: Final = Timer(_CheckNeed())
         self._news_timer: Final = Timer(_News())
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
@@ -260,6 +268,8 @@ class ReplicaRecovery:
             what = "drops partitions that it no longer owns"
             record_decision(self._node.trace, ctx, what, amount=dropped)
         self._view = view
+        if view.void:
+            self._need_timer.restart(ctx, NEED_CHECK_S)
         if confirmed and self._journal is not None and not self._has_begun_wait:
             # After this wait, a majority of the disks may go on without the absent owners.
             self._has_begun_wait = True
@@ -436,6 +446,27 @@ class ReplicaRecovery:
             self.decisions.flush(ctx)
         self._lost.value += len(verdict.lost)
 
+    def check_need(self, ctx: Context[RecoveryTimer]) -> None:
+        """Call the void members back if this owner is impaired, or does not reach another one.
+
+        Quorums have no owner to spare while a member is void, and that member sees neither fault.
+        """
+        view, routes, time = self._view, self._coordinator.routes, self._coordinator.time
+        assert view is not None, "a ring has set the timer"
+        self._need_timer.fired()
+        if view.void:
+            self._need_timer.restart(ctx, NEED_CHECK_S)
+        others = {each.id for each in view.members} - view.void - {routes.node_id}
+        limit = self._coordinator.replicas.memory_limit
+        is_impaired = (
+            not all(map(routes.is_reachable, others))
+            or (
+                self._journal is not None and self._journal.holds_up_quorums(time.now, time.wall_ms)
+            )
+            or (limit is not None and limit.stays_behind(time.now))
+        )
+        self.recovery.announcer.set_needs_void(is_needed=bool(view.void) and is_impaired)
+
     def status(self) -> RecoveryStatus:
         """Return how many partitions are recovering, here and at peers."""
         voting = self.voting
@@ -448,6 +479,9 @@ class ReplicaRecovery:
             loss=self.recovery.judge.loss,
             without_room=self.recovery.peers_without_room(),
             is_too_small=limit is not None and limit.stays_behind(self._coordinator.time.now),
+            needing_void=frozenset(
+                node for node, needs in self.recovery.peer_news.needs_void.items() if needs
+            ),
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:

@@ -80,6 +80,7 @@ from cluster.services.replicator.record_queries import RecordQueries
 from cluster.services.replicator.replica_recovery import (
     RecoveryTimer,
     ReplicaRecovery,
+    _CheckNeed,
     _FreeDropped,
     _News,
     _PassOnStrays,
@@ -257,6 +258,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.recovering.judge_pulled(ctx, message)
             case _News():
                 parts.recovering.announce(ctx)
+            case _CheckNeed():
+                parts.recovering.check_need(ctx)
             case _WaitOver():
                 parts.recovering.end_wait_for_owners()
             case SumsDue():

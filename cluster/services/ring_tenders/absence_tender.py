@@ -109,6 +109,7 @@ class AbsenceTender(Tender):
             is_full=purging.is_full,
             is_disk_behind=purging.is_disk_behind,
             is_too_small=recovery.is_too_small,
+            needing_void=recovery.needing_void,
             is_degraded=is_degraded,
             is_hasty=node.environment.buggify("tender_voids_hastily", 1.0),
         )

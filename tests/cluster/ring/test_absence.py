@@ -414,3 +414,40 @@ async def test_nodes_that_were_full_of_markers_before_an_absence_take_writes_aga
             await trio.sleep(PURGED_S)
             await cache.set("page", "." * 500)
             assert await cache.get("page") == "." * 500
+
+
+@pytest.mark.parametrize(
+    "break_n2",
+    [
+        pytest.param(lambda cluster: cluster.break_disk("n2", 1000.0, 0), id="hanging disk"),
+        pytest.param(
+            lambda cluster: cluster.break_disk("n2", 0.0, errno.ENOSPC),
+            id="full disk",
+            marks=pytest.mark.nightly,
+        ),
+        pytest.param(
+            lambda cluster: cluster.network.faults.partition("n1", "n2"),
+            id="broken link",
+            marks=pytest.mark.nightly,
+        ),
+    ],
+)
+@virtual(horizon_s=2000)
+async def test_a_partial_failure_of_an_owner_ends_the_pause_of_a_void_member(break_n2):
+    async with filled(**DISKS) as cluster:
+        for turn in range(2):
+            await ring_becomes(cluster)
+            await cluster.stop("n3")
+            await trio.sleep(8)
+            async with cluster.client("n1") as cache:
+                await cache.delete_many([f"{turn}:{key}" for key in DELETED])
+            await ring_becomes(cluster, "n3")
+            await start_again(cluster, "n3", **DISKS)
+            await trio.sleep(15)
+        assert (await cluster.ask("n3", "status"))["reason"], "it waits while nobody needs it"
+        break_n2(cluster)
+        with trio.fail_after(15):
+            await ring_becomes(cluster)
+            async with cluster.client("n1") as cache, cache.lock("report"):
+                assert await cache.get_many(KEPT) == KEPT
+        cluster.kill("n2")

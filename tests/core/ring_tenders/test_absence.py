@@ -429,3 +429,11 @@ def test_only_the_replicas_of_a_void_member_move_and_earlier_releases_agree(seed
 def test_a_member_whose_id_looks_like_a_placeholder_is_not_void():
     member = RingMember("void:n1", UNKNOWN_ADDRESS)
     assert RingMember.from_wire(member.as_wire()) == member
+
+
+def test_a_healthy_member_skips_its_pause_if_an_owner_needs_it():
+    watcher = Watcher(voided(returned(voided(ring(), "n3"), "n3"), "n3"), "n3")
+    assert watcher.look(0, needing_void={"n9"}) is None
+    assert watcher.look(0, needing_void={"n2"}, is_disk_behind=True) is None
+    assert watcher.look(0, needing_void={"n2"}, unreachable=["n1"]) is None
+    assert watcher.look(0, needing_void={"n2"}) == Return()

@@ -61,6 +61,7 @@ class Announcements:
         self._unsynced = self._epoch = 0
         self._disk: DiskNews | None = None
         self._memory_bytes = 0
+        self._needs_void = False
         self._boots: list[tuple[NodeId, BootId]] = []
         self._since: dict[tuple[NodeId, BootId], int] = {}
         """For each of these boots, the version since which it is among them."""
@@ -93,6 +94,8 @@ class Announcements:
         epoch: int = 0,
         disk: DiskNews | None = None,
         memory_bytes: int = 0,
+        *,
+        needs_void: bool = False,
     ) -> None:
         """Set the state of this node. If it has changed, it will be sent to all peers.
 
@@ -104,9 +107,17 @@ class Announcements:
                 nothing is missing.
             disk: the state of its journal; None if it has none.
             memory_bytes: its size; see `memory_sizes`.
+            needs_void: see `WarmBits`.
         """
-        before = self.bits, self._boots, self._epoch, self._disk, self._memory_bytes
-        is_same = (bits, boots, epoch, disk, memory_bytes) == before
+        before = (
+            self.bits,
+            self._boots,
+            self._epoch,
+            self._disk,
+            self._memory_bytes,
+            self._needs_void,
+        )
+        is_same = (bits, boots, epoch, disk, memory_bytes, needs_void) == before
         if is_same and unsynced == self._unsynced:
             return
         self._version += 1
@@ -118,7 +129,7 @@ class Announcements:
             self._pressing = self._version
         self.bits, self._boots = bits, boots
         self._unsynced, self._epoch, self._disk = unsynced, epoch, disk
-        self._memory_bytes = memory_bytes
+        self._memory_bytes, self._needs_void = memory_bytes, needs_void
         for node, peer in self._peers.items():
             if peer.is_up:
                 self.behind[node] = peer
@@ -160,7 +171,16 @@ class Announcements:
         boots = [each for each, since in self._since.items() if since > heard or each[0] == node]
         bits, unsynced = bitmap_of(self.bits), bitmap_of(self._unsynced)
         disk = [] if self._disk is None else [self._disk]
-        return WarmBits(self._version, bits, boots, unsynced, self._epoch, disk, self._memory_bytes)
+        return WarmBits(
+            self._version,
+            bits,
+            boots,
+            unsynced,
+            self._epoch,
+            disk,
+            self._memory_bytes,
+            needs_void=self._needs_void,
+        )
 
     def on_heard(self, node: NodeId, boot: BootId, message: WarmBitsHeard) -> None:
         """Note that a peer has confirmed a version."""

@@ -47,7 +47,7 @@ class Announcer:
         """Whether `note_change` was called since the last `refresh`."""
         self._boots_learned = 0
         """`Routes.boots_learned` at the last `refresh`."""
-        self._is_peer_behind = False
+        self._is_peer_behind = self._needs_void = False
         self._informed: AbstractSet[NodeId] = frozenset()
 
     @property
@@ -74,6 +74,12 @@ class Announcer:
         self._changing_epoch = view.epoch if view.is_changing else 0
         self.note_change()
 
+    def set_needs_void(self, *, is_needed: bool) -> None:
+        """Announce whether the void members have to return without waiting for their backoff."""
+        if is_needed != self._needs_void:
+            self._needs_void = is_needed
+            self.note_change()
+
     def refresh(self) -> None:
         """Bring the announcements, `informed` and `has_news` up to date."""
         if self._is_stale:
@@ -86,6 +92,7 @@ class Announcer:
                 epoch=self._changing_epoch,
                 disk=None if self._disk is None else self._disk.news(),
                 memory_bytes=self._sizes.own_bytes,
+                needs_void=self._needs_void,
             )
             self._informed = self._announcements.informed()
         self._is_peer_behind = bool(self._announcements.behind)

@@ -42,6 +42,8 @@ class PeerNews:
         self._bitmap_bytes_max: Final = (coordinator.replicas.table.partitions + 7) // 8
         self._latest: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By peer: the boot and the version of its latest announcement."""
+        self.needs_void: Final[dict[NodeId, bool]] = {}
+        """By peer: that field of its latest announcement."""
 
     def hear(self, sender: NodeId, boot: BootId, message: WarmBits) -> HeardNews:
         """Learn the boots that a peer announces, and the partitions that it is recovering."""
@@ -58,6 +60,7 @@ class PeerNews:
         is_new = (boot, message.version) > self._latest.get(sender, (0, 0))
         if is_new:
             self._latest[sender] = (boot, message.version)
+            self.needs_void[sender] = message.needs_void
             self._coordinator.set_recovering(sender, int.from_bytes(message.warming, "little"))
         # After a confirmation, the peer relies on this node to know all of those boots.
         return HeardNews(is_new=is_new, may_confirm=believes_boots)
