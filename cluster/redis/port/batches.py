@@ -25,7 +25,7 @@ import trio
 
 from cluster.core.key_limits import REDIS_REQUEST_KEYS_MAX
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
-from cluster.core.storage.record import BYTES, FLAGS_AT, HEADER_BYTES, STR
+from cluster.core.storage.record import BYTES, FIXED_EXPIRY, FLAGS_AT, HEADER_BYTES, STR
 from cluster.errors import ClusterError, Effect
 from cluster.redis.core.commands.answers import (
     OK,
@@ -499,7 +499,7 @@ def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[i
     """The time to live and the new value of a key, if they do not depend on the old value.
 
     In that case, or if the only command fails, this also sets the answers. A time to live of 0
-    means none.
+    means none; see also `FIXED_EXPIRY`.
     """
     call = step.calls[0]
     if len(call) == _PLAIN and len(step.calls) == 1 and call[0] in _SETS_ALWAYS:
@@ -518,6 +518,10 @@ def replaced(step: KeyStep, clock: Callable[[], int], value_max: int) -> tuple[i
     if outcome.body is None or ttl_ms > TTL_MS_MAX or outcome.answers[-1] is TOO_MUCH:
         return None  # the coordinator executes it, in several steps if need be
     step.answers = outcome.answers
+    # The coordinator adds a duration to a later reading of the clock. That would shift an expiry
+    # that the client has named, or that a further call on the key may have set or returned.
+    if ttl_ms and (len(step.calls) > 1 or (call[0] == b"set" and call[-2].upper() in _AT)):
+        return FIXED_EXPIRY + outcome.expiry_ms, outcome.body
     return ttl_ms, outcome.body
 
 
@@ -706,6 +710,7 @@ _BYTES: Final = bytes((BYTES,))
 """With what the body of a string begins."""
 _SETS_ALWAYS: Final = frozenset((b"mset", b"set"))
 """Commands that store their argument, if that is the only one."""
+_AT: Final = (b"EXAT", b"PXAT")
 _PLAIN: Final = 2
 """Words of such a call."""
 _STORED: Final[Sequence[Answer]] = (OK,)
