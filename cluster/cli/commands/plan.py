@@ -45,7 +45,14 @@ def add_commands(commands: Commands) -> None:
         nargs="+",
         help="their ids; for weight, write n1=2.0, or just n1 to use the --weight of that node",
     )
-    plan.add_argument("--with", dest="successor", metavar="NODE", help="for replace: the new node")
+    plan.add_argument(
+        "--with",
+        dest="successors",
+        action="append",
+        default=[],
+        metavar="NODE",
+        help="for replace: the new node; repeat it for each old one",
+    )
     plan.add_argument(
         "--commit",
         action="store_true",
@@ -126,13 +133,14 @@ def _change_request(arguments: argparse.Namespace) -> dict[str, Any]:
     """
     kind, nodes = arguments.kind, arguments.nodes
     is_replacement = kind == "replace"
-    has_successor = arguments.successor is not None
-    if is_replacement != has_successor or (is_replacement and len(nodes) > 1):
+    if len(arguments.successors) != (len(nodes) if is_replacement else 0):
         raise ConfigError(
-            "plan: one member is replaced by one node: hypercache plan replace OLD --with NEW"
+            "plan: each member is replaced by one node: hypercache plan replace OLD --with NEW, "
+            "or replace OLD1 OLD2 --with NEW1 --with NEW2"
         )
     if is_replacement:
-        request = {"replace": f"{nodes[0]}={arguments.successor}"}
+        pairs = zip(nodes, arguments.successors, strict=True)
+        request = {"replace": ",".join(f"{old}={new}" for old, new in pairs)}
     elif kind == "weight":
         request = {"weights": ",".join(nodes)}
     else:

@@ -214,7 +214,7 @@ def _check_target(
         )
     for member in target.members:
         if silence := _silence(member, reports):
-            other_way = f"; {_giving_up(away, request.join)}" if member.id in away else ""
+            other_way = f"; {_giving_up(away, request)}" if member.id in away else ""
             raise NotNowError(
                 f"{member.id} cannot be reached ({silence}), and the change could not end without "
                 f"it: start it again{other_way}"
@@ -252,16 +252,17 @@ def _has_to_pull(changing: RingView, node: NodeId) -> bool:
     return any(node in after and set(before) != set(after) for before, after in rows)
 
 
-def _giving_up(away: Collection[NodeId], joining: Collection[NodeId]) -> str:
+def _giving_up(away: Collection[NodeId], request: ChangeRequest) -> str:
     """Name the command that gives up all absent members, since no change can keep one of them."""
-    removing = f"hypercache plan remove {' '.join(sorted(away))} --commit"
-    if len(away) > 1:
-        return f"if {listed(away)} are lost for good, remove them first: {removing}"
-    [lost] = away
-    if not joining:
-        return f"if it is lost for good, remove it first: {removing}"
-    replacing = f"hypercache plan replace {lost} --with {min(joining)} --commit"
-    return f"if it is lost for good, replace it: {replacing}"
+    lost = sorted(away)
+    subject, them = (f"{listed(away)} are", "them") if len(away) > 1 else ("it is", "it")
+    if len(request.join) < len(away) and request.replace.keys().isdisjoint(away):
+        removing = f"hypercache plan remove {' '.join(lost)} --commit"
+        return f"if {subject} lost for good, remove {them} first: {removing}"
+    joining = iter(sorted(request.join))
+    successors = [request.replace.get(each) or next(joining, "NEW_NODE") for each in lost]
+    replacing = f"hypercache plan replace {' '.join(lost)} --with {' --with '.join(successors)}"
+    return f"if {subject} lost for good, replace {them}: {replacing} --commit"
 
 
 def _silence(member: RingMember, reports: Reports) -> str:

@@ -86,6 +86,7 @@ def world(node):
         ("join n2 n3", {"join": "n2,n3"}),
         ("leave n2", {"leave": "n2"}),
         ("remove n2 --accept-data-loss", {"remove": "n2", "accept_data_loss": True}),
+        ("replace n1 n2 --with n4 --with n5", {"replace": "n1=n4,n2=n5"}),
         ("replace n1 --with n4 --force", {"replace": "n1=n4", "force": True}),
         ("weight n1=2.0 n2", {"weights": "n1=2.0,n2"}),
     ],

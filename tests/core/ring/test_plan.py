@@ -253,7 +253,19 @@ def test_a_change_is_told_in_words():
 
 def test_members_that_are_away_together_are_given_up_together():
     ring, reports = ring_of("abcde"), reports_of("abcdef", silent="bc")
-    with pytest.raises(NotNowError, match=r"hypercache plan remove b c --commit$"):
+    with pytest.raises(
+        NotNowError,
+        match=r"hypercache plan replace b c --with f --with NEW_NODE --commit$",
+    ):
         ring_spec_of(ring, ChangeRequest(replace={"b": "f"}), reports)
     _, target = ring_spec_of(ring, ChangeRequest(remove="bc"), reports)
     assert target.removed == ("b", "c")
+
+
+def test_several_lost_members_are_replaced_together():
+    ring, reports = ring_of("abcde", replicas=5), reports_of(silent="bc")
+    with pytest.raises(NotNowError, match="plan replace b c --with NEW_NODE --with f --commit"):
+        planned(ring, ChangeRequest(replace={"c": "f"}), reports)
+    assert (
+        planned(ring, ChangeRequest(replace={"b": "g", "c": "f"}), reports).moves == 2 * PARTITIONS
+    )
