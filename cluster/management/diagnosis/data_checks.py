@@ -357,6 +357,9 @@ def check_ownership(situation: Situation) -> Finding:
         headline = f"Keys have only {replicas} of {wanted}"
         seen = f"no keys are stored on {named(idle, ', ')}, so each key has only {replicas}"
     joining = when_settled(situation, f"run hypercache plan join {' '.join(idle)} --commit")
+    if not (lacks_replicas or situation.absent):
+        draining = " and ".join(f"hypercache drain {each}" for each in idle)
+        joining += f"; or, to finish shrinking the cluster, run {draining}"
     return judged(
         "every node owns keys",
         seen if idle else "",

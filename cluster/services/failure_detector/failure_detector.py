@@ -90,6 +90,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._wake_at: float | None = None
         """When the core has work next, by its last output."""
         self._verdicts: Final[dict[NodeId, MemberChange]] = {}
+        self._heard_in: Final[dict[NodeId, int]] = {}
+        """By member: the last boot from which a message has arrived."""
         self._is_degraded = False
         """What the front door was last told."""
         self._leaving: Final[list[Reply[None]]] = []
@@ -152,6 +154,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 self._node.environment.answered(heard.sender, message.seq, message.wall_ms)
             output = self._swim.on_message(heard.sender, heard.boot, message, now, wall_ms)
             self._carry_out(ctx, output)
+        if heard.sender in self._verdicts:
+            self._heard_in[heard.sender] = heard.boot
 
     def _on_link(self, ctx: _Context, message: LinkTo) -> None:
         """Tell the core the boot of a member, and whether there is a link to it."""
@@ -165,6 +169,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     def _on_forget(self, ctx: _Context, node: NodeId) -> None:
         self._links.pop(node, None)
         self._verdicts.pop(node, None)
+        self._heard_in.pop(node, None)
         self._metrics.crashes.events.forget(node)
         self._metrics.late_probes.events.forget(node)
         self._carry_out(ctx, self._swim.forget(node, ctx.now()))
@@ -227,7 +232,12 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._verdicts[node] = verdict
         self._node.refs.peers.tell_control(_as_message(verdict))
         self._metrics.changed(state)
-        if before is not None and _has_crashed(before, verdict):
+        # A boot that was refused in the handshake restarts itself, and cannot announce that.
+        if (
+            before is not None
+            and self._heard_in.get(node) == before.boot
+            and _has_crashed(before, verdict)
+        ):
             self._metrics.crashes.add(node)
         if before is None and state is ObservedState.ALIVE:
             return  # the member is seen for the first time, which `peers` logs

@@ -134,3 +134,22 @@ async def test_snapshots_of_different_ages_keep_the_keys_that_predate_them(purge
             await restart(cluster, name)
         assert await read(cluster) == OLD
         assert not any([await disk.set_aside_bytes() for disk in cluster.disks.values()])
+
+
+@pytest.mark.parametrize("age_s", [25, pytest.param(PURGED_S, marks=pytest.mark.nightly)])
+@virtual(horizon_s=1000)
+async def test_the_restart_after_a_refused_journal_is_not_counted_as_a_crash(age_s):
+    async with memory_cluster(3, data_dir="disk", boots_max=3) as cluster:
+        await write(cluster, OLD)
+        disk = snapshot(cluster, "n3")
+        await write(cluster, NEW, ttl=1)
+        await trio.sleep(age_s)
+        # The peers dial the boot that they will refuse, before it hears their refusal.
+        lost = cluster.network.faults.drop(["n1", "n2"], "n3", 1.0, message="Reject")
+        await restart(cluster, "n3", disk)
+        await trio.sleep(4)
+        lost.stop()
+        await trio.sleep(15)
+        assert cluster["n3"].earlier
+        for name in ("n1", "n2"):
+            assert cluster[name].counter("hypercache_dist_member_recent_crashes", node="n3") == 1

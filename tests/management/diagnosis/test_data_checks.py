@@ -214,7 +214,8 @@ def test_an_idle_node_is_wrong_while_keys_lack_replicas(wanted, word, headline):
     asked = seen_by("n3", role="coordinator", replication_factor=wanted)
     [finding] = [each for each in findings_in(asked) if each.word != "ok"]
     assert (finding.word, finding.headline) == (word, headline)
-    assert finding.advice == "run hypercache plan join n3 --commit"
+    assert finding.advice.startswith("run hypercache plan join n3 --commit")
+    assert ("hypercache drain n3" in finding.advice) == (word == "LOOK")
 
 
 def test_a_node_that_is_joining_is_not_idle():

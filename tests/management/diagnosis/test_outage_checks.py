@@ -379,3 +379,9 @@ def test_cuts_are_grouped_by_the_node_with_most_of_them():
         "n2": ["n1", "n3"],
         "n4": ["n5"],
     }
+
+
+def test_a_node_without_keys_may_join_or_be_stopped():
+    (idle,) = troubles(beside_idle_node())
+    assert "hypercache plan join n4 --commit" in idle.advice
+    assert "hypercache drain n4" in idle.advice

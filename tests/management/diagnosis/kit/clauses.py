@@ -37,6 +37,7 @@ CLAUSES = {
     r"to lower it on all nodes, at most halve it in each round of restarts": None,
     r"stop only (\w+), by hypercache drain \1": "restart",
     r"if the lower limit is intended, run this instead: (.*)": "lighten",
+    r"or, to finish shrinking the cluster, run .*": None,
     r"restart no node.*": None,
     r"if they are meant to use only the other nodes, do nothing": None,
     r"find out why these owners exited.*": None,
