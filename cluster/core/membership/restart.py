@@ -18,6 +18,7 @@ from typing import Final
 
 from cluster.core.ring.plan import change_text
 from cluster.core.ring.ring import RingView
+from cluster.core.ring.waiting import return_text
 from cluster.core.values import NodeId
 
 ONLY_REPLICA: Final = "it holds the only copy of keys, which would be lost"
@@ -34,6 +35,7 @@ def obstacles(
     recovering: set[NodeId],
     hints: Mapping[NodeId, int],
     *,
+    wall_ms: int = 0,
     without_room: frozenset[NodeId] = frozenset(),
     has_disk: bool = False,
     disk_failure: str = "",
@@ -49,13 +51,14 @@ def obstacles(
         recovering: the nodes that are recovering replicas. They do not count, whichever replicas
             these are.
         hints: how many hints the node keeps, by the peer that missed the writes.
+        wall_ms: the wall clock, to tell how long a void member still waits.
         without_room: the undersized nodes that refuse new keys. They do not count either.
         has_disk: whether the node keeps its records on a disk.
         disk_failure: why that does not take its changes; empty if it does.
     """
     found = []
     if view is not None and view.member(node) is not None:
-        found = _missing(node, view, reachable, recovering, without_room)
+        found = _missing(node, view, reachable, recovering, without_room, wall_ms)
         if has_disk and found == [ONLY_REPLICA]:
             found = [SAVED_REPLICA]
         if view.is_changing and node not in view.removed:
@@ -73,6 +76,7 @@ def _missing(
     reachable: set[NodeId],
     recovering: set[NodeId],
     without_room: frozenset[NodeId],
+    wall_ms: int,
 ) -> list[str]:
     """List the reasons for which the node's replicas are needed."""
     replicas = len(view.table.rows[0])
@@ -95,7 +99,13 @@ def _missing(
         found.append(f"{_listed(away)} cannot be reached")
     if small := needed & reachable & without_room:
         found.append(f"the memory of {_listed(small)} is too small to take its place")
-    if awaited := (needed & reachable) - without_room:
+    void = (needed & reachable & view.void) - without_room
+    found += [
+        f"{each.id} is void: {return_text(each, wall_ms)}"
+        for each in view.members
+        if each.id in void
+    ]
+    if awaited := (needed & reachable) - without_room - void:
         found.append(f"replicas are being recovered at {_listed(awaited)}")
     return found
 

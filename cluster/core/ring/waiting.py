@@ -1,9 +1,14 @@
-"""Texts for people about a ring change that waits for unreachable nodes, disks or memory."""
+"""What a ring change or a void member waits for, and texts that explain it."""
 
 from collections.abc import Sequence
 from typing import Final
 
+from cluster.core.ring.ring_spec import RingMember
 from cluster.core.values import NodeId
+
+RETURN_PAUSE_S: Final = 600.0
+"""A member that becomes void again within this time of its return stays void for as long. Each ring
+makes purging begin again, which takes minutes."""
 
 DISK_ADVICE: Final = "free space on the disk of --data-dir, or repair it"
 
@@ -32,6 +37,22 @@ def too_small_text(member: NodeId) -> str:
         f"{member} has no room for its replicas, and the change could not end without them: start "
         "it with the --memory-max of the other nodes"
     )
+
+
+def return_text(member: RingMember, wall_ms: int) -> str:
+    """Say what a void member is waiting for."""
+    if not is_in_pause(member, wall_ms):
+        return "it returns once it reaches all members in time, and its disk keeps up"
+    left_s = RETURN_PAUSE_S - (wall_ms - member.pause_from_ms) / 1000
+    return (
+        f"after repeated failures it waits another {left_s:.0f} s so that the others can purge, "
+        "unless they need it earlier"
+    )
+
+
+def is_in_pause(member: RingMember, wall_ms: int) -> bool:
+    """Whether a member is within `RETURN_PAUSE_S` of its last return or relapse."""
+    return abs(wall_ms - member.pause_from_ms) < RETURN_PAUSE_S * 1000
 
 
 def void_text(member: NodeId) -> str:

@@ -20,7 +20,7 @@ import attrs
 from cluster.core.anti_entropy.schedule import BURST_GAPS
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import VOID_ID_CHARS_MAX, RingMember
-from cluster.core.ring.waiting import too_small_text
+from cluster.core.ring.waiting import is_in_pause, too_small_text
 from cluster.core.ring_keeper.change_driver import AWAY_S
 from cluster.core.values import BootId, NodeId, quorum
 
@@ -43,10 +43,6 @@ LOOP_RESTARTS: Final = 3
 
 STEADY_S: Final = 120.0
 """How long a boot has to run with all its replicas until retired registers can have been purged."""
-
-RETURN_PAUSE_S: Final = 600.0
-"""A member that becomes void again within this time of its return stays void for as long. Each ring
-makes purging begin again, which takes minutes."""
 
 
 @attrs.frozen
@@ -279,7 +275,7 @@ class AbsenceWatch:
             return False
         has_broken_link = not holders <= seen.reachable | seen.suspected | seen.lost
         # The pause lets the others purge, which they cannot do while one of them is impaired.
-        must_pause = _is_in_pause(own, seen.wall_ms) and holders.isdisjoint(seen.needing_void)
+        must_pause = is_in_pause(own, seen.wall_ms) and holders.isdisjoint(seen.needing_void)
         has_waited = seen.is_hasty or not (seen.is_degraded or must_pause)
         return is_needed or (has_waited and not has_broken_link)
 
@@ -296,15 +292,11 @@ class AbsenceWatch:
         return seen.now_s - self._needed_since_s
 
 
-def _is_in_pause(member: RingMember, wall_ms: int) -> bool:
-    return abs(wall_ms - member.pause_from_ms) < RETURN_PAUSE_S * 1000
-
-
 def _with_renewed_pauses(change: BeginChange, failed: set[NodeId], wall_ms: int) -> BeginChange:
     """Give the members a whole pause that have failed again within their last one."""
     target = tuple(
         attrs.evolve(each, pause_from_ms=wall_ms)
-        if each.id in failed and _is_in_pause(each, wall_ms)
+        if each.id in failed and is_in_pause(each, wall_ms)
         else each
         for each in change.target
     )

@@ -23,6 +23,7 @@ from cluster.core.membership.restart import LASTING, obstacles
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.owners.availability import is_cut_off
 from cluster.core.ring.placement.limits import PLACEMENT_VERSION
+from cluster.core.ring.waiting import return_text
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.history import total_of
 from cluster.errors import ClusterError, InternalError, InvalidValue, Timeout
@@ -241,8 +242,9 @@ class ControlAccess:
         if ring.conflict and ring.yields:
             advice = "start this node again with --seed of the other one"
             return f"the ring is in conflict: {ring.conflict}; {advice}"
-        if self._node.node_id in ring.view.void:
-            return "its replicas are void after a long absence: it pulls them again from the others"
+        if (own := ring.view.member(self._node.node_id)) and own.is_void:
+            waiting = return_text(own, self._node.environment.wall_ms())
+            return f"its replicas are void after a long absence: {waiting}"
         if recovery.recovering:
             found = [f"recovering {recovery.recovering} of {recovery.owned} partitions"]
             if not ring.confirmed:  # most members have restarted, so that each of them is needed
@@ -557,6 +559,7 @@ class ControlApi(ControlAccess):
             {each.id for each in members if each.state == STATE_ALIVE},
             {peer for peer, partitions in recovery.peers.items() if partitions},
             hints.targets,
+            wall_ms=self._node.environment.wall_ms(),
             without_room=recovery.without_room,
             has_disk=disk is not None,
             disk_failure="" if disk is None else _disk_trouble(disk, self._config.fsync_interval_s),

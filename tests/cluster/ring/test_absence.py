@@ -1,6 +1,7 @@
 """A node is away for long: the others purge without it, and it returns by itself."""
 
 import errno
+import re
 from contextlib import asynccontextmanager, suppress
 
 import pytest
@@ -444,7 +445,7 @@ async def test_a_partial_failure_of_an_owner_ends_the_pause_of_a_void_member(bre
             await ring_becomes(cluster, "n3")
             await start_again(cluster, "n3", **DISKS)
             await trio.sleep(15)
-        assert (await cluster.ask("n3", "status"))["reason"], "it waits while nobody needs it"
+        assert re.search(r" 5\d\d s", (await cluster.ask("n3", "status"))["reason"]), "time left"
         break_n2(cluster)
         with trio.fail_after(15):
             await ring_becomes(cluster)

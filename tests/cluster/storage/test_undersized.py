@@ -8,6 +8,7 @@ from cluster.core.journal import upkeep
 from cluster.core.messages.operations import FailureCode
 from cluster.core.owners import memory_sizes
 from cluster.core.reserved_keys import ROOM_PREFIX
+from cluster.core.ring import waiting
 from cluster.core.ring_tenders import absence
 from cluster.errors import Unavailable
 from tests.cluster.kit.memory_cluster import ALL, memory_cluster
@@ -179,7 +180,7 @@ async def test_it_does_not_stay_void(monkeypatch, is_needed):
                 cluster.kill("n3")
             else:
                 await cache.delete_many(list(VALUES)[3:])
-                monkeypatch.setattr(absence, "RETURN_PAUSE_S", 30.0)
+                monkeypatch.setattr(waiting, "RETURN_PAUSE_S", 30.0)
         await trio.sleep(50)
         assert (await cluster.ask("n1", "status"))["ready"]
         await write(cluster, ["new"])

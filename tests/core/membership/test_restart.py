@@ -116,8 +116,9 @@ def test_a_change_of_the_ring_would_wait_for_it():
 def test_a_void_member_is_no_replica_even_if_it_is_reachable():
     change = change_without(ring(3), {"n3"})
     view = RingView.of(finish(begin(ring(3).spec, change.target, removed=change.removed)))
-    found = obstacles("n1", view, {"n1", "n2", "n3"}, set(), {})
-    assert found == ["replicas are being recovered at n3"]
+    [reason] = obstacles("n1", view, {"n1", "n2", "n3"}, set(), {}, wall_ms=64_000)
+    assert "n3 is void" in reason
+    assert "536 s" in reason
 
 
 def test_a_node_that_owns_nothing_may_stop():

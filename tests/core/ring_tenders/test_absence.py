@@ -19,10 +19,10 @@ from cluster.core.ring.ring_spec import (
     RingMember,
     RingSpec,
 )
+from cluster.core.ring.waiting import RETURN_PAUSE_S
 from cluster.core.ring_keeper.change_driver import AWAY_S, ChangeDriver
 from cluster.core.ring_tenders.absence import (
     LONG_AWAY_S,
-    RETURN_PAUSE_S,
     STEADY_S,
     AbsenceWatch,
     BeginChange,
