@@ -10,6 +10,7 @@ from collections import Counter
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
 from contextvars import ContextVar
+from decimal import Decimal
 from typing import Any, Final, NamedTuple
 
 import trio
@@ -29,6 +30,11 @@ REDIS_TIMEOUT_S: Final = 1.0
 FLUSHED_DATABASE: Final = 8
 FLUSHED_KEY: Final = f"redis-db{FLUSHED_DATABASE}:cached"
 """The only key of a Redis database, as Python clients and database 0 name it."""
+
+NAMED: Final = "named.report"
+"""The name of a function that has no `key`. In the history, it stands for all of its keys."""
+EQUAL_ARGUMENTS: Final = (7, 7.0, Decimal(7))
+"""The arguments of that function. All but the first are in an invalidation group."""
 
 _KEY: Final = ContextVar("key", default="no key")
 
@@ -90,23 +96,30 @@ class CachedProgram:
         self._versions: Final = Counter[str]()
 
     async def call(
-        self, cache: Cache, key: str, takes_s: float, *, fails: bool = False, release: int = 0
+        self,
+        cache: Cache,
+        key: str,
+        takes_s: float,
+        *,
+        fails: bool = False,
+        release: int = 0,
+        argument: object = 7,
     ) -> None:
         """Call the function, and record its result. It reads the source first, and then works."""
-        report = self._function(cache, takes_s, release, fails=fails)
+        report = self._function(cache, key, takes_s, release, fails=fails)
         _KEY.set(key)
         invoke_s = self._now_s()
         with suppress(SourceError):  # no error of the cluster may reach the caller
-            result = await report()
+            result = await report(argument)
             if result != WRITTEN:
                 data = _data_in(result)
                 computed = _result_of(data, release)
                 self.calls.append(CachedCall(key, invoke_s, *data, repr(result), repr(computed)))
 
     def _function(
-        self, cache: Cache, takes_s: float, release: int, *, fails: bool
-    ) -> CachedFunction[[], Any]:
-        async def report() -> Any:
+        self, cache: Cache, key: str, takes_s: float, release: int, *, fails: bool
+    ) -> CachedFunction[[object], Any]:
+        async def report(_argument: object) -> Any:
             data = _Data(_KEY.get(), self._versions[_KEY.get()])
             await trio.sleep(takes_s)
             if fails:
@@ -114,13 +127,19 @@ class CachedProgram:
             return _result_of(data, release)
 
         report.__annotations__["return"] = _REPORTS[release] | list | str
-        return cached(cache, self._ttl_s, refresh=self._refresh_s, key=_KEY.get)(report)
+        keys: dict[str, Any] = {"name": NAMED} if key == NAMED else {"key": lambda _: _KEY.get()}
+        return cached(cache, self._ttl_s, refresh=self._refresh_s, **keys)(report)
 
-    async def invalidate(self, cache: Cache, key: str) -> None:
+    async def invalidate(self, cache: Cache, key: str, argument: object = 7) -> None:
         """Change the source, and have the function invalidate its result."""
-        report = self._function(cache, 0.0, RELEASES[0], fails=False)
+        report = self._function(cache, key, 0.0, RELEASES[0], fails=False)
         _KEY.set(key)
-        await self._change(key, "invalidate", report.invalidate())
+        await self._change(key, "invalidate", report.invalidate(argument))
+
+    async def invalidate_all(self, cache: Cache) -> None:
+        """Change the source of `NAMED`, and have that function invalidate all its results."""
+        report = self._function(cache, NAMED, 0.0, RELEASES[0], fails=False)
+        await self._change(NAMED, "invalidate_all", report.invalidate_all())
 
     async def delete(self, cache: Cache, key: str) -> None:
         """Change the source, and delete the key."""

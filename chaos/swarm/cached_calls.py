@@ -10,7 +10,13 @@ from typing import Final
 import trio
 
 from chaos.checkers import cached_results
-from chaos.clients.cached_function import FLUSHED_KEY, RELEASES, CachedProgram
+from chaos.clients.cached_function import (
+    EQUAL_ARGUMENTS,
+    FLUSHED_KEY,
+    NAMED,
+    RELEASES,
+    CachedProgram,
+)
 from chaos.swarm.plan import Plan
 from chaos.world import World
 from cluster.client import Cache
@@ -69,14 +75,23 @@ class CachedCalls:
         while True:
             await trio.sleep(rng.expovariate(1 / CALL_PAUSE_S))
             fails = rng.random() < FAILING_SHARE
-            key = rng.choice(KEYS)
+            key = rng.choice((*KEYS, NAMED))
             takes_s = rng.choice(TAKES_S)
-            await self._program.call(cache, key, takes_s, fails=fails, release=release)
+            await self._program.call(
+                cache,
+                key,
+                takes_s,
+                fails=fails,
+                release=release,
+                argument=rng.choice(EQUAL_ARGUMENTS),
+            )
 
     async def _invalidate(self, cache: Cache) -> None:
         program = self._program
         by_python = (program.invalidate, program.delete, program.set, program.clear)
         ways = [partial(way, cache, key) for way in by_python for key in KEYS]
+        ways += [partial(program.invalidate, cache, NAMED, each) for each in EQUAL_ARGUMENTS]
+        ways.append(partial(program.invalidate_all, cache))
         async with AsyncExitStack() as stack:
             if self._has_redis:
                 linking = self._world.redis_link(self._world.new_client())

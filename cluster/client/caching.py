@@ -19,22 +19,26 @@ get `Contended` only if `timeout` is set and another caller takes longer than th
 
 import functools
 import inspect
-from collections.abc import Callable, Coroutine, Sequence
-from typing import Any, Final, Generic, ParamSpec, Protocol, TypeVar, cast, overload
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast, overload
 
-from cluster.client.adapters.cached_methods import CachedMethod, is_in_class, lacks_receiver
+import attrs
+
+from cluster.client.adapters.cached_methods import CachedMethod, lacks_receiver, may_be_method
 from cluster.client.adapters.call_keys import CallKeys
+from cluster.client.adapters.invalidation import delete_all_results, delete_results
 from cluster.client.adapters.names import name_of
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
-from cluster.client.entry import Consistency
+from cluster.client.adapters.wrappers import functions_inside
 from cluster.client.methods import cache as _cache
-from cluster.client.methods.error_log import warn
+from cluster.client.methods.error_log import kind_of, warn
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.results.codec import ResultCodec
 from cluster.client.values import (
     Duration,
     Key,
     check_timeout,
+    encode_key,
     optional_seconds,
     seconds_of,
 )
@@ -45,12 +49,15 @@ __all__ = ["CachedFunction", "cached"]
 P = ParamSpec("P")
 R_co = TypeVar("R_co", covariant=True)
 
+NAME_CHARS_MAX: Final = 200
+
 _NEEDS_ASYNC_CLIENT: Final = (
     "is an async function, but its client is a blocking one: connect with cluster.client.asyncio "
     "or cluster.client.trio"
 )
 _NEEDS_BLOCKING_CLIENT: Final = (
-    "is a plain function, but its client is an async one: connect with cluster.client.blocking"
+    "is a plain function, but its client is an async one: connect with cluster.client.blocking. "
+    "If a decorator hides an async function, give it functools.wraps"
 )
 
 
@@ -74,7 +81,7 @@ class CachedFunction(Protocol[P, R_co]):
     def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> None: ...
 
     def invalidate(self, *args: Any, **kwargs: Any) -> Any:
-        """Delete the result of the call with these arguments; await it if the function is async.
+        """Delete the results of calls with equal arguments; await it if the function is async.
 
         A run of the function that began earlier does not store its result afterwards.
 
@@ -83,8 +90,47 @@ class CachedFunction(Protocol[P, R_co]):
             TypeError: the function does not take these arguments.
         """
 
-    def __get__(self, instance: object, owner: type | None = None) -> "CachedFunction[..., R_co]":
+    @overload
+    def invalidate_all(  # type: ignore[overload-overlap]  # as above
+        self: "CachedFunction[P, Coroutine[Any, Any, Any]]",
+    ) -> Coroutine[Any, Any, None]: ...
+
+    @overload
+    def invalidate_all(self) -> None: ...
+
+    def invalidate_all(self) -> Any:
+        """Delete all results of the function; await it if the function is async.
+
+        A run that began earlier does not store its result afterwards. For a method, this covers
+        all objects. Like `clear`, it scans all keys in the cluster.
+
+        Raises:
+            ClusterError: some results may still be there.
+            InvalidValue: the function has a `key` but no `name`, so its keys cannot be found.
+        """
+
+    @overload
+    def __get__(
+        self: "CachedFunction[P, Coroutine[Any, Any, Any]]",
+        instance: object,
+        owner: type | None = None,
+    ) -> "_AsyncMethod[R_co]": ...
+
+    @overload
+    def __get__(
+        self, instance: object, owner: type | None = None
+    ) -> "CachedFunction[..., R_co]": ...
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
         """Bind the function to an object, as a method."""
+
+
+class _AsyncMethod(CachedFunction[..., R_co], Protocol[R_co]):
+    """Type checkers cannot choose between the overloads once the parameters are `...`."""
+
+    async def invalidate(self, *args: Any, **kwargs: Any) -> None: ...  # type: ignore[override]
+
+    async def invalidate_all(self) -> None: ...  # type: ignore[override]
 
 
 def cached(
@@ -92,7 +138,10 @@ def cached(
     ttl: Duration | None,
     *,
     refresh: Duration = 0.0,
+    name: str | None = None,
+    ignore: Iterable[str] = (),
     key: Callable[..., Key] | None = None,
+    store_if: Callable[[Any], object] | None = None,
     timeout: Duration | None = None,
 ) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
     """Return a decorator that caches the results of a function in the cluster.
@@ -110,25 +159,33 @@ def cached(
             new call of the function in the background, and all callers get the old result at once.
             0: results are never refreshed ahead. A function with `refresh` should not use anything
             that ends with its caller, such as a database session.
-        key: a function that makes the key of a call from its arguments. It is needed if some of
-            them are objects of the program, such as `self`. None: the key is made from the
-            function's name and all arguments. If an argument then has an unknown type, the function
-            is called each time.
+        name: identifies the function in its keys, such as `"reports.sales"`. Functions with the
+            same name share results, whatever their module, decorators, closure or bound object.
+            At most 200 characters, without `(` or `<`. None: the identity is inferred.
+        ignore: parameters that the result does not depend on, such as `("self", "db")`. They are
+            left out of the key.
+        key: a function that makes the key of a call from its arguments, for arguments that are
+            not plain data. With `name`, the key is `name(key)`. It cannot be used with `ignore`.
+        store_if: a plain function that gets each new result, and says whether to store it, such
+            as `lambda user: user is not None`. None: all results are stored.
         timeout: seconds for which a caller waits while another one computes the result; then
             `Contended` is raised. None: a day. If a call takes 25 s, one more caller begins to
             compute. With a `timeout` above 30 s, that happens after `timeout` minus 5 s.
 
     Raises:
-        InvalidValue: `ttl`, `refresh` or `timeout` is not allowed.
+        InvalidValue: an argument is not allowed, or the function lacks a parameter in `ignore`.
     """
     ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
     if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
         raise InvalidValue(f"refresh is a part of the ttl, {ttl_s!r} s, not {refresh_s!r}")
     Loading("-", _nothing, ttl, 0.0)  # raises InvalidValue if the ttl is not allowed
     wait_s = None if timeout is None else check_timeout(timeout)
+    ignored = (ignore,) if isinstance(ignore, str) else tuple(ignore)
+    fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
+    options = _Options(fresh_s, refresh_s, wait_s, name, ignored, key, store_if)
 
     def decorate(function: Callable[P, R_co]) -> CachedFunction[P, R_co]:
-        made: Any = _Results(function, cache, ttl_s, refresh_s, key, wait_s)
+        made: Any = _Results(function, cache, options)
         if made.is_async:
 
             @functools.wraps(function)
@@ -138,71 +195,114 @@ def cached(
             # Frameworks await only coroutine functions, as FastAPI does for background tasks.
             async def invalidate(*args: P.args, **kwargs: P.kwargs) -> None:
                 await made.invalidate(args, kwargs)
+
+            async def invalidate_all() -> None:
+                await made.invalidate_all()
         else:
 
             @functools.wraps(function)
             def call(*args: P.args, **kwargs: P.kwargs) -> Any:
                 return made.get(args, kwargs)
 
-            def invalidate(*args: P.args, **kwargs: P.kwargs) -> None:  # type: ignore[misc]  # not async
-                made.invalidate(args, kwargs)
+            def invalidate(*args: P.args, **kwargs: P.kwargs) -> Any:  # type: ignore[misc]  # not async
+                return made.invalidate(args, kwargs)
 
-        vars(call).update(key_of=made.key_of, invalidate=invalidate)
-        is_method = is_in_class(function)
+            invalidate_all = made.invalidate_all
+
+        vars(call).update(key_of=made.key_of, invalidate=invalidate, invalidate_all=invalidate_all)
+        is_method = may_be_method(function)
         return cast("CachedFunction[P, R_co]", CachedMethod(call) if is_method else call)
 
     return decorate
 
 
-class _Results(Generic[P]):
+@attrs.frozen
+class _Options:
+    """The checked arguments of `cached`."""
+
+    fresh_s: float | None
+    refresh_s: float
+    wait_s: float | None
+    name: str | None
+    ignore: tuple[str, ...]
+    key: Callable[..., Key] | None
+    store_if: Callable[[Any], object] | None
+
+    def __attrs_post_init__(self) -> None:
+        name: Any = self.name
+        store_if: Any = self.store_if
+        # A bracket ends the name in a key, so `invalidate_all` cannot reach another function.
+        is_text = type(name) is str and name.isprintable() and 0 < len(name) <= NAME_CHARS_MAX
+        if name is not None and (not is_text or "(" in name or "<" in name):
+            raise InvalidValue(
+                f"name is a str of 1 to {NAME_CHARS_MAX} characters without ( or <, "
+                f"not {name!r:.80}"
+            )
+        if self.ignore and self.key is not None:
+            raise InvalidValue("give either `key` or `ignore`: `key` decides which arguments count")
+        if store_if is not None and (not callable(store_if) or _is_async(store_if)):
+            raise InvalidValue(f"store_if is a plain function of the result, not {store_if!r:.80}")
+
+
+def _is_async(function: Any) -> bool:
+    return any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+
+
+class _Results:
     """The cached results of one function."""
 
-    def __init__(
-        self,
-        function: Callable[..., Any],
-        cache: CacheSource,
-        ttl_s: float | None,
-        refresh_s: float,
-        key_of: Callable[..., Key] | None,
-        wait_s: float | None,
-    ) -> None:
-        self.is_async = any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
-        self._name = name_of(function)
+    def __init__(self, function: Callable[..., Any], cache: CacheSource, options: _Options) -> None:
+        self.is_async = _is_async(function)
+        self._wraps_async = not self.is_async and any(map(_is_async, functions_inside(function)))
+        """A plain wrapper may return the coroutine or run it. The kind of client tells which."""
+        self._name = options.name or name_of(function)
         self._function = function
-        self._keys = CallKeys(function) if key_of is None else None
-        self.key_of = key_of or cast("CallKeys", self._keys).key_of
-        self._can_make_keys = True
-        """Whether keys can be made for this function; if not, it is called each time."""
-        self._look_for_flaw()
         self._cache = cache
+        self._options = options
         self._codec = ResultCodec(function)
-        self._wait_s = wait_s
-        self._fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
-        self._refresh_s = refresh_s
+        self._keys: CallKeys | None = None
+        self.key_of: Callable[..., Key]
+        if options.key is None:
+            self._keys = CallKeys(function, options.name, options.ignore)
+            self.key_of = self._keys.key_of
+        elif options.name is None:
+            self.key_of = options.key
+        else:
+            self.key_of = functools.partial(self._named_key, options.key)
 
-    def _look_for_flaw(self) -> None:
-        """Log a warning if no key distinguishes the function from others."""
-        if self._keys is not None and self._keys.flaw:
-            self._can_make_keys = False
-            warn(f"{self._name} is called each time, without its cache: {self._keys.flaw}")
+    def _named_key(self, key_of: Callable[..., Key], /, *args: Any, **kwargs: Any) -> Key:
+        key = key_of(*args, **kwargs)
+        named = b"%b(%b)" % (self._name.encode(), encode_key(key))
+        return named.decode() if isinstance(key, str) else named
 
     def get(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Return the result of a call, or an awaitable of it if the function is async."""
-        return run_with(self._client(), functools.partial(self._get, args, kwargs))
+        client = self._client()
+        return run_with(client, functools.partial(self._get, args, kwargs, is_awaited(client)))
 
     def invalidate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Delete the result of a call, or return an awaitable for that if the function is async."""
-        if lacks_receiver(self._function, args, kwargs):
+        if lacks_receiver(self._function, args, kwargs, self._options.ignore):
             raise TypeError(
                 f"{self._name}.invalidate does not know its object or class, since another "
                 "decorator hides it or it was taken from the class: pass that as the first argument"
             )
         return run_with(self._client(), functools.partial(self._delete, args, kwargs))
 
+    def invalidate_all(self) -> Any:
+        """Delete all results, or return an awaitable for that if the function is async."""
+        if self._keys is None and self._options.name is None:
+            raise InvalidValue(
+                f"{self._name}.invalidate_all cannot find the keys that `key` makes: add "
+                'name="..." to `cached`'
+            )
+        names = [self._name] if self._keys is None else self._keys.identity.aliases
+        return run_with(self._client(), functools.partial(delete_all_results, names=names))
+
     def _client(self) -> Any:
         """Return the client, or raise `WrongContext` if it does not suit the function."""
         cache = cache_from(self._cache)
-        if is_awaited(cache) is not self.is_async:
+        if is_awaited(cache) is not self.is_async and not self._wraps_async:
             mismatch = _NEEDS_ASYNC_CLIENT if self.is_async else _NEEDS_BLOCKING_CLIENT
             raise WrongContext(f"{self._name} {mismatch}")
         return cache
@@ -210,28 +310,27 @@ class _Results(Generic[P]):
     async def _delete(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache
     ) -> None:
-        # A delete at ONE may miss the owners that decide whether a running load is stored.
-        is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
-        level = Consistency.QUORUM if is_weak else None
         try:
-            usual, *others = self._keys_to_delete(args, kwargs)
-            await cache.delete(usual, consistency=level)
-            if others:
-                await cache.delete_many(others, consistency=level)
+            if self._keys is None:
+                keys = [self.key_of(*args, **kwargs)]
+            else:
+                keys = [*self._keys.keys_to_delete(*args, **kwargs)]
+        except InvalidKey as error:
+            warn(f"{self._name} has no result to invalidate: {error}")
+            return
+        try:
+            await delete_results(cache, keys, self._name)
         except InvalidKey as error:  # such a call is never cached
             warn(f"{self._name} has no result to invalidate for such arguments", error)
 
-    def _keys_to_delete(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Sequence[Key]:
-        if self._keys is None:
-            return [self.key_of(*args, **kwargs)]
-        return self._keys.keys_to_delete(*args, **kwargs)
-
-    async def _get(self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache) -> Any:
+    async def _get(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], is_async: bool, cache: _cache.Cache
+    ) -> Any:
         """Return the cached result of a call, or load it. Without a cluster, just make the call."""
 
         async def call() -> Any:
             value = self._function(*args, **kwargs)
-            return await value if self.is_async else value
+            return await value if is_async and inspect.isawaitable(value) else value
 
         async def load() -> Any:
             try:
@@ -239,7 +338,7 @@ class _Results(Generic[P]):
             except ClusterError as error:
                 raise _OwnError(error) from error  # the function has failed, not its cache
 
-        wanted = self._wanted(args, kwargs, load) if self._can_make_keys else None
+        wanted = self._wanted(args, kwargs, load)
         if wanted is None:
             return await call()
         try:
@@ -257,14 +356,13 @@ class _Results(Generic[P]):
         self, args: tuple[Any, ...], kwargs: dict[str, Any], load: Callable[[], Any]
     ) -> Loading | None:
         """Return the cache request of a call; None if no key distinguishes it from others."""
-        key_of = self.key_of if self._keys is None else self._keys.key_to_load
         try:
-            key = key_of(*args, **kwargs)
+            if self._keys is None:
+                key, group = self.key_of(*args, **kwargs), None
+            else:
+                key, group = self._keys.keys_to_load(*args, **kwargs)
         except InvalidKey as error:
             warn(f"{self._name} is called without its cache: {error}")
-            return None
-        self._look_for_flaw()  # again: it may use a function defined later
-        if not self._can_make_keys:
             return None
 
         async def refresh() -> Any:
@@ -279,20 +377,25 @@ class _Results(Generic[P]):
             return Loading(
                 key,
                 load,
-                self._fresh_s,
-                self._refresh_s,
-                timeout_s=self._wait_s,
+                self._options.fresh_s,
+                self._options.refresh_s,
+                timeout_s=self._options.wait_s,
                 refresh_wait_s=0.0,
                 refresher=refresh,
                 codec=self._codec,
+                store_if=self._options.store_if,
+                group=group,
             )
         except InvalidKey as error:  # its text names the key's length, which varies
-            warn(f"{self._name} is called without its cache", error)
+            fix = "Return a short str, such as a digest, from `key`"
+            warn(f"{self._name} is called without its cache: {kind_of(error)} {fix}")
             return None
 
     def _check_key(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
         """Refuse a refresh whose result would belong to another key."""
-        if self.key_of(*args, **kwargs) != key:
+        keys = self._keys
+        is_same = self.key_of(*args, **kwargs) == key  # though a `cached_property` may be filled
+        if not is_same and (keys is None or keys.keys_to_load(*args, **kwargs)[0] != key):
             raise RuntimeError(
                 f"{self._name} has another key in the background: its arguments were changed, or "
                 "its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"

@@ -2,7 +2,6 @@
 
 import asyncio
 import logging
-import re
 import threading
 import time
 from contextlib import contextmanager
@@ -276,7 +275,7 @@ async def test_methods_name_their_objects_themselves(town):
         with logged() as lines:
             assert [await Shop(name).nameless() for name in "aba"] == ["a", "b", "a"]
         (line,) = lines
-        assert re.search(r"without its cache: .*nameless: an argument of type Shop .* `key`", line)
+        assert 'ignore=("self",)' in line
         with pytest.raises(InvalidKey):
             Shop.nameless.key_of(Shop("a"))
 
@@ -307,7 +306,7 @@ async def test_functions_that_use_one_that_is_made_after_them(town):
             assert [await price(1), await price(1)] == [f"{unknown}:1"] * 2
         assert len(calls) == 4
         (line,) = lines
-        assert "price is called each time, without its cache: 'found', which it uses" in line
+        assert 'name="' in line
 
 
 @in_time

@@ -2,7 +2,7 @@
 
 from collections.abc import AsyncIterator, Iterator
 from datetime import timedelta
-from typing import assert_type
+from typing import Any, assert_type
 
 import cluster
 from cluster.client import Cache, Near, blocking
@@ -31,11 +31,27 @@ async def invalidated(cache: Cache) -> None:
         async def price(self, item: str) -> int:
             return len(item)
 
+        @cached(cache, 60)
+        def stock(self) -> int:
+            return 1
+
+        @cached(cache, 60)
+        async def details(self) -> dict[str, Any]:
+            return {}
+
+    assert_type(Shop().stock.invalidate_all(), None)
+    assert_type(await Shop().details(), dict[str, Any])
     assert_type(price.invalidate("tea"), None)
     price.invalidate(7)  # type: ignore[arg-type]
     assert_type(await cached(cache, 60)(report).invalidate(), None)
     assert_type(await Shop().price("tea"), int)
     await Shop().price.invalidate("tea")
+    assert_type(price.invalidate_all(), None)
+    assert_type(await Shop().price.invalidate_all(), None)
+    named = cached(cache, 60, name="report", ignore=(), store_if=lambda rows: rows != [])(report)
+    assert_type(await named(), list[int])
+    assert_type(await named.invalidate_all(), None)
+    cached(cache, 60, store_if=lambda: True)  # type: ignore[arg-type, misc]
 
 
 def in_threads() -> None:

@@ -7,40 +7,55 @@ objects in a class. So both stand-ins pass on everything else, also `__class__` 
 
 import inspect
 import sys
-from collections.abc import Callable
+from collections.abc import Callable, Collection
 from contextlib import suppress
 from functools import partial
 from operator import attrgetter
 from types import MethodType
 from typing import Any
 
-
-def is_in_class(function: Callable[..., Any]) -> bool:
-    """Whether a function was defined in the body of a class."""
-    is_function = inspect.isfunction(function) and inspect.isfunction(inspect.unwrap(function))
-    return is_function and bool(_owner_name(function))
+from cluster.client.adapters.names import parts_of
+from cluster.client.adapters.wrappers import functions_inside
 
 
-def _receiver_of(function: Callable[..., Any]) -> str:
-    """Return `self` or `cls` for a function in a class that takes it first, else an empty text."""
-    if not is_in_class(function):
-        return ""
-    code = inspect.unwrap(function).__code__
+def may_be_method(function: Callable[..., Any]) -> bool:
+    """Whether a function was defined in a class body, or is being decorated in one."""
+    frame = inspect.currentframe()
+    while frame is not None and frame.f_code.co_flags & inspect.CO_OPTIMIZED:  # a function's
+        frame = frame.f_back
+    is_in_class_body = frame is not None and "__qualname__" in frame.f_locals
+    return is_in_class_body or _method_inside(function) is not None
+
+
+def _method_inside(function: Any) -> Any:
+    """Return the function from a class body below any decorators; None if it is already bound."""
+    layers = functions_inside(function)
+    if parts_of(function)[1] or any(map(inspect.ismethod, layers)):
+        return None
+    return layers[-1] if inspect.isfunction(layers[-1]) and _owner_name(layers[-1]) else None
+
+
+def _receiver_of(method: Any) -> str:
+    """Return `self` or `cls` for a function that takes it first, else an empty text."""
+    code = method.__code__
     first = code.co_varnames[0] if code.co_argcount else ""
     return first if first in ("self", "cls") else ""
 
 
-def lacks_receiver(function: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+def lacks_receiver(
+    function: Any, args: tuple[Any, ...], kwargs: dict[str, Any], ignored: Collection[str]
+) -> bool:
     """Whether a function is a method, and these arguments do not begin with its object or class."""
-    receiver = _receiver_of(function)
+    method = _method_inside(function)
+    receiver = method and _receiver_of(method)
     if not receiver or receiver in kwargs:
         return False
-    if not args:
-        return True
+    if not args or args[0] is None:
+        return receiver not in ignored
     bases = args[0].__class__.__mro__
     if isinstance(args[0], type):
         bases += args[0].__mro__
-    return all(base.__qualname__ != _owner_name(function) for base in bases)
+    return all(base.__qualname__ != _owner_name(method) for base in bases)
 
 
 def _owner_name(function: Any) -> str:
@@ -129,14 +144,18 @@ class _BoundMethod(_StandIn):
 def _invalidate(method: Any, /, *args: Any, **kwargs: Any) -> Any:
     """Delete the result of a bound method.
 
-    Release 0.5.0 passed the object only to a parameter called `self`. Its programs pass the object
-    of any other method themselves.
+    Earlier releases did not pass the object to every method, so their programs may pass it, too.
     """
     instance = method.__self__
-    is_given = bool(args) and args[0] is instance and _receiver_of(method.__func__) != "self"
-    if is_given:
+    if args and args[0] is instance and not _was_always_bound(method.__wrapped__):
         return method.invalidate(*args, **kwargs)
     return method.invalidate(instance, *args, **kwargs)
+
+
+def _was_always_bound(function: Any) -> bool:
+    inner = inspect.unwrap(function)
+    is_function = inspect.isfunction(function) and inspect.isfunction(inner)
+    return is_function and bool(_owner_name(function)) and _receiver_of(inner) == "self"
 
 
 async def _invalidate_async(method: Any, /, *args: Any, **kwargs: Any) -> Any:

@@ -1,142 +1,170 @@
-"""Makes keys for calls of functions, the same in every process and on every machine.
+"""Makes the keys of function calls: exact ones for reading, and coarse ones for invalidating.
 
-`report(7)`, `report(user=7)` and, if that is the default, `report(7, full=False)` are the same
-call: `shop.views.report(7, False)`. An argument can be part of a key only if a text describes it
-completely, in the same way in every process. Texts that contain a `hash` or an address in memory
-differ from process to process. `descriptions` makes the texts.
+Two invariants hold:
 
-Lambdas, nested functions and the wrappers of one function may share a name. Their keys differ by
-their code and by the variables of the outer function that they use (`_suffix_of`). The keys of
-callable objects differ by their attributes. A bound method or a `functools.partial` has the key of
-its function, with the first arguments given.
+* Calls share a *result key* only if the function cannot tell them apart.
+* `keys_to_delete` has the result key or the *group key* of every call with equal arguments. A
+  result in a group is used only while the group key exists (`methods.loading.groups`).
 
-A wrapper shows the signature of the function inside, but may add, drop or change arguments. Unless
-it only passes them on (`wrappers`), each spelling of a call has a key of its own. That is the usual
-key for a call that gives its arguments by position and spells out no default. For other spellings,
-the key also says how they differ from that one, and `invalidate` deletes them all. A call that does
-not fit the signature has a key of its arguments as they are given.
+`report(7)` and `report(user=7)` are stored under `shop.report(7)`. They need no group, since any
+equal call can compute that key. `report(7.0)` is stored under `shop.report(7.0)`, in the group of
+`shop.report(7)`. So are the calls of a closure or script with that name, under keys with a suffix.
+
+A decorator may add, drop or change arguments. Unless it only passes them on (`wrappers`), each
+spelling of a call has its own result key, and the group depends on the values alone.
 """
 
-import inspect
-import sys
-from collections.abc import Callable, Iterable, Iterator, Sequence
-from inspect import Parameter, Signature
-from itertools import combinations
-from types import BuiltinMethodType, ModuleType
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from inspect import Parameter, unwrap
+from itertools import combinations, product
 from typing import Any, Final
 
-from cluster.client.adapters.descriptions import (
-    Doubts,
-    TooEarly,
-    check_state_is_visible,
-    digest,
-    mark_of_redefinition,
-    only_caches,
-    text_of,
-    text_of_class,
-    text_of_state,
-    text_of_used,
+from cluster.client.adapters.definitions import digest
+from cluster.client.adapters.descriptions import Details, text_of
+from cluster.client.adapters.equality import canonical_text
+from cluster.client.adapters.identity import Identity
+from cluster.client.adapters.names import parts_of
+from cluster.client.adapters.signatures import (
+    Arguments,
+    IgnoredParameters,
+    positional_names,
+    signature_of,
+    signature_of_wrapper,
 )
-from cluster.client.adapters.names import (
-    is_identified_by_name,
-    is_local_name,
-    layers_of,
-    layers_under_name,
-    name_of,
-    parts_of,
-)
-from cluster.client.adapters.wrappers import only_passes_on
+from cluster.client.adapters.wrappers import functions_inside, hidden_functions_of
 from cluster.errors import InvalidKey
 
 TEXT_CHARS_MAX: Final = 200
 """Longest text of the arguments in a key; a longer one is replaced by its digest."""
-DEFAULTS_MAX: Final = 8
-"""Arguments with their default value among which a call of a wrapper may spell out some. Each
-doubles the keys that `invalidate` deletes.
+FLAGS_MAX: Final = 3
+"""Arguments equal to 0 or 1 that may be booleans in a call without a group. Each doubles the keys
+that `invalidate` deletes.
 """
 
-_POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+_FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
+_DEFAULTS_MAX_IN_0_6: Final = 8
 
 
 class CallKeys:
-    """Makes the keys of one function.
+    """Makes the keys of one function; `name` and `ignore` are those of `cached`.
 
-    Attributes:
-        flaw: why no key can distinguish the function from others of its name; empty: keys can. If
-            that depends on what is defined later, it is known from the first key on.
+    Methods raise `InvalidKey` if an argument cannot be part of a key, and `TypeError` if the
+    function does not take the arguments.
     """
 
-    def __init__(self, function: Callable[..., Any]) -> None:
-        self.flaw = ""
-        self._name = self._front = name_of(function)
-        self._function, self._first, self._options = parts_of(function)
-        self._is_suffix_known = False
-        """Whether the part of the key that distinguishes the function from others is known."""
-        self._wrapper: Signature | None = None
-        """The own signature of the outermost wrapper that may tell spellings apart."""
+    def __init__(
+        self, function: Callable[..., Any], name: str | None = None, ignore: Collection[str] = ()
+    ) -> None:
+        self.identity: Final = Identity(function, name)
+        self._is_named = name is not None
+        inner, self._first, self._options = parts_of(function)
+        shown = signature_of(inner)
+        self._wrapper = signature_of_wrapper(inner, shown)
+        if name:  # it also stands for the object of a bound method
+            ignore = [*ignore, *positional_names(shown)[: len(self._first)]]
+        self._ignored = IgnoredParameters(ignore, shown, self._wrapper) if ignore else None
+        self._tail = f"; without {', '.join(sorted(ignore))}" if ignore and not name else ""
+        kept = [each for each in shown.parameters.values() if each.name not in ignore]
+        self._signature = shown.replace(parameters=kept)
+        self._positional = positional_names(self._signature)
+        is_opaque = self._wrapper is not None or hidden_functions_of(unwrap(inner))
+        self._defaults = _texts_of_defaults(inner) if is_opaque else None
+        """Set if it is unknown which parameter gets which argument."""
         self._remaining_values: dict[int, tuple[Any, ...]] = {}
         """The values of the remaining parameters, by the number of arguments given by position."""
-        try:
-            self._signature = _signature_of(self._function)
-        except ValueError:
-            self._signature = inspect.signature(_any)
-            self.flaw = "it does not say which arguments it takes"
-            return
-        self._wrapper = _signature_of_wrapper(self._function, self._signature)
-        if not _has_global_name(self._function):  # such a name gets its value only afterwards
-            self._find_suffix(may_wait=True)
 
     def key_of(self, /, *args: Any, **kwargs: Any) -> str:
-        """Return the key of a call.
-
-        Raises:
-            InvalidKey: an argument has a type that no text describes completely.
-            TypeError: the function does not take these arguments.
-        """
-        args, kwargs = self._completed(args, kwargs)
-        if self._wrapper is None:
-            return self._key(", ".join(self._texts_of(self._values_of(args, kwargs))))
-        text, defaults, given = self._describe(args, kwargs)
-        spelled_out = [name for name in defaults if name in given]
-        if spelled_out and len(defaults) > DEFAULTS_MAX:
-            raise InvalidKey(
-                f"{self._name}: more than {DEFAULTS_MAX} arguments have their default value below "
-                "another decorator: leave them all out, or give `key`"
-            )
-        named = max(0, self._count_positional(given) - len(args))
-        return self._key(text + _text_of_spelling(named, spelled_out))
-
-    def key_to_load(self, /, *args: Any, **kwargs: Any) -> str:
-        """Return the key of a call like `key_of`, but only if its result may be read and stored."""
-        with Doubts() as doubts:
-            key = self.key_of(*args, **kwargs)
-        if doubts:
-            raise InvalidKey(f"{self._name}: an argument {doubts[0]}")
+        """Return the result key of a call, as it is before any `cached_property` is filled."""
+        key, _, _ = self._result_key(self._completed(args, kwargs))
         return key
 
+    def keys_to_load(self, /, *args: Any, **kwargs: Any) -> tuple[str, str | None]:
+        """Return the result key of a call, and its group key if it needs one."""
+        call = self._completed(args, kwargs)
+        key, values, details = self._result_key(call)
+        if self.identity.flaw:
+            raise InvalidKey(self.identity.flaw)
+        try:
+            key += details.memo_suffix()
+        except InvalidKey as error:
+            raise InvalidKey(
+                f"a cached_property of an argument {error}. Use cached(..., key=...)"
+            ) from None
+        texts = self._canonical_texts(call, values)
+        if key in self._ungrouped_keys(self.identity.name, texts):
+            return key, None
+        return key, _group_key(self.identity.group_name, texts)
+
     def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
-        """Return the keys of a call in all its spellings, the usual one first."""
+        """Return the keys that invalidate a call and all equal ones."""
+        call = self._completed(args, kwargs)
+        key, values, _ = self._result_key(call)
+        texts = self._canonical_texts(call, values)
+        keys = [key, *self._keys_of_release_0_6(call, values)]
+        for name in self.identity.aliases:
+            keys += [_group_key(name, texts), *self._ungrouped_keys(name, texts)]
+        return list(dict.fromkeys(keys))
+
+    def _key(self, name: str, text: str) -> str:
+        text += self._tail
+        return f"{name}({digest(text) if len(text) > TEXT_CHARS_MAX else text})"
+
+    def _result_key(self, call: Arguments) -> tuple[str, tuple[Any, ...], Details]:
+        """Return the key, the parameter values if they are known, and what the key leaves out."""
+        name = self.identity.name + self.identity.suffix()
+        values = self._values_of(*call) if self._wrapper is None else ()
+        with Details() as details:
+            if self._wrapper is None:
+                text = ", ".join(map(_text_of_argument, self._signature.parameters, values))
+            else:
+                text, defaults, given = self._describe(*call)
+                named = max(0, self._count_positional(given) - len(call[0]))
+                text += _text_of_spelling(named, [each for each in defaults if each in given])
+        suffix = "" if self._is_named else details.script_suffix()
+        return self._key(name, text) + suffix, values, details
+
+    def _canonical_texts(self, call: Arguments, values: Iterable[Any]) -> list[str]:
+        """Return what all equal calls have in common."""
+        args, kwargs = call
+        try:
+            if self._defaults is None:
+                return list(map(canonical_text, values))
+            return sorted(set(map(canonical_text, (*args, *kwargs.values()))) - self._defaults)
+        except RecursionError:
+            raise InvalidKey("an argument is nested too deeply. Use cached(..., key=...)") from None
+
+    def _ungrouped_keys(self, name: str, texts: list[str]) -> Iterator[str]:
+        """Yield the result keys that follow from the canonical texts of a call."""
+        if self._defaults is None:
+            flags = [at for at, text in enumerate(texts) if text in _FLAGS][:FLAGS_MAX]
+            choices = [_FLAGS[text] if at in flags else [text] for at, text in enumerate(texts)]
+            yield from (self._key(name, ", ".join(each)) for each in product(*choices))
+
+    def _keys_of_release_0_6(self, call: Arguments, values: Iterable[Any]) -> Iterator[str]:
+        """Yield the keys under which clients of 0.6.0 read a call. They know no groups."""
+        if self._is_named or self._ignored:
+            return
+        name = self.identity.name + self.identity.code_suffix
         if self._wrapper is None:
-            return [self.key_of(*args, **kwargs)]
-        text, defaults, given = self._describe(*self._completed(args, kwargs))
-        return [self._key(text + each) for each in self._spellings(defaults, given)]
+            yield self._key(name, ", ".join(map(text_of, values)))
+            return
+        text, defaults, given = self._describe(*call)
+        most = len(defaults) if len(defaults) <= _DEFAULTS_MAX_IN_0_6 else 0
+        for count in range(most + 1):
+            for spelled_out in combinations(defaults, count):
+                leading = self._count_positional(given.difference(defaults).union(spelled_out))
+                for named in range(leading + 1):
+                    yield self._key(name, text + _text_of_spelling(named, spelled_out))
 
-    def _key(self, text: str) -> str:
-        if len(text) > TEXT_CHARS_MAX:
-            text = digest(text)
-        return f"{self._front}({text})"
-
-    def _completed(
-        self, args: tuple[Any, ...], kwargs: dict[str, Any]
-    ) -> tuple[tuple[Any, ...], dict[str, Any]]:
-        """Return all arguments of a call; by position those that a wrapper takes either way."""
-        if not self._is_suffix_known:
-            self._find_suffix(may_wait=False)
+    def _completed(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
+        """Return the arguments that count; by position those that a wrapper takes either way."""
         args, kwargs = self._first + args, self._options | kwargs
-        if self._wrapper is None:
-            return args, kwargs
-        call = self._wrapper.bind(*args, **kwargs)
-        return call.args, call.kwargs
+        if self._wrapper is not None:
+            bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind
+            call = bind(*args, **kwargs)
+            args, kwargs = call.args, call.kwargs
+        return self._ignored.remove(args, kwargs) if self._ignored else (args, kwargs)
 
     def _values_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
         """Return the value of each parameter. Binding is slow, so its outcome is remembered."""
@@ -165,55 +193,52 @@ class CallKeys:
             return self._text_as_given(args, kwargs), [], set()
         given = set(call.arguments)
         call.apply_defaults()
-        texts = dict(zip(call.arguments, self._texts_of(call.arguments.values()), strict=True))
+        texts = {name: _text_of_argument(name, value) for name, value in call.arguments.items()}
         parameters = self._signature.parameters.values()
         defaults = [each.name for each in parameters if _is_default(each, texts[each.name])]
         return ", ".join(texts.values()), defaults, given
 
     def _count_positional(self, given: set[str]) -> int:
         """Return how many of these parameters a call can give by position."""
-        for at, each in enumerate(self._signature.parameters.values()):
-            if each.kind not in _POSITIONAL or each.name not in given:
-                return at
-        return len(self._signature.parameters)
-
-    def _spellings(self, defaults: list[str], given: set[str]) -> Iterator[str]:
-        """Yield the texts of all spellings of a call that may have a result."""
-        most = len(defaults) if len(defaults) <= DEFAULTS_MAX else 0
-        for count in range(most + 1):
-            for spelled_out in combinations(defaults, count):
-                leading = self._count_positional(given.difference(defaults).union(spelled_out))
-                yield from (_text_of_spelling(named, spelled_out) for named in range(leading + 1))
+        missing = (at for at, name in enumerate(self._positional) if name not in given)
+        return next(missing, len(self._positional))
 
     def _text_as_given(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
         kinds = [each.kind for each in self._signature.parameters.values()]
         names = list(kwargs) if Parameter.VAR_KEYWORD in kinds else sorted(kwargs)
-        by_position, by_name = self._texts_of([args, {name: kwargs[name] for name in names}])
-        return f"*{by_position}, **{by_name}"
+        by_name = {name: kwargs[name] for name in names}
+        return f"*{_text_of_argument('', args)}, **{_text_of_argument('', by_name)}"
 
-    def _texts_of(self, arguments: Iterable[Any]) -> list[str]:
-        try:
-            return list(map(text_of, arguments))
-        except InvalidKey as error:
-            raise InvalidKey(f"{self._name}: an argument {error}") from None
-        except RecursionError:
-            raise InvalidKey(
-                f"{self._name}: an argument contains itself, or is nested too deeply: give `key`"
-            ) from None
 
-    def _find_suffix(self, *, may_wait: bool) -> None:
-        """Determine what distinguishes the function from others of its name."""
-        try:
-            with Doubts() as doubts:
-                self._front = self._name + _suffix_of(self._function)
-        except InvalidKey as error:
-            if may_wait and isinstance(error, TooEarly):
-                return
-            self.flaw = str(error)
-        else:
-            if doubts:
-                self.flaw = f"an object that it uses {doubts[0]}"
-        self._is_suffix_known = True
+def _group_key(name: str, texts: list[str]) -> str:
+    return f"{name}({digest(str(texts))}):group"
+
+
+def _text_of_argument(parameter: str, value: Any) -> str:
+    """Return the text of an argument, or raise `InvalidKey` with the fix."""
+    try:
+        return text_of(value)
+    except InvalidKey as error:
+        why = str(error)
+    except RecursionError:
+        why = "contains itself, or is nested too deeply"
+    if not parameter:
+        raise InvalidKey(f"an argument {why}. Use cached(..., key=...)")
+    raise InvalidKey(
+        f'the argument {parameter!r} {why}. Use cached(..., ignore=("{parameter}",)) if the result '
+        "does not depend on it, or else cached(..., key=...)"
+    )
+
+
+def _texts_of_defaults(function: Any) -> set[str]:
+    """Return the canonical texts of all defaults of a function and its decorators."""
+    texts = set()
+    for layer in functions_inside(function):
+        for parameter in signature_of(layer, follow_wrapped=False).parameters.values():
+            with suppress(InvalidKey, RecursionError):  # no cached call spells out such a default
+                text_of(parameter.default)
+                texts.add(canonical_text(parameter.default))
+    return texts
 
 
 def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:
@@ -232,106 +257,7 @@ def _is_default(parameter: Parameter, text: str) -> bool:
     if parameter.default is Parameter.empty:
         return False
     try:
-        with Doubts():
+        with Details():
             return text_of(parameter.default) == text
     except InvalidKey:  # the argument has a text, so it is another value
         return False
-
-
-def _signature_of_wrapper(function: Any, shown: Signature) -> Signature | None:
-    """Return what the first wrapper takes that uses the arguments, unless it shows just that."""
-    for wrapper in layers_of(function)[:-1]:
-        if not only_caches(wrapper) and not only_passes_on(wrapper):
-            own = _own_signature_of(wrapper)
-            return None if _is_alike(own, shown) else own
-    return None
-
-
-def _own_signature_of(wrapper: Any) -> Signature:
-    try:
-        return _signature_of(wrapper, follow_wrapped=False)
-    except ValueError:  # it is not written in Python
-        return inspect.signature(_any)
-
-
-def _is_alike(one: Signature, other: Signature) -> bool:
-    """Whether two signatures have the same parameters, apart from their annotations."""
-    first, second = (
-        [(each.name, each.kind, id(each.default)) for each in signature.parameters.values()]
-        for signature in (one, other)
-    )
-    return first == second
-
-
-def _signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
-    """Return a signature without evaluating annotations, which may name classes defined later."""
-    if sys.version_info >= (3, 14):
-        import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
-
-        return inspect.signature(
-            function, follow_wrapped=follow_wrapped, annotation_format=annotationlib.Format.STRING
-        )
-    return inspect.signature(function, follow_wrapped=follow_wrapped)
-
-
-def _has_global_name(function: Any) -> bool:
-    """Whether a function is named like one at the top level of a module or class."""
-    if isinstance(function, BuiltinMethodType) or not hasattr(function, "__qualname__"):
-        return False
-    return not is_local_name(function.__qualname__)
-
-
-def _suffix_of(function: Any) -> str:
-    """Return what follows a function's name in keys, to tell it from others of that name.
-
-    It is empty if the name suffices.
-
-    Raises:
-        InvalidKey: the function uses a value that no text describes completely.
-    """
-    if not hasattr(function, "__qualname__"):  # a callable object
-        text_of_class(type(function))  # raises unless its name identifies it
-        check_state_is_visible(type(function))
-        state = object.__getstate__(function)
-        return _digest_suffix(text_of_state(state)) if state else ""
-    if inspect.ismethod(function):  # below a cache, so its object is none of the arguments
-        return _digest_suffix(text_of(function.__self__)) + _suffix_of(function.__func__)
-    if isinstance(function, BuiltinMethodType) and _is_of_object(function):
-        return _digest_suffix(text_of(function.__self__))
-    if isinstance(function, type):
-        text_of_class(function)  # raises unless its name identifies it
-        return ""
-    if only_caches(function):
-        return _suffix_of(function.__wrapped__)
-    if is_identified_by_name(function):
-        mark = _suffix_of_layer(function)
-        return mark + mark_of_redefinition(function, mark)
-    # A lambda, nested function or wrapper is known by its code and the variables that it uses.
-    return _digest_suffix(text_of_used(function, []))
-
-
-def _digest_suffix(description: str) -> str:
-    return f"<{digest(description)}>"
-
-
-def _suffix_of_layer(function: Any) -> str:
-    """Distinguish the layers of one decorated function, of which several may be cached.
-
-    The plain name goes to the first layer below `cached`, or else to the outermost one.
-    """
-    named = layers_under_name(function)
-    if not any(layer is function for layer in named):
-        return ""
-    is_cached = [only_caches(layer) and hasattr(layer, "key_of") for layer in named]
-    first = is_cached.index(True) if any(is_cached) else 0
-    owner = next(layer for layer in named[first:] if not only_caches(layer))
-    return "" if owner is function else f"<{len(layers_of(function))}>"
-
-
-def _is_of_object(function: BuiltinMethodType) -> bool:
-    """Whether a builtin is bound to an object, like `{}.get`, and not to a module or class."""
-    return not isinstance(function.__self__, ModuleType | type | None)
-
-
-def _any(*args: Any, **kwargs: Any) -> None:
-    """Provides a signature for functions that have none."""

@@ -1,6 +1,6 @@
 """Describes values, classes and functions by texts that are the same in every process.
 
-Equal arguments have different texts if a function can tell them apart: by their class, their
+Equal values have different texts if a function can tell them apart: by their class, their
 attributes, the order of a dict, or the zone of a time. Only identity and the order of a set are
 left out, since they differ from process to process, too.
 
@@ -10,35 +10,40 @@ for values that release 0.3.0 took for one another. It wrote no braces, so they 
 """
 
 import enum
-import hashlib
+import functools
 import inspect
-import logging
 import math
 from collections import OrderedDict, defaultdict
 from contextlib import suppress
 from contextvars import ContextVar
 from pathlib import PosixPath, PurePath, WindowsPath
-from types import BuiltinMethodType, CodeType, FunctionType, MemberDescriptorType, ModuleType
-from typing import Any, Final
+from types import BuiltinMethodType, FunctionType, MemberDescriptorType, ModuleType
+from typing import Any, Final, Self
 
-from cluster.client.adapters.cached_methods import CachedMethod
-from cluster.client.adapters.hashes import ATTRS_HASH, REMEMBERS_HASH, remembers_hash
+from cluster.client.adapters.definitions import (
+    changes_no_result,
+    digest,
+    fingerprint_of_definition,
+    only_caches,
+    text_of_code,
+)
+from cluster.client.adapters.hashes import ATTRS_HASH
 from cluster.client.adapters.names import (
-    NAMELESS,
     first_holder,
     imported_name,
+    is_class_identified_by_name,
     is_identified_by_name,
-    is_importable,
     layers_of,
     name_of,
 )
+from cluster.client.adapters.scripts import script_of
 from cluster.errors import InvalidKey
 
-_DIGEST_BYTES: Final = 16
+_CLASSES_REMEMBERED: Final = 1024
 _PLAIN: Final = (str, int, float, bytes)
 _EXACT: Final = frozenset((type(None), bool, *_PLAIN))
 _CONTAINERS: Final = (list, tuple, set, frozenset, dict)
-_NAMED: Final = frozenset(
+NAMED_TYPES: Final = frozenset(
     (
         "datetime.date", "datetime.datetime", "datetime.time", "datetime.timedelta",
         "decimal.Decimal", "fractions.Fraction", "ipaddress.IPv4Address", "ipaddress.IPv6Address",
@@ -62,31 +67,35 @@ _DECLARED: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_field
 """Attributes that dataclasses, attrs and pydantic add to classes whose objects consist of their
 fields.
 """
-_doubts: Final = ContextVar[list[str] | None]("doubts", default=None)
+_details: Final = ContextVar["Details | None"]("details", default=None)
 
 
-class Doubts:
-    """Collects the reasons why the texts that a block makes may also stand for other values.
+class Details:
+    """Collects what the texts made in a `with` block leave out, though a result may depend on it.
 
-    A key with such a text is deleted by `invalidate`, but no result is read or stored under it.
+    Attributes:
+        memos: the filled `cached_property` values of each object. They may have been assigned.
+        scripts: the paths of the scripts that define the classes.
     """
 
-    __slots__ = ("_token",)
+    __slots__ = ("_token", "memos", "scripts")
 
-    def __enter__(self) -> list[str]:
-        """Return the list that gets the reasons."""
-        reasons: list[str] = []
-        self._token = _doubts.set(reasons)
-        return reasons
+    def __enter__(self) -> Self:
+        self.memos: list[dict[str, Any]] = []
+        self.scripts: set[str] = set()
+        self._token = _details.set(self)
+        return self
 
     def __exit__(self, *_error: object) -> None:
-        """Stop collecting."""
-        _doubts.reset(self._token)
+        _details.reset(self._token)
 
+    def memo_suffix(self) -> str:
+        """Return a key suffix for the memos, if there are any; or raise `InvalidKey`."""
+        return f"<{fingerprint_of_definition(self.memos)}>" if any(self.memos) else ""
 
-def _doubt(reason: str) -> None:
-    if (reasons := _doubts.get()) is not None:
-        reasons.append(reason)
+    def script_suffix(self) -> str:
+        """Return a key suffix for the scripts, if there are any."""
+        return f"<{digest(str(sorted(self.scripts)))}>" if self.scripts else ""
 
 
 class TooEarly(InvalidKey):
@@ -124,9 +133,9 @@ def _text_by_base(value: Any, kind: type) -> str:
     Raises:
         InvalidKey: none of them is known.
     """
-    bases = _bases_of(kind)
+    bases = bases_of(kind)
     for name, base in bases.items():
-        if name in _NAMED:
+        if name in NAMED_TYPES:
             return _text_of_named(value, base)
     if "numpy.datetime64" in bases or "numpy.timedelta64" in bases:
         return _text_of_object(value, str(value), str(value.dtype))
@@ -139,8 +148,6 @@ def _text_by_base(value: Any, kind: type) -> str:
             return _text_of_object(value, _text_of_items(value, base), *_hidden_parts(value))
     if any(hasattr(kind, mark) for mark in _DECLARED):
         check_state_is_visible(kind)
-        if remembers_hash(value):
-            raise InvalidKey(f"of type {kind.__name__} {REMEMBERS_HASH}, or give `key`")
         return _text_of_object(value)
     raise _no_text(kind)
 
@@ -153,13 +160,10 @@ def check_state_is_visible(kind: type) -> None:
 
 
 def _no_text(kind: type) -> InvalidKey:
-    return InvalidKey(
-        f"of type {kind.__name__} has no text that is the same in every process: give `key`, a "
-        "function that makes a key of the arguments"
-    )
+    return InvalidKey(f"of type {kind.__name__} cannot be part of a key")
 
 
-def _bases_of(kind: type) -> dict[str, type]:
+def bases_of(kind: type) -> dict[str, type]:
     """Return a class and its base classes by their full names, the nearest first."""
     return {f"{base.__module__}.{base.__qualname__}": base for base in kind.__mro__}
 
@@ -204,7 +208,7 @@ def _text_of_member(member: enum.Enum) -> str:
 
 
 def _text_of_named(value: Any, base: Any) -> str:
-    """Return the text of a value whose class is, or is derived from, one of `_NAMED`."""
+    """Return the text of a value whose class is, or is derived from, one of `NAMED_TYPES`."""
     kind = type(value)
     is_base = kind is base or f"{kind.__module__}.{kind.__qualname__}" in _STAND_INS
     written = str(value) if is_base else base.__str__(value)
@@ -225,7 +229,7 @@ def _text_of_zone(zone: Any) -> str:
     if zone is None:
         return "None"
     kind: type = type(zone)
-    bases = _bases_of(kind)
+    bases = bases_of(kind)
     if "datetime.timezone" in bases:
         return repr(zone.tzname(None))
     for base, attribute in _ZONE_NAMES.items():
@@ -256,17 +260,10 @@ def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
 
 
 def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
-    """Return the attributes of an object as they are before its first use.
-
-    The value of a `cached_property` appears then, which must not change the key that `invalidate`
-    deletes. But it may also have been assigned.
-    """
-    memos = [name for name in attributes if _is_memo(kind, name)]
-    for name in memos:
-        _doubt(
-            f"holds a value for the cached_property {kind.__name__}.{name}, which may have been "
-            "assigned: make that a `property`, or give `key`"
-        )
+    """Return the attributes of an object as they are before its first use."""
+    memos = {name: attributes[name] for name in sorted(attributes) if _is_memo(kind, name)}
+    if details := _details.get():
+        details.memos.append(memos)
     kept = {name: held for name, held in attributes.items() if name not in memos}
     if ATTRS_HASH in kept:
         kept[ATTRS_HASH] = None
@@ -284,8 +281,9 @@ def _is_memo(kind: type, name: str) -> bool:
 
 
 def _is_field(kind: type, name: str) -> bool:
-    of_attrs = (field.name for field in getattr(kind, "__attrs_attrs__", ()))
-    return name in getattr(kind, "__dataclass_fields__", ()) or name in of_attrs
+    of_attrs = [field.name for field in getattr(kind, "__attrs_attrs__", ())]
+    of_pydantic = getattr(kind, "model_fields", ())
+    return name in (*getattr(kind, "__dataclass_fields__", ()), *of_attrs, *of_pydantic)
 
 
 def text_of_state(state: Any) -> str:
@@ -299,31 +297,37 @@ def text_of_state(state: Any) -> str:
 
 
 def text_of_class(kind: type) -> str:
-    """Return the full name of a class.
+    """Return the full name of a class, and a fingerprint if other classes may have that name.
 
     Raises:
-        InvalidKey: other classes may have that name, too.
+        InvalidKey: it needs a fingerprint, and has none.
     """
-    module = imported_name(kind.__module__)
+    name = f"{imported_name(kind.__module__)}.{kind.__qualname__}"
+    if (details := _details.get()) and (script := script_of(kind)):
+        details.scripts.add(script)
     generic = vars(kind).get("__pydantic_generic_metadata__", {})
     named = generic.get("origin") or kind
-    if module == NAMELESS or not is_importable(named):
-        raise InvalidKey(
-            f"needs the class {kind.__name__}, which cannot be imported by its name: define it at "
-            "the top level of a module, or give `key`"
-        )
-    if first_holder(named) is not named:
-        _doubt(
-            f"needs the class {kind.__name__}, whose name has stood for another class: define it "
-            "only once, or give `key`"
-        )
+    if not is_class_identified_by_name(named):
+        name += _suffix_of_class(named)
     # Pydantic makes `Page[User]` on first use, and its name does not say where `User` is from.
     arguments = generic.get("args", ())
     near = ("builtins", kind.__module__)
-    texts = ", ".join(map(text_of, arguments))
+    texts = ", ".join(
+        text_of(each) if isinstance(each, type) else fingerprint_of_definition(each)
+        for each in arguments
+    )
     is_clear = all(isinstance(each, type) and each.__module__ in near for each in arguments)
-    origins = "" if is_clear else f"<{texts}>"
-    return f"{module}.{kind.__qualname__}{origins}"
+    return name if is_clear and "<" not in texts else f"{name}<{texts}>"
+
+
+@functools.lru_cache(_CLASSES_REMEMBERED)
+def _suffix_of_class(kind: type) -> str:
+    try:
+        return f"<{fingerprint_of_definition(kind)}>"
+    except InvalidKey as error:
+        raise InvalidKey(
+            f"needs the class {kind.__name__}, which cannot be imported by its name and {error}"
+        ) from None
 
 
 def text_of_used(value: Any, above: list[Any]) -> str:
@@ -339,7 +343,7 @@ def text_of_used(value: Any, above: list[Any]) -> str:
     kind = type(value)
     if issubclass(kind, ModuleType):
         return imported_name(value.__name__)
-    if _is_client(kind) or issubclass(kind, logging.Logger):  # changes no result
+    if changes_no_result(kind):
         return "-"
     if only_caches(value):
         return text_of_used(value.__wrapped__, above)
@@ -348,39 +352,23 @@ def text_of_used(value: Any, above: list[Any]) -> str:
     return _text_of_function(value, above)
 
 
-def _is_client(kind: type) -> bool:
-    is_ours = any(base.__module__.startswith("cluster.client.") for base in kind.__mro__)
-    return is_ours and hasattr(kind, "get_or_load")
-
-
-def only_caches(wrapper: Any) -> bool:
-    """Whether a wrapper was made by `cached` or `functools.cache`, which change no call."""
-    kind = type(wrapper)
-    if kind not in (FunctionType, CachedMethod):
-        return hasattr(kind, "cache_info") and hasattr(wrapper, "__wrapped__")
-    if not hasattr(wrapper, "key_of") or not hasattr(wrapper, "__wrapped__"):
-        return False
-    # `functools.wraps` copies the attributes of a cached function to the wrappers above it.
-    return wrapper.key_of is not getattr(wrapper.__wrapped__, "key_of", None)
-
-
 def _text_of_function(function: FunctionType, above: list[Any]) -> str:
     """Return a function's name, and what distinguishes it from others of that name."""
-    name = name_of(function)
+    name = name_of(function) + script_of(function)
     if is_identified_by_name(function):
-        return name + mark_of_redefinition(function, f" used with {len(layers_of(function))}")
+        return name + mark_of_redefinition(function)
     return f"{name}{_texts_of_body(function, above)}"
 
 
-def mark_of_redefinition(function: Any, mark: str) -> str:
-    """Return what distinguishes a function from an earlier one of its global name and mark.
+def mark_of_redefinition(function: Any) -> str:
+    """Return what distinguishes a function from an earlier one of its global name.
 
     Raises:
         InvalidKey: there is such a one, and no text describes this one completely.
     """
     if not inspect.isfunction(inspect.unwrap(function)):
         return ""
-    first = first_holder(function, mark)
+    first = first_holder(function)
     if first is function:
         return ""
     try:
@@ -406,7 +394,7 @@ def _text_of_definition(function: Any) -> str:
 
 def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
     """Return texts for the code of a function, and for the values that it uses."""
-    texts = [_text_of_code(function.__code__)]
+    texts = [text_of_code(function.__code__)]
     # The defaults of the cached function itself are among its arguments, unlike a wrapper's.
     if above or hasattr(function, "__wrapped__"):
         defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
@@ -418,30 +406,9 @@ def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
         except ValueError:
             if variable in (function.__name__, "__class__"):  # the function itself, and its class
                 continue
-            raise TooEarly(
-                f"{variable!r}, which it uses, has no value yet: define it before, or give `key`"
-            ) from None
+            raise TooEarly(f"{variable!r}, which it uses, has no value yet") from None
         try:
             texts.append(text_of_used(held, [*above, function]))
         except InvalidKey as error:
             raise type(error)(f"{variable!r}, which it uses, {error}") from None
     return texts
-
-
-def _text_of_code(code: CodeType) -> str:
-    """Return a text for a function's code, without its file and line numbers."""
-    return str((code.co_code, code.co_names, [_text_of_constant(each) for each in code.co_consts]))
-
-
-def _text_of_constant(value: Any) -> str:
-    if isinstance(value, CodeType):
-        return _text_of_code(value)
-    if isinstance(value, tuple | frozenset):
-        texts = map(_text_of_constant, value)
-        return str(list(texts) if isinstance(value, tuple) else sorted(texts))
-    return repr(value)
-
-
-def digest(text: str) -> str:
-    """Return a short text that stands for a long one."""
-    return hashlib.blake2b(text.encode(), digest_size=_DIGEST_BYTES).hexdigest()

@@ -1,7 +1,7 @@
 """Finds the models that remember their hash, which differs from process to process.
 
-Such a model is no part of a key, which would differ, too. Nor is it stored as a result: a hit would
-be equal to the models of its process, but not be found among them in a set.
+Such a model is not stored as a result: a hit would be equal to the models of its process, but not
+be found among them in a set.
 """
 
 import dataclasses
@@ -31,7 +31,7 @@ def remembers_hash(model: Any) -> bool:
     if kind.__hash__ in (None, object.__hash__):
         return False
     given = _given_fields_of(kind)
-    attributes = _attributes_of(model)
+    attributes = attributes_of(model)
     attributes |= attributes.pop(_PRIVATE, None) or {}
     derived = attributes.keys() - given - {ATTRS_HASH}
     numbers = [name for name in derived if _has_number(attributes[name])]
@@ -59,7 +59,8 @@ def _has_number(value: Any) -> bool:
     return kind is int
 
 
-def _attributes_of(model: Any) -> dict[str, Any]:
+def attributes_of(model: Any) -> dict[str, Any]:
+    """Return the attributes of an object, including those in slots."""
     state: Any = object.__getstate__(model)
     in_dict, in_slots = state if type(state) is tuple else (state, {})
     return {**(in_dict or {}), **in_slots}
@@ -71,7 +72,7 @@ def _hash_without(model: Any, names: Collection[str]) -> int | None:
     def replaced(attributes: dict[str, Any]) -> dict[str, Any]:
         return {name: object() if name in names else held for name, held in attributes.items()}
 
-    attributes = replaced(_attributes_of(model))
+    attributes = replaced(attributes_of(model))
     if attributes.get(_PRIVATE):
         attributes[_PRIVATE] = replaced(attributes[_PRIVATE])
     if ATTRS_HASH in attributes:

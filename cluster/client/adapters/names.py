@@ -15,23 +15,30 @@ from typing import Any, Final
 NAMELESS: Final = "__main__"
 """Stands for the module of what is defined at a prompt, and of the classes of a notebook."""
 
-_PROGRAMS: Final = ("__main__", "__mp_main__")
-_FILES_REMEMBERED: Final = 256
+PROGRAMS: Final = ("__main__", "__mp_main__")
+FILES_REMEMBERED: Final = 256
+_IMMUTABLE_TYPE: Final = 1 << 8
+"""The type flag of built-in classes. Their modules do not export all of them."""
 _MISSING: Final = object()
-_first_holders: Final = dict[tuple[str, str], tuple[object, Any]]()
-"""By module and name: the run of the module, and what the name has first stood for in it."""
+_first_holders: Final = dict[tuple[str, str, int], tuple[object, Any]]()
+"""By module, name and depth: the run of the module, and what the name first stood for in it."""
 
 
 def name_of(function: Callable[..., Any]) -> str:
     """Return module and name of a function or class. A callable object has those of its class."""
-    function, _, _ = parts_of(function)
-    named = function if hasattr(function, "__qualname__") else type(function)
+    named = named_part_of(function)
     return f"{_module_of(named)}.{named.__qualname__}"
+
+
+def named_part_of(function: Callable[..., Any]) -> Any:
+    """Return the function or class that gives a callable its name."""
+    function, _, _ = parts_of(function)
+    return function if hasattr(function, "__qualname__") else type(function)
 
 
 def _module_of(named: Any) -> str:
     inner = named if isinstance(named, type) else inspect.unwrap(named)
-    if named.__module__ in _PROGRAMS and inspect.isfunction(inner):
+    if named.__module__ in PROGRAMS and inspect.isfunction(inner):
         # A profiler runs the program with variables of its own, and a notebook has a file per cell.
         return _name_of_program(inner.__globals__, inner.__code__.co_filename)
     return imported_name(named.__module__)
@@ -39,25 +46,36 @@ def _module_of(named: Any) -> str:
 
 def imported_name(module: str) -> str:
     """Return the name by which others import a module, also if it runs as the program."""
-    if module not in _PROGRAMS:
+    if module not in PROGRAMS:
         return module
-    variables = _variables_of(module)
+    variables = variables_of(module)
+    return _name_of_program(variables, file_of(variables))
+
+
+def file_of(variables: Mapping[str, Any]) -> str | None:
+    """Return the file of the module with these global variables."""
     # Python removes `__file__` at the last line of a script, while threads may still run.
     file = variables.get("__file__") or getattr(variables.get("__loader__"), "path", None)
-    return _name_of_program(variables, file)
+    return None if file is None or str(file).startswith("<") else str(file)
+
+
+def globals_of(named: Any) -> Mapping[str, Any]:
+    """Return the global variables of the module that defines a function or class."""
+    inner = named if isinstance(named, type) else inspect.unwrap(named)
+    return inner.__globals__ if inspect.isfunction(inner) else variables_of(named.__module__)
 
 
 def _name_of_program(variables: Mapping[str, Any], file: str | None) -> str:
     if file is None or file.startswith("<"):  # Python's way to write that there is no file
         return NAMELESS
     spec = variables.get("__spec__")
-    if spec is not None and spec.name not in _PROGRAMS:
+    if spec is not None and spec.name not in PROGRAMS:
         return str(spec.name)
-    return _name_of_file(file)
+    return name_of_file(file)
 
 
-@functools.lru_cache(_FILES_REMEMBERED)
-def _name_of_file(file: str) -> str:
+@functools.lru_cache(FILES_REMEMBERED)
+def name_of_file(file: str) -> str:
     """Return the name of a script, after those of the packages in which it lies."""
     path = Path(file).resolve()
     names = [path.stem]
@@ -95,21 +113,29 @@ def is_importable(kind: type) -> bool:
     return holder_of_class_name(kind) is kind
 
 
+def is_class_identified_by_name(kind: type) -> bool:
+    """Whether no other class has the full name of this one, in any process."""
+    if kind.__flags__ & _IMMUTABLE_TYPE:
+        return True
+    has_module = imported_name(kind.__module__) != NAMELESS
+    return has_module and is_importable(kind) and first_holder(kind) is kind
+
+
 def holder_of_class_name(kind: type) -> object:
     """Return what the full name of a class leads to at present."""
-    return _look_up(_variables_of(kind.__module__), kind.__qualname__)
+    return _look_up(variables_of(kind.__module__), kind.__qualname__)
 
 
-def first_holder(named: Any, mark: str = "") -> Any:
-    """Return the class or function for which a key first used the name of this one, with a mark.
+def first_holder(named: Any) -> Any:
+    """Return the class or function that was first seen with the name of this one.
 
     A program may bind a global name again, as in a loop. A module that is loaded again counts as
-    a new start of the program.
+    a new start of the program. A function is compared only with those that have as many wrappers.
     """
-    inner = named if isinstance(named, type) else inspect.unwrap(named)
-    variables = inner.__globals__ if inspect.isfunction(inner) else _variables_of(named.__module__)
+    variables = globals_of(named)
     run = variables.get("__spec__") or variables
-    name = (named.__module__, named.__qualname__ + mark)
+    depth = 0 if isinstance(named, type) else len(layers_of(named))
+    name = (named.__module__, named.__qualname__, depth)
     known_run, first = _first_holders.setdefault(name, (run, named))
     if known_run is run:
         return first
@@ -146,7 +172,7 @@ def is_identified_by_name(function: Any) -> bool:
 def layers_under_name(function: Any) -> list[Any]:
     """Return the layers of what a function's module has under its name; none if that has none."""
     found = _holder_of_name(function)
-    has_layers = inspect.isfunction(found) or "__wrapped__" in _attributes_of(found)
+    has_layers = inspect.isfunction(found) or "__wrapped__" in instance_dict(found)
     return layers_of(found) if has_layers else []
 
 
@@ -156,14 +182,15 @@ def _holder_of_name(function: Any) -> Any:
     innermost = inspect.unwrap(unbound)
     if type(innermost) is FunctionType and innermost.__module__ == function.__module__:
         return _look_up(innermost.__globals__, function.__qualname__)
-    return _look_up(_variables_of(function.__module__), function.__qualname__)
+    return _look_up(variables_of(function.__module__), function.__qualname__)
 
 
-def _variables_of(module: str) -> Mapping[str, Any]:
+def variables_of(module: str) -> Mapping[str, Any]:
+    """Return the global variables of an imported module."""
     return getattr(sys.modules.get(module), "__dict__", {})
 
 
-def _attributes_of(value: Any) -> Mapping[str, Any]:
+def instance_dict(value: Any) -> Mapping[str, Any]:
     """Return the attributes of an object without asking it: a proxy may raise."""
     try:
         return dict(object.__getattribute__(value, "__dict__"))

@@ -19,7 +19,7 @@ from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 import attrs
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.descriptions import digest
+from cluster.client.adapters.definitions import digest
 from cluster.client.adapters.names import parts_of
 from cluster.client.results.shapes import DeclaredField, annotations_of, fields_of, is_typed_dict
 

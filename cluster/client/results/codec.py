@@ -2,13 +2,14 @@
 
 A plain result is stored as `set` would store it, so it does not say which release of the function
 has made it. It is used only if it fits the return annotation: an earlier release may have returned
-a dict in place of a model, or one that lacks a key.
+a dict in place of a model, or one that lacks a key. If the function returns a result that does not
+fit, it also stores a type note, which tells other processes that this annotation has produced it.
 
 Any other result is stored as a tree, with the fingerprints of the annotation and of its classes. A
 process builds only objects of classes that it knows for this function: those that the annotation
 leads to, and those that the function has returned in this process. A result with any other class,
 with another shape of one, or with another annotation is computed again. A class that is made at run
-time has no name that identifies it, so it is known only from the annotation. A class is no
+time is identified by the annotation, or else by the fingerprint of its definition. A class is no
 longer known once its name is bound to another one, as when the cell of a notebook runs again.
 
 Any thread may call this module. A race can only cost a further call of the function.
@@ -20,19 +21,31 @@ from contextlib import contextmanager
 from functools import cached_property
 from typing import Any, Final
 
+import attrs
+from xxhash import xxh3_128_digest
+
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.names import holder_of_class_name, name_of
-from cluster.client.methods.error_log import warn
-from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec, check_copy
+from cluster.client.adapters.descriptions import text_of_class
+from cluster.client.adapters.names import holder_of_class_name
+from cluster.client.methods.loading.load_codec import (
+    CopyDiffers,
+    LoadCodec,
+    UnexpectedType,
+    check_copy,
+)
+from cluster.client.near.outcomes import KEPT_DECODED
 from cluster.client.results.annotations import Expected, expected_of
 from cluster.client.results.forms import STANDARD_FORMS, Form, form_of_class
 from cluster.client.results.shapes import is_identified_by_fingerprint
-from cluster.client.results.trees import decode_tree, encode_tree, is_tree, take_apart
+from cluster.client.results.trees import Tree, decode_tree, encode_tree, is_tree, take_apart
 from cluster.client.values import ValueCodec
-from cluster.errors import InvalidValue
+from cluster.core.storage.record import body_of
+from cluster.errors import InvalidKey, InvalidValue
 
 RETURNED_CLASSES_MAX: Final = 1_000
 """Classes of which a process remembers that one function has returned them."""
+CHECKED_RESULTS_MAX: Final = 4_096
+"""Plain results of one function whose type check a process remembers."""
 
 
 class ResultCodec(LoadCodec):
@@ -47,7 +60,9 @@ class ResultCodec(LoadCodec):
         self._holders: Final = dict[str, object]()
         """For each known form, what the name of its class led to when it became known."""
         self._undeclared: Final = set[type]()
-        """The types of the plain results that the function has returned against its annotation."""
+        """The types of the scalars that the function has returned against its annotation."""
+        self._fits: Final = dict[bytes, bool]()
+        """Whether a usable plain result fits the annotation, by the digest of its body."""
 
     @cached_property
     def _expected(self) -> Expected:
@@ -74,8 +89,7 @@ class ResultCodec(LoadCodec):
             if values.has_serializer:  # it may encrypt, so no result goes around it
                 raise
         else:
-            if not self.accepts(value):
-                self._note_undeclared(type(value))
+            self._remember_check(xxh3_128_digest(body), fits=self._fits_annotation(value))
             return body
         return self._encode_tree(value, bytes_max)
 
@@ -85,45 +99,67 @@ class ResultCodec(LoadCodec):
             with _as_invalid_value("a result cannot be built from its stored form"):
                 return decode_tree(record, self._annotation, self._form_named).build()
         value = values.decode(record)
-        if not self.accepts(value):
-            raise InvalidValue("a stored result does not fit the return annotation of its function")
+        digest = xxh3_128_digest(body_of(record))
+        fits = self._fits.get(digest)
+        if fits is None:
+            if not self.accepts(value):
+                raise UnexpectedType("a stored result does not fit the return annotation")
+            if type(value) not in KEPT_DECODED:
+                self._remember_check(digest, fits=True)
+        elif not fits and type(value) in KEPT_DECODED:
+            self._undeclared.add(type(value))
         return value
 
     def accepts(self, value: Any, /) -> bool:
         """Whether a plain value fits the annotation, or the function is known to return such."""
+        return type(value) in self._undeclared or self._fits_annotation(value)
+
+    def type_note(self, body: bytes, /) -> bytes:
+        """Return the note for a result that was just encoded, if it does not fit the annotation."""
+        digest = xxh3_128_digest(body)
+        return b"" if self._fits.get(digest, True) else self._annotation.encode() + digest
+
+    def accepts_note(self, note: bytes, record: bytes, /) -> bool:
+        """Whether a note says that a function with this annotation has returned this result."""
+        digest = xxh3_128_digest(body_of(record))
+        if note != self._annotation.encode() + digest:
+            return False
+        self._remember_check(digest, fits=False)
+        return True
+
+    def _fits_annotation(self, value: Any) -> bool:
         try:
-            return type(value) in self._undeclared or self._expected.fits([value])
+            return self._expected.fits([value])
         except RecursionError:  # it is nested too deeply to be checked
             return False
 
-    def _note_undeclared(self, kind: type) -> None:
-        if len(self._undeclared) >= RETURNED_CLASSES_MAX:
-            self._undeclared.clear()
-        self._undeclared.add(kind)
-        warn(
-            f"{name_of(self._function)} has returned a {kind.__name__} that does not fit its "
-            "return annotation, so each process has to call it once: correct one of the two"
-        )
+    def _remember_check(self, digest: bytes, *, fits: bool) -> None:
+        if len(self._fits) >= CHECKED_RESULTS_MAX:
+            self._fits.clear()
+        self._fits[digest] = fits
 
     def _encode_tree(self, result: Any, bytes_max: float) -> bytes:
         with _as_invalid_value("it cannot be taken apart and built again"):
             tree = take_apart(result, bytes_max)
             check_copy(result, tree.build())
-            for form in tree.forms:
-                self._check_identified(form)
+            tree = Tree(list(map(self._identified, tree.forms)), tree.packed)
             self._remember(tree.forms)
             return encode_tree(tree, self._annotation)
 
-    def _check_identified(self, form: Form) -> None:
-        """Refuse a class for which a hit could build another one of its name."""
+    def _identified(self, form: Form) -> Form:
+        """Return a form under a name for which a hit cannot build a different class."""
         if form.kind is None or is_identified_by_fingerprint(form.kind):
-            return
+            return form
         declared = self._declared.get(form.name)
-        if declared is None or declared.kind is not form.kind:
+        if declared is not None and declared.kind is form.kind:
+            return form
+        try:
+            return attrs.evolve(form, name=f"{form.name} {text_of_class(form.kind)}")
+        except InvalidKey as error:
             raise InvalidValue(
-                f"the class {form.kind.__qualname__} is not identified by its name: define it "
-                "only once, at the top level of a module, or name it in the return annotation"
-            )
+                f"it {error}: define the class only once, at the top level of a module, or name "
+                "it in the return annotation"
+            ) from None
 
     def _remember(self, forms: list[Form]) -> None:
         if len(self._returned) >= RETURNED_CLASSES_MAX:

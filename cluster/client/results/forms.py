@@ -4,13 +4,14 @@ A model is stored as its attributes, and built without a call of `__init__`, con
 validators. These have run when the function made the object, and a second run could change it.
 """
 
+import copy
 import enum
 import ipaddress
 import sys
 from collections import Counter, OrderedDict, defaultdict, deque
 from collections.abc import Callable, Iterable, Mapping
 from contextlib import closing, suppress
-from datetime import UTC
+from datetime import UTC, timezone
 from fractions import Fraction
 from functools import cache, lru_cache, partial
 from pathlib import PosixPath, PurePosixPath
@@ -21,6 +22,7 @@ import attrs
 
 from cluster.client import typed_values
 from cluster.client.adapters.hashes import ATTRS_HASH, REMEMBERS_HASH, remembers_hash
+from cluster.client.methods.loading.differences import difference, zone_name_of
 from cluster.client.methods.loading.load_codec import check_copy
 from cluster.client.results.shapes import (
     fingerprint_of,
@@ -76,12 +78,21 @@ def _text_form(kind: type, name: str = "") -> Form:
 def _typed_value_form(name: str) -> Form:
     def parts_of(value: Any) -> list[str]:
         text = typed_values.text_of(value)
-        if getattr(value, "tzinfo", None) not in (None, UTC):
-            # The check of the whole result passes over attributes that a model does not compare.
-            check_copy(value, typed_values.typed(name, text))
-        return [text]
+        zone = getattr(value, "tzinfo", None)
+        if zone is None or zone is UTC:
+            return [text]
+        zone_name = zone_name_of(value)
+        is_name_kept = zone_name == zone_name_of(build([text]))
+        parts = [text] if is_name_kept else [text, zone_name]  # earlier releases ignore the name
+        # The check of the whole result passes over attributes that a model does not compare.
+        check_copy(value, build(parts))
+        return parts
 
-    return Form(name, parts_of, lambda parts: typed_values.typed(name, parts[0]))
+    def build(parts: list[Any]) -> Any:
+        value = typed_values.typed(name, parts[0])
+        return value.replace(tzinfo=timezone(value.utcoffset(), parts[1])) if parts[1:] else value
+
+    return Form(name, parts_of, build)
 
 
 def _column_name_form(name: str) -> Form:
@@ -152,17 +163,30 @@ def form_of_class(kind: type) -> Form | None:
         return _text_form(kind, fingerprint_of(kind))
     if _is_sqlite_row(kind):
         return Form("sqlite3.Row", lambda row: [tuple(row.keys()), *row], _build_sqlite_row)
-    if has_own_way_to_copy(kind):
-        return None
     if is_named_tuple(kind):
         build = partial(_build_named_tuple, kind)
-        return Form(fingerprint_of(kind), _parts_of_named_tuple, build, kind)
-    if is_model(kind) and _consists_of_attributes(kind):
-        return _model_form(kind)
-    return None
+        form = Form(fingerprint_of(kind), _parts_of_named_tuple, build, kind)
+    elif is_model(kind) and _consists_of_attributes(kind):
+        form = _model_form(kind)
+    else:
+        return None
+    if _has_own_way_to_copy(kind):
+        return attrs.evolve(form, parts_of=partial(_parts_unless_special, form))
+    return form
 
 
-def has_own_way_to_copy(kind: type) -> bool:
+def _parts_unless_special(form: Form, value: Any) -> list[Any]:
+    """Return the parts of an object whose `__reduce__` makes ordinary copies, and no singleton."""
+    parts, one, other = list(form.parts_of(value)), copy.copy(value), copy.copy(value)
+    if one is other or type(one) is not type(value) or difference(parts, list(form.parts_of(one))):
+        raise InvalidValue(
+            f"{type(value).__qualname__} cannot be stored: return an object of a class without "
+            "its own `__reduce__`"
+        )
+    return parts
+
+
+def _has_own_way_to_copy(kind: type) -> bool:
     """Whether a class says by `__reduce__` that a copy takes more than the attributes."""
     bases = (base for base in kind.__mro__ if base.__module__ != "builtins")
     return any("__reduce__" in vars(base) or "__reduce_ex__" in vars(base) for base in bases)

@@ -17,7 +17,8 @@ from typing import Annotated, Any, Final, ForwardRef, Literal, Union
 import attrs
 
 from cluster.client._interruption import is_of_signal_handler
-from cluster.client.adapters.descriptions import digest, text_of
+from cluster.client.adapters.definitions import digest
+from cluster.client.adapters.descriptions import text_of
 from cluster.client.adapters.names import first_holder, imported_name, is_importable, is_local_name
 from cluster.errors import InvalidKey
 

@@ -15,14 +15,14 @@ reader already has. Nothing is imported or looked up in a module.
 This is stored data. A later release with other forms has to give them other names.
 """
 
-from collections.abc import Callable, Mapping
+from collections.abc import Awaitable, Callable, Mapping
 from typing import Any, Final
 
 import attrs
 import msgpack
 
-from cluster.client.results.forms import Form, form_of_value, has_own_way_to_copy
-from cluster.client.results.shapes import is_model, is_named_tuple
+from cluster.client.results.forms import Form, form_of_value
+from cluster.client.results.shapes import is_model
 from cluster.client.typed_values import CACHED_RESULT
 from cluster.client.values import AMOUNT_LIMIT, check_lengths, type_name
 from cluster.core.storage import record as rec
@@ -174,8 +174,8 @@ def _remedy(kind: type) -> str:
     """Return the advice in the error about a result of this type that cannot be stored."""
     if hasattr(kind, "get_secret_value"):
         return "every client could read the secret. Leave it out of the result"
-    if (is_model(kind) or is_named_tuple(kind)) and has_own_way_to_copy(kind):
-        return "return an object of a class without its own `__reduce__`"
+    if issubclass(kind, Awaitable):
+        return "the function is async, so connect with the client of its event loop"
     if hasattr(kind, "_asdict"):  # a row of SQLAlchemy, which also knows the columns of its query
         return "return tuple(row), row._asdict(), or a named tuple of your own"
     if kind.__module__.startswith("sqlalchemy.orm"):  # the state of a mapped dataclass or model

@@ -3,12 +3,14 @@
 from contextlib import contextmanager
 from unittest.mock import patch
 
+from chaos.clients.cached_function import NAMED
 from cluster.client import caching
+from cluster.client.methods.data import DataCache
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.loading.single_flight import SingleFlight
 from cluster.client.results import annotations, forms, shapes
-from cluster.client.values import Packed
+from cluster.client.values import PassOn, ValueCodec, record_of
 from cluster.core.storage import scanning
 from cluster.redis.core.commands import cell
 from cluster.redis.port.keyspace import Keyspace
@@ -16,7 +18,9 @@ from cluster.redis.port.keyspace import Keyspace
 
 def results_stored_by_a_plain_set():
     async def store(miss, body, ttl_s):
-        return bool(await miss._calls.set(miss._key, Packed(body[1:]), ttl_s))
+        return bool(
+            await miss._calls.set(miss._key, ValueCodec(PassOn()).decode(record_of(body)), ttl_s)
+        )
 
     return patch.object(Miss, "store", store)
 
@@ -45,12 +49,30 @@ def classes_that_are_known_by_name_alone():
 
 
 def invalidations_that_spare_absent_keys():
+    real_delete = caching._Results._delete
+
     async def delete(results, args, kwargs, cache):
-        key = results.key_of(*args, **kwargs)
-        if await cache.exists(key):
-            await cache.delete(key)
+        if results._keys is not None or await cache.exists(results.key_of(*args, **kwargs)):
+            await real_delete(results, args, kwargs, cache)
 
     return patch.object(caching._Results, "_delete", delete)
+
+
+def members_that_keep_their_values_when_they_join_a_group():
+    real_delete = DataCache.delete
+
+    async def delete(cache, key, **options):
+        is_member = isinstance(key, bytes) and key.startswith(NAMED.encode())
+        return bytes(16) if is_member else await real_delete(cache, key, **options)
+
+    return patch.object(DataCache, "delete", delete)
+
+
+def invalidations_of_all_results_that_leave_claims():
+    async def delete_all(cache, names):
+        await cache.delete_many([key async for key in cache.keys(names[0])])
+
+    return patch.object(caching, "delete_all_results", delete_all)
 
 
 def redis_deletes_that_leave_claims():

@@ -20,6 +20,8 @@ from tests.chaos.kit.search import search_plans
         bugs.late_callers_that_share_a_result,
         bugs.classes_that_are_known_by_name_alone,
         bugs.invalidations_that_spare_absent_keys,
+        bugs.members_that_keep_their_values_when_they_join_a_group,
+        bugs.invalidations_of_all_results_that_leave_claims,
         bugs.redis_deletes_that_leave_claims,
         bugs.clears_that_leave_claims,
         bugs.flushes_that_leave_claims,

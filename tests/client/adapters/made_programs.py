@@ -96,7 +96,8 @@ PLAIN = (
     "decimal.Decimal(1)", "datetime.date(2030, 1, 1)", "'x' * 300",
 )  # fmt: skip
 OF_MODULE = ("Query(1)", "Query(2)", "Query", "Colour.RED")
-WITHOUT_TEXT = ("made('name')", "made('salary')", "Backlog([1])", "Backlog([2])")
+MADE = ("made('name')", "made('salary')")
+WITHOUT_TEXT = ("Backlog([1])", "Backlog([2])")
 DEFAULTS = ("0", "1")
 DECORATORS = ("", "passing", "times(2)", "connected", "preferring", "checking", "converting")
 PASSING = DECORATORS[:3]
@@ -142,6 +143,7 @@ def program_of(seed):
             is_usual = is_by_position and not spells_default
             is_shifted = decorator in ("connected", "checking")
             is_changed = is_shifted or (decorator not in PASSING and not is_usual)
+            is_changed |= not set(MADE).isdisjoint(values.values())
             is_as_released = has_key and form != "wrapped twice" and not is_changed
             calls += [Call(f"observed({f}, {written})", has_key, is_as_released) for f in functions]
     listed = "".join(f"        {call.source},\n" for call in calls)
@@ -176,7 +178,9 @@ def _definition(name, form, decorator, names, defaults):
 def _values(rng, names, defaults):
     """Draw the arguments of a call. Most are from a few values, so that calls often nearly meet."""
     given = [name for name in [*names, "last"] if name not in defaults or rng.random() < 0.5]
-    pools = rng.choices([DEFAULTS, PLAIN, OF_MODULE, WITHOUT_TEXT], [12, 3, 1, 1], k=len(given))
+    pools = rng.choices(
+        [DEFAULTS, PLAIN, OF_MODULE, MADE + WITHOUT_TEXT], [12, 3, 1, 1], k=len(given)
+    )
     return {name: rng.choice(pool) for name, pool in zip(given, pools, strict=True)}
 
 

@@ -25,6 +25,7 @@ from hypothesis import strategies as st
 from pydantic import BaseModel, create_model
 
 from cluster.client.adapters.call_keys import CallKeys
+from cluster.client.adapters.definitions import PARTS_MAX
 from cluster.client.adapters.descriptions import text_of
 from cluster.client.caching import cached
 from cluster.errors import InvalidKey
@@ -81,7 +82,7 @@ def test_long_arguments_make_no_long_key():
 
 def test_an_argument_without_a_stable_text_is_refused():
     for value in (object(), report, [object()], CallKeys(report)):
-        with pytest.raises(InvalidKey, match=r"report: an argument of type \w+ .* give `key`"):
+        with pytest.raises(InvalidKey, match=r'ignore=\("user",\)'):
             KEYS.key_of(value)
 
 
@@ -109,11 +110,15 @@ print(CallKeys(made(2)).key_of(Name("a")), file=sys.stderr)
 
 
 @pytest.mark.slow
-def test_every_process_makes_the_same_key_as_program_or_module(tmp_path):
+def test_every_process_makes_the_same_key_for_a_module(tmp_path):
     (tmp_path / "shop.py").write_text(SCRIPT)
     path = os.pathsep.join(["", *sys.path])
     said, made = set(), set()
-    for seed, command in (("1", ["shop.py"]), ("2", ["shop.py"]), ("3", ["-c", "import shop"])):
+    for seed, command in (
+        ("1", ["-m", "shop"]),
+        ("2", ["-m", "shop"]),
+        ("3", ["-c", "import shop"]),
+    ):
         done = subprocess.run(
             [sys.executable, *command], cwd=tmp_path, capture_output=True, text=True, check=True,
             env=os.environ | {"PYTHONHASHSEED": seed, "PYTHONPATH": path},
@@ -269,9 +274,20 @@ def countdown():
 
 def key_of(function):
     """Return the key of the call `function(1)`; the function must be fit for caching."""
-    keys = CallKeys(function)
-    assert not keys.flaw
-    return keys.key_of(1)
+    key, _ = CallKeys(function).keys_to_load(1)
+    return key
+
+
+def flaw_of(function):
+    """Return why a function is not cached."""
+    with pytest.raises(InvalidKey, match='name="') as refused:
+        key_of(function)
+    return str(refused.value)
+
+
+def is_deleted(loaded, deleted):
+    """Whether the result of `keys_to_delete` invalidates that of `keys_to_load`."""
+    return not set(loaded).isdisjoint(deleted)
 
 
 def test_functions_of_one_name_are_told_apart():
@@ -310,9 +326,9 @@ def test_a_function_may_use_one_that_is_made_after_it():
 
     assert made(2).key_of(1) == made(2).key_of(1) != made(3).key_of(1)
     keys = made(Shop())
-    assert not keys.flaw
+    assert not keys.identity.flaw
     keys.key_of(1)
-    assert "'by', which it uses, of type Shop has no text" in keys.flaw
+    assert "'by', which it uses, of type Shop" in keys.identity.flaw
 
 
 def test_a_method_may_use_its_class():
@@ -322,7 +338,7 @@ def test_a_method_may_use_its_class():
 
         keys = CallKeys(price)
 
-    assert not Local.keys.flaw
+    assert not Local.keys.identity.flaw
 
 
 def test_a_function_that_is_made_again_is_the_same():
@@ -363,7 +379,7 @@ def test_objects_that_can_be_called_are_told_apart_by_what_is_in_them():
 
 def test_methods_that_are_not_written_in_python_are_told_apart_by_their_objects():
     assert key_of({1: "a"}.get) == key_of({1: "a"}.get) != key_of({1: "b"}.get)
-    assert "of type Random has no text" in CallKeys(Random(1).getrandbits).flaw
+    assert "of type Random" in flaw_of(Random(1).getrandbits)
     assert key_of(len) == "builtins.len(1)"
 
 
@@ -374,13 +390,13 @@ def test_a_function_may_use_another_one_with_a_cache():
 
     functions = [made(scaled(2)), made(scaled(3)), made(report)]
     assert len({key_of(function) for function in functions}) == len(functions)
-    assert "of type partial" in CallKeys(made(partial(scaled(2), 1))).flaw
+    assert "of type partial" in flaw_of(made(partial(scaled(2), 1)))
 
 
 def test_an_object_without_a_stable_text_is_reported_by_name():
-    assert "'by', which it uses, of type Shop has no text" in CallKeys(scaled(Shop())).flaw
-    assert "of type Shop has no text" in CallKeys(Shop(Shop())).flaw
-    with pytest.raises(InvalidKey, match=r"price: an argument of type Shop"):
+    assert "'by', which it uses, of type Shop" in flaw_of(scaled(Shop()))
+    assert "of type Shop" in flaw_of(Shop(Shop()))
+    with pytest.raises(InvalidKey, match=r'ignore=\("self",\)'):
         CallKeys(Shop().price).key_of(1)
     CallKeys(scaled(Shop())).key_of(1)  # deleting an absent key does no harm
 
@@ -395,7 +411,7 @@ class Proxy:
 def test_proxies_are_not_asked_what_they_stand_for():
     with pytest.raises(InvalidKey, match="type Proxy"):
         KEYS.key_of(Proxy())
-    assert "type Proxy" in CallKeys(scaled(Proxy())).flaw
+    assert "type Proxy" in flaw_of(scaled(Proxy()))
 
 
 @dataclass
@@ -407,15 +423,15 @@ class Query:
         return 2 * self.number
 
 
-def test_a_filled_cached_property_stops_loading_but_not_invalidating():
-    used, assigned = Query(1), Query(1)
+def test_a_filled_cached_property_counts_for_loading_but_not_for_invalidating():
+    fresh, used, assigned = queries = Query(1), Query(1), Query(1)
     assert used.double == 2
     assigned.double = 3
-    for query in (used, assigned):
-        assert KEYS.keys_to_delete([query]) == [KEYS.key_to_load([Query(1)])]
-        with pytest.raises(InvalidKey, match=r"cached_property Query\.double"):
-            KEYS.key_to_load([query])
-        assert "cached_property Query.double" in CallKeys(scaled(query)).flaw
+    assert len({KEYS.keys_to_load([query]) for query in queries}) == 3
+    assert len({key_of(scaled(query)) for query in queries}) == 3
+    assert KEYS.keys_to_load([fresh, used]) != KEYS.keys_to_load([used, fresh])
+    for one, other in product(queries, repeat=2):
+        assert is_deleted(KEYS.keys_to_load([one]), KEYS.keys_to_delete([other]))
 
 
 class Lazy:
@@ -433,12 +449,11 @@ class Order:
 
 def test_any_descriptor_that_fills_an_attribute_counts_as_a_cached_property():
     order = Order(paid=1)
-    key = KEYS.key_to_load(order)
-    assert key != KEYS.key_to_load(Order(paid=0))
+    key = KEYS.keys_to_load(order)
+    assert key != KEYS.keys_to_load(Order(paid=0))
     assert order.total == 2
-    assert KEYS.keys_to_delete(order) == [key]
-    with pytest.raises(InvalidKey, match=r"Order\.total"):
-        KEYS.key_to_load(order)
+    assert is_deleted(key, KEYS.keys_to_delete(order))
+    assert KEYS.keys_to_load(order) != key
 
 
 @attrs.frozen(cache_hash=True)
@@ -448,7 +463,7 @@ class Tag:
 
 def test_a_hash_that_attrs_remembers_changes_no_key():
     (hashed,) = {Tag("a")}
-    assert KEYS.key_to_load(hashed) == KEYS.key_to_load(Tag("a"))
+    assert KEYS.keys_to_load(hashed) == KEYS.keys_to_load(Tag("a"))
 
 
 @dataclass
@@ -466,19 +481,34 @@ class Buffer(bytearray):
 
 def test_an_object_with_data_outside_of_its_attributes_is_refused():
     for value in (Backlog(), Buffer()):
-        with pytest.raises(InvalidKey, match="has no text"):
+        with pytest.raises(InvalidKey, match="of type"):
             KEYS.key_of(value)
-    assert "has no text" in CallKeys(Backlog()).flaw
+    assert "of type" in flaw_of(Backlog())
 
 
-def test_classes_that_are_made_at_run_time_are_refused_with_their_objects():
-    made = [make_dataclass("Row", []), attrs.make_class("Row", []), create_model("Row")]
-    members = enum.Enum("Row", "A")
-    for value in (*made, *(kind() for kind in made), members, members.A):
-        with pytest.raises(InvalidKey, match="class Row, which cannot be imported"):
-            KEYS.key_of(value)
-    callable_class = type("Row", (), {"__call__": report})
-    assert "cannot be imported" in CallKeys(callable_class()).flaw
+@pytest.mark.parametrize(
+    "make",
+    [
+        lambda text: make_dataclass("Row", [text]),
+        lambda text: make_dataclass("Row", [("a", str, text)]),
+        lambda text: attrs.make_class("Row", {"a": attrs.field(converter=lambda _: text)}),
+        lambda text: create_model("Row", a=(str, text)),
+        lambda text: Listing[create_model("Row", a=(str, text))],
+        lambda text: enum.Enum("Row", {"A": text}).A,
+        lambda text: type("Row", (), {"__tablename__": text}),
+        lambda text: type("Row", (), {"rate": property(lambda _: text)}),
+    ],
+)
+def test_classes_that_are_made_at_run_time_are_told_apart_by_their_definitions(make):
+    assert KEYS.key_of(make("x")) == KEYS.key_of(make("x")) != KEYS.key_of(make("y"))
+
+
+def test_a_class_that_is_made_at_run_time_is_refused_if_it_has_hidden_state():
+    for hidden in (object(), (each for each in "a"), [0] * PARTS_MAX):
+        made = type("Row", (), {"hidden": hidden, "__call__": report})
+        with pytest.raises(InvalidKey):
+            KEYS.key_of(made)
+        assert flaw_of(made())
 
 
 class Listing(BaseModel, Generic[T]):
@@ -545,7 +575,7 @@ def stacked(user):
 def test_a_wrapper_that_passes_its_arguments_on_has_the_keys_of_its_function():
     keys = CallKeys(passed)
     assert keys.key_of(7) == keys.key_of(user=7) == f"{__name__}.passed(7, False)"
-    assert keys.keys_to_delete(7) == [keys.key_of(7, full=False)] == [keys.key_of(7)]
+    assert keys.keys_to_load(7, full=False) == (keys.key_of(7), None)
 
 
 @checking
@@ -569,7 +599,7 @@ def test_each_spelling_of_a_call_has_its_own_key_below_a_wrapper_that_may_change
     assert len({keys.key_of(*args, **kwargs) for _, args, kwargs in calls}) == len(calls)
     for values, args, kwargs in calls:
         alike = {keys.key_of(*each[1], **each[2]) for each in calls if each[0] == values}
-        assert sorted(keys.keys_to_delete(*args, **kwargs)) == sorted(alike)
+        assert alike <= set(keys.keys_to_delete(*args, **kwargs)), "for clients of 0.6.0"
     assert keys.key_of(5, 5) == f"{__name__}.span(5, 5, 0)"
 
 
@@ -579,7 +609,7 @@ def test_a_wrapper_that_names_a_parameter_takes_it_either_way():
         """Not called."""
 
     keys = CallKeys(wrapper)
-    assert keys.keys_to_delete(user=7) == [keys.key_of(7)]
+    assert keys.key_of(user=7) == keys.key_of(7)
 
 
 def test_a_wrapper_may_add_an_argument():
@@ -607,9 +637,7 @@ def test_two_caches_around_one_function_have_keys_of_their_own():
 
 def test_the_objects_of_wrapped_methods_count():
     for wrap in (passing, cache):
-        keys = CallKeys(wrap(Shop(1).price))
-        keys.key_of(1)
-        assert "has no text" in keys.flaw
+        assert "type Shop" in flaw_of(wrap(Shop(1).price))
 
 
 class Repository:
@@ -618,7 +646,7 @@ class Repository:
 
 
 def test_only_a_client_is_left_out_of_the_variables_of_a_function():
-    assert "type Repository" in CallKeys(scaled(Repository())).flaw
+    assert "type Repository" in flaw_of(scaled(Repository()))
 
 
 # ---------------------------------------------------------------- names that are bound again
@@ -637,15 +665,14 @@ def new_module(monkeypatch, **variables):
     return run
 
 
-def test_a_class_that_takes_over_a_name_stops_loading_but_not_invalidating(monkeypatch):
+def test_a_class_that_takes_over_a_name_has_its_own_keys(monkeypatch):
     source = "@dataclass\nclass Tax: rate = {}"
     run = new_module(monkeypatch)
-    key = KEYS.key_to_load(run(source.format(7), "Tax")())
+    key = KEYS.keys_to_load(run(source.format(7), "Tax")())
     later = run(source.format(19), "Tax")
-    with pytest.raises(InvalidKey, match="has stood for another class: define it only once"):
-        KEYS.key_to_load(later())
-    assert KEYS.keys_to_delete(later()) == [key]
-    assert KEYS.key_to_load(new_module(monkeypatch)(source.format(7), "Tax")()) == key
+    assert KEYS.keys_to_load(later()) != key
+    assert is_deleted(key, KEYS.keys_to_delete(later()))
+    assert KEYS.keys_to_load(new_module(monkeypatch)(source.format(7), "Tax")()) == key
 
 
 @pytest.mark.parametrize("use", [lambda function: function, twice])
@@ -696,3 +723,13 @@ def test_invalidate_knows_the_object_of_a_method_whatever_its_parameter_is_calle
 def test_all_kinds_of_methods_can_be_pickled():
     for method in (Till.price, Till.rate, Till.owner):
         assert pickle.loads(pickle.dumps(method)) == method
+
+
+def test_a_name_that_is_bound_again_has_the_same_keys_in_any_order_of_calls(monkeypatch):
+    def key_in_new_worker(called):
+        run = new_module(monkeypatch, cached=cached)
+        for rate in range(called + 1):
+            price = run(f"@cached(None, 60)\ndef price(item): return {rate}", "price")
+        return price.key_of(1)
+
+    assert key_in_new_worker(0) != key_in_new_worker(1)

@@ -14,6 +14,7 @@ from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out
 pytestmark = pytest.mark.process
 
 RELEASE_0_5 = "9ba68ede"
+RELEASE_0_6 = "68fb1495"
 PACKAGES = ("billing", "shipping")
 AS_CELL = (
     "import pathlib, sys; cell = pathlib.Path(sys.argv[1]); "
@@ -42,7 +43,8 @@ def write_programs(folder, seed):
 
 
 def output_of(folder, words, release=ROOT):
-    variables = os.environ | {"PYTHONPATH": str(release), "PYTHONHASHSEED": str(len(str(words)))}
+    path = os.pathsep.join(map(str, (release, folder)))
+    variables = os.environ | {"PYTHONPATH": path, "PYTHONHASHSEED": str(len(str(words)))}
     return subprocess.check_output([sys.executable, *words], cwd=folder, env=variables, text=True)
 
 
@@ -84,6 +86,16 @@ def test_keys_that_were_right_in_release_0_5_stay(tmp_path):
     assert [
         (calls[at], earlier[at], present[at]) for at in kept if earlier[at] != present[at]
     ] == []
+
+
+def test_all_keys_of_an_imported_module_stay_as_in_release_0_6(tmp_path):
+    lay_out(tmp_path, RELEASE_0_6)
+    calls = write_programs(tmp_path, seed=0)
+    earlier = observe(tmp_path, imported("billing"), tmp_path / "earlier")
+    present = observe(tmp_path, imported("billing"))
+    kept = [at for at, (key, _) in enumerate(earlier) if key]
+    assert len(calls) / 2 < len(kept) < sum(call.has_key for call in calls)
+    assert [calls[at] for at in kept if earlier[at] != present[at]] == []
 
 
 def test_programs_without_a_name_have_keys_of_their_own(tmp_path):

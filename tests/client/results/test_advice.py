@@ -29,6 +29,7 @@ from tests.client.test_caching import logged
 
 RUNS = []
 Made = dataclasses.make_dataclass("Row", ["cents"])
+Hidden = dataclasses.make_dataclass("Row", ["cents"], namespace={"connection": object()})
 
 
 class Price(NamedTuple):
@@ -107,7 +108,7 @@ def check_advice(refused, advice, *advised):
         (Nobody(), "without its own `__reduce__`", [Box(None)]),
         (Word("a"), "compute it each time", [PlainWord("a")]),
         (in_a_circle(), "leave out the reference back", [Category("all", [])]),
-        (Made(3), "at the top level of a module", [Box(3)]),
+        (Hidden(3), "at the top level of a module", [Box(3)]),
         (
             dt.datetime(2030, 1, 1, tzinfo=Seasons()),
             "would come back changed",
@@ -137,7 +138,7 @@ def test_deeply_nested_objects_are_kept_in_a_list():
 
 @pytest.mark.slow
 @in_time
-async def test_an_endpoint_that_names_its_model_in_response_model_is_shared_at_once(town):
+async def test_an_endpoint_that_returns_a_dict_for_a_model_is_shared_at_once(town):
     fastapi = pytest.importorskip("fastapi")
 
     def app_of_new_process(cache, annotations, **options):
@@ -167,11 +168,11 @@ async def test_an_endpoint_that_names_its_model_in_response_model_is_shared_at_o
         return len(RUNS), bool(lines)
 
     async with town.client("a") as cache:
-        assert await runs_in_two_processes(cache, "Ada", {"return": Visitor}) == (2, True)
+        assert await runs_in_two_processes(cache, "Ada", {"return": Visitor}) == (1, False)
         assert await runs_in_two_processes(cache, "Bob", {}, response_model=Visitor) == (1, False)
 
 
-def test_a_class_that_takes_over_a_name_is_kept_if_the_annotation_names_it(monkeypatch):
+def test_a_class_that_takes_over_a_name_gets_its_own_results(monkeypatch):
     run = new_module(monkeypatch)
     source = "@dataclass\nclass Tax: rate = {}"
     made = [run(source.format(7), "Tax")]
@@ -186,9 +187,7 @@ def test_a_class_that_takes_over_a_name_is_kept_if_the_annotation_names_it(monke
             function = cached(cache, 60, key=lambda: "tax")(tax)
             assert await runs_of(function) == (1, [])
             made.append(run(source.format(19), "Tax"))
-            runs, lines = await runs_of(function)
-            assert runs == 2
-            assert "or name it in the return annotation" in lines[-1]
+            assert await runs_of(function) == (1, [])
             assert (await function()).rate == 19
             assert await runs_of(returning(cache, made[-1](), made[-1])) == (1, [])
 
@@ -235,7 +234,7 @@ def test_the_advised_forms_of_sqlalchemy_are_kept():
 @in_time
 async def test_a_made_class_is_kept_if_the_annotation_names_it(town):
     async with town.client("a") as cache:
-        assert await runs_of(returning(cache, Made(3), Made)) == (1, [])
+        assert await runs_of(returning(cache, Hidden(3), Hidden)) == (1, [])
 
 
 @in_time
@@ -258,10 +257,9 @@ def used_query():
 @pytest.mark.parametrize(
     ("refused", "advice", "advised"),
     [
-        (Made(3), "define it at the top level of a module, or give `key`", Box(3)),
-        (used_query(), "make that a `property`, or give `key`", PlainWord("a")),
-        (Word("a"), "compute it each time from the fields, or give `key`", PlainWord("a")),
-        (object(), "give `key`", 7),
+        (Hidden(3), "cannot be imported", Made(3)),
+        (object(), 'ignore=("_value",)', used_query()),
+        (object(), "key=", Word("a")),
     ],
 )
 def test_the_advised_argument_has_a_key(refused, advice, advised):
@@ -275,6 +273,8 @@ def test_the_advised_argument_has_a_key(refused, advice, advised):
             assert await runs_of(functools.partial(function, advised)) == (1, [])
             with_key = cached(cache, 60, key=lambda _value: "echo")(echo)
             assert await runs_of(functools.partial(with_key, refused)) == (1, [])
+            ignoring = cached(cache, 60, ignore=("_value",))(echo)
+            assert await runs_of(functools.partial(ignoring, refused)) == (1, [])
 
     check()
 
@@ -311,10 +311,8 @@ async def name_of(database, user):
 async def test_calls_below_another_decorator_are_kept_and_invalidated_as_the_manual_says(town):
     async with town.client("a") as cache:
         searched, named = (cached(cache, 60)(function) for function in (search, name_of))
-        runs, (line,) = await runs_of(lambda: searched(a=0))
-        assert runs == 2
-        assert "leave them all out" in line
         calls = [searched, lambda: searched(1, 0), lambda: searched(a=1), lambda: named(7)]
+        calls += [lambda: searched(a=0), lambda: named(user=7)]
         for _ in range(2):
             assert [await runs_of(call) for call in calls] == [(1, [])] * len(calls)
             await searched.invalidate(0)

@@ -42,7 +42,6 @@ from cluster.client.results.annotations import Expected
 from cluster.client.results.codec import ResultCodec
 from cluster.client.values import ValueCodec, record_of
 from cluster.errors import InvalidValue
-from tests.client.test_caching import logged
 
 T = TypeVar("T")
 VALUES = ValueCodec()
@@ -340,14 +339,31 @@ def test_the_spelling_of_an_annotation_does_not_count():
     assert read(codec_for("Optional[Price]"), write(codec_for(None | Price), TEA)) == TEA
 
 
-def test_a_plain_result_against_the_annotation_gets_a_warning():
-    codec = codec_for(Price)
-    with logged() as lines:
-        write(codec, TEA)
-        write(codec, None)
-        write(codec, None)
-    (line,) = lines
-    assert "returned a NoneType that does not fit its return annotation" in line
+def test_a_type_note_vouches_for_one_result_under_one_annotation():
+    writer, reader = codec_for(list[int]), codec_for(list[int])
+    assert writer.type_note(write(writer, [1])) == b""
+    body, other = write(writer, ["1"]), VALUES.encode(["2"])
+    note = writer.type_note(body)
+    assert not codec_for(list[float]).accepts_note(note, record_of(body))
+    assert not reader.accepts_note(note, record_of(other))
+    assert reader.accepts_note(note, record_of(body))
+    assert read(reader, body) == ["1"]
+    with pytest.raises(InvalidValue):
+        read(reader, other)
+
+
+def test_the_type_of_a_result_is_checked_only_at_its_first_hit(monkeypatch):
+    reader, rows = codec_for(list[Profile]), [{"name": "Ada"}]
+    assert read(reader, VALUES.encode(rows)) == rows
+    monkeypatch.delattr(Expected, "fits")
+    assert read(reader, VALUES.encode(rows)) == rows
+
+
+@pytest.mark.parametrize("name", ["CEST", "CET", "GMT+2", "Mitteleuropäische Sommerzeit"])
+def test_a_fixed_offset_keeps_its_name(name):
+    moment = dt.datetime(2030, 7, 1, tzinfo=dt.timezone(dt.timedelta(hours=2), name))
+    for result in (moment, {"at": [moment.timetz()]}, Box(moment)):
+        assert repr(in_another_process(Box | Any, result)) == repr(result)
 
 
 def test_the_annotation_is_found_behind_wrappers():
@@ -449,8 +465,9 @@ def test_classes_that_one_function_makes_are_not_taken_for_each_other():
     euros, dollars = price_in("EUR"), price_in("USD")
     assert in_another_process(type(euros), euros).text() == "3 EUR"
     for annotation in (Any, type(dollars), type(euros) | type(dollars)):
-        with pytest.raises(InvalidValue, match="Local is not identified by its name"):
-            write(codec_for(annotation), euros)
+        codec = codec_for(annotation)
+        bodies = [write(codec, price) for price in (euros, dollars)]
+        assert [read(codec, body).text() for body in bodies] == ["3 EUR", "3 USD"]
 
 
 def test_rows_are_kept_if_each_has_a_class_of_its_own_as_in_the_manual_of_sqlite3():

@@ -103,8 +103,16 @@ def _items(one: Any, other: Any) -> _Pairs:
 
 
 def _zone_of(time: dt.datetime | dt.time) -> object:
-    """Return the offset of a time, and that of its zone unless this changes with the season."""
-    return time.utcoffset(), time.tzinfo and time.tzinfo.utcoffset(None)
+    """Return a time's offset and zone name, and the zone's offset unless that is seasonal."""
+    return time.utcoffset(), zone_name_of(time), time.tzinfo and time.tzinfo.utcoffset(None)
+
+
+def zone_name_of(time: dt.datetime | dt.time) -> str:
+    """Return a zone name such as CEST; empty if there is none, or it only spells the offset."""
+    if time.tzinfo is None or type(time.tzinfo).tzname is dt.tzinfo.tzname:  # that one raises
+        return ""
+    name = time.tzname() or ""
+    return name if name.removeprefix("UTC").strip("+-:.0123456789") else ""
 
 
 def _are_equal(one: Any, other: Any) -> bool:

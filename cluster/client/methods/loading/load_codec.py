@@ -4,10 +4,15 @@ from typing import Any
 
 from cluster.client.methods.loading.differences import difference
 from cluster.client.values import ValueCodec, record_of
+from cluster.errors import InvalidValue
 
 
 class CopyDiffers(Exception):
     """A value can be encoded, but would be read as another one. The message shows neither."""
+
+
+class UnexpectedType(InvalidValue):
+    """A stored value does not have the declared type, so it may be used only with a type note."""
 
 
 def check_copy(value: Any, copy: Any) -> None:
@@ -37,3 +42,11 @@ class LoadCodec:
     def accepts(self, _value: Any, /) -> bool:
         """Whether a plain value may stand for a result of the loader."""
         return True
+
+    def type_note(self, _body: bytes, /) -> bytes:
+        """Return the note that other processes need to use a body; empty if they need none."""
+        return b""
+
+    def accepts_note(self, _note: bytes, _record: bytes, /) -> bool:
+        """Whether a note belongs to a record. If so, `decode` accepts that record from now on."""
+        return False

@@ -18,7 +18,7 @@ from cluster.client.values import (
     seconds_of,
     ttl_to_ms,
 )
-from cluster.errors import InvalidValue
+from cluster.errors import ClusterError, InvalidValue
 
 if TYPE_CHECKING:
     from cluster.client.methods.loading.load_codec import LoadCodec
@@ -49,6 +49,11 @@ class Loading:
         refresh_wait_s: seconds that the caller waits for a new value before it gets the old one.
         refresher: takes the place of `loader` in the background; None: the same.
         codec: encodes and decodes the value; None: it is stored as `set` stores it.
+        store_if: says whether a loaded value is to be stored; None: all are.
+        group: the key of its invalidation group (`groups`); None: it has none.
+        joined_at: the stamp at which it has joined that group. Older values are not used.
+        group_fault: why the group could not be checked. No stored value may be used then.
+        needs_cluster: whether the loader uses the cluster, so that an outage is raised instead.
 
     Raises:
         InvalidKey: the key is not valid.
@@ -65,6 +70,11 @@ class Loading:
     refresh_wait_s: float = REFRESH_WAIT_S
     refresher: Loader | None = None
     codec: "LoadCodec | None" = None
+    store_if: Callable[[Any], object] | None = None
+    group: str | None = None
+    joined_at: bytes = b""
+    group_fault: ClusterError | None = None
+    needs_cluster: bool = False
     encoded: bytes = attrs.field(init=False)
     """The key as bytes."""
 

@@ -25,6 +25,8 @@ A task of the client reloads it (`refreshes`).
 
 from typing import TYPE_CHECKING, Any, Final
 
+import attrs
+
 from cluster.client._interruption import is_of_signal_handler
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.call_log import waiting_for
@@ -32,6 +34,7 @@ from cluster.client.machine.statistics import LoadStatistics
 from cluster.client.methods.calls import cluster_time_s, one_call
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
+from cluster.client.methods.loading.groups import Groups
 from cluster.client.methods.loading.load_request import LEASE_TTL_S, Loading
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.loading.refreshes import Refreshes
@@ -46,7 +49,7 @@ from cluster.core.values import KEY_BYTES_MAX
 from cluster.errors import ClusterError, Contended, StoreFull
 
 if TYPE_CHECKING:
-    from cluster.client.methods.calls import Calls
+    from cluster.client.methods.data import DataCache
 
 VAIN_LOADS_MAX: Final = 2
 """How many loaders that store no value a caller waits for."""
@@ -58,28 +61,40 @@ _BEARABLE: Final = (*PASSING, StoreFull)
 class Loads:
     """Loads missing and stale values for the callers of one cache."""
 
-    def __init__(self, calls: "Calls", statistics: LoadStatistics) -> None:
+    def __init__(self, calls: "DataCache", statistics: LoadStatistics) -> None:
         self._calls: Final = calls
         self._driver: Final = calls._driver
         self._statistics: Final = statistics
         self._stored: Final = StoredValues(calls, statistics)
+        self._groups: Final = Groups(calls, self._stored, self.get)
         self._flights: Final = SingleFlight(self._driver)
         self._refreshes: Final = Refreshes(self._driver.start_soon, self._driver.now, self._reload)
 
     async def get(self, wanted: Loading) -> Any:
         """Return the value, loaded if necessary; see `Cache.get_or_load`."""
-        held = await self._stored.read_nearby(wanted)
+        held = await (self._groups if wanted.group else self._stored).read_nearby(wanted)
         if held is not MISSED:
             return held
         ticket = self._flights.draw_ticket()
         waiting = Waiting(self._driver, wanted.wait_s)
         with one_call(self._driver, "get_or_load"):
-            found = await self._stored.read(wanted)
+            wanted, found = await self._read_first(wanted)
             if not isinstance(found, StoredValue):
                 return await self._get_missing(wanted, ticket, found, waiting)
             if found.is_fresh:
                 return found.value
             return await self._refresh(wanted, found.value)
+
+    async def _read_first(
+        self, wanted: Loading
+    ) -> tuple[Loading, StoredValue | ClusterError | None]:
+        """Check a value's group and read it. Also returns the request for all further steps."""
+        if wanted.group is None:
+            return wanted, await self._stored.read(wanted)
+        try:
+            return await self._groups.read(wanted)
+        except _BEARABLE as error:
+            return attrs.evolve(wanted, group_fault=error), error
 
     # ---------------------------------------------------------------- there is no value
 
@@ -96,7 +111,9 @@ class Loads:
                 if flight.ticket > ticket:  # its loader began after this call: rule 3
                     if isinstance(outcome, Failed) and flight.vain_loads:
                         raise outcome.error.with_traceback(outcome.trace)
-                    if isinstance(outcome, Loaded) and (copy := self._copy_of(wanted, outcome)):
+                    if isinstance(outcome, Loaded) and (
+                        copy := await self._copy_of(wanted, outcome)
+                    ):
                         return copy.value
                 found = await self._stored.read(wanted)
                 if isinstance(found, StoredValue):
@@ -112,11 +129,12 @@ class Loads:
         finally:
             self._flights.end(mine)
 
-    def _copy_of(self, wanted: Loading, loaded: Loaded) -> StoredValue | None:
+    async def _copy_of(self, wanted: Loading, loaded: Loaded) -> StoredValue | None:
         """Decode the value of another caller's loader, so that no two callers share an object."""
         if loaded.body is None or wanted.strict:
             return None
-        return self._stored.hit_in(wanted, record_of(loaded.body))
+        unstamped = attrs.evolve(wanted, joined_at=b"")
+        return await self._stored.hit_in(unstamped, record_of(loaded.body))
 
     async def _wait_for_flight(
         self, wanted: Loading, flight: Flight, waiting: Waiting
@@ -274,7 +292,7 @@ class Loads:
         wanted = flight.wanted
         if has_value(miss.record):
             await check_time(self._driver)
-        hit = self._stored.hit_in(wanted, miss.record)
+        hit = await self._stored.hit_in(wanted, miss.record)
         if hit is not None and hit.is_fresh:  # another caller has just loaded it
             flight.is_stored = True
             return hit.value
@@ -286,7 +304,7 @@ class Loads:
                 if not has_successor and not is_of_signal_handler(error):
                     await miss.abandon()
                 raise
-            if loaded.body is None:
+            if loaded.body is None or loaded.is_skipped:
                 await miss.abandon()
             else:
                 flight.is_stored = await self._stored.store(wanted, miss, loaded.body)
@@ -296,6 +314,8 @@ class Loads:
         return loaded.value
 
     async def _load_without_cluster(self, flight: Flight, fault: ClusterError) -> Any:
+        if flight.wanted.needs_cluster:
+            raise fault
         self._stored.bear(flight.wanted, fault)
         loaded = await self._call(flight)
         self._statistics.without_cluster += 1
@@ -303,15 +323,17 @@ class Loads:
 
     async def _call(self, flight: Flight) -> Loaded:
         """Call the loader, and leave its outcome in the flight."""
+        wanted = flight.wanted
         self._flights.begin_loader(flight)
         try:
             with waiting_for("loader"):
-                value = await flight.wanted.load()
+                value = await wanted.load()
+            is_skipped = wanted.store_if is not None and not wanted.store_if(value)
         except Exception as error:
             if not is_of_signal_handler(error):
                 flight.outcome = Failed(error, error.__traceback__)
             raise
-        loaded = Loaded(value, self._stored.body_of(flight.wanted, value))
+        loaded = Loaded(value, self._stored.body_of(wanted, value, is_skipped), is_skipped)
         flight.outcome = loaded
         flight.has_no_copy = loaded.body is None
         return loaded

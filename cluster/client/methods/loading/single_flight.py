@@ -26,6 +26,8 @@ class Loaded:
 
     value: Any
     body: bytes | None
+    is_skipped: bool = False
+    """Whether `store_if` has rejected it."""
 
 
 @attrs.frozen

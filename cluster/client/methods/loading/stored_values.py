@@ -7,20 +7,20 @@ import attrs
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.statistics import LoadStatistics
-from cluster.client.methods.calls import cluster_time_s
+from cluster.client.methods.calls import cluster_time_s, single
 from cluster.client.methods.error_log import kind_of, warn
-from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec
+from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec, UnexpectedType
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
-from cluster.client.values import expires_at
-from cluster.core.storage.record import has_value
-from cluster.core.values import VALUE_BYTES_MAX
+from cluster.client.values import encode_key, expires_at
+from cluster.core.storage.record import has_value, stamp_of, value_of
+from cluster.core.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Consistency
 from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
 
 if TYPE_CHECKING:
-    from cluster.client.methods.calls import Calls
+    from cluster.client.methods.data import DataCache
 
 MUTE_READ_S: Final = 0.1
 """Seconds that a caller waits for the cluster while it is known not to answer."""
@@ -34,6 +34,7 @@ REMEMBERED_MAX: Final = 1_000
 """Loaders, and keys, of which a client remembers that their results were not kept."""
 
 _PLAIN: Final = LoadCodec()
+_TYPE_NOTE_SUFFIX: Final = b":cached-type"
 
 
 @attrs.frozen
@@ -47,7 +48,7 @@ class StoredValue:
 class StoredValues:
     """Reads and stores the values of one client's loads."""
 
-    def __init__(self, calls: "Calls", statistics: LoadStatistics) -> None:
+    def __init__(self, calls: "DataCache", statistics: LoadStatistics) -> None:
         self._calls: Final = calls
         self._driver: Final = calls._driver
         self._statistics: Final = statistics
@@ -70,10 +71,22 @@ class StoredValues:
         return MISSED if held is ABSENT else held
 
     async def read(self, wanted: Loading) -> StoredValue | ClusterError | None:
-        """Return the stored value, None if there is none, or why the cluster does not answer.
+        """Return the stored value, None if there is none, or why the cluster does not answer."""
+        if wanted.group_fault is not None:
+            return wanted.group_fault
+        try:
+            (found,) = await self.read_together(wanted)
+        except PASSING as error:
+            self.bear(wanted, error)
+            return error
+        return found
 
-        While it does not, only one caller every few seconds waits for its whole timeout.
+    async def read_together(self, *requests: Loading) -> list[StoredValue | None]:
+        """Read values in one round trip, with the timeout of the first; raises `ClusterError`.
+
+        During an outage, only one caller every few seconds waits for its whole timeout.
         """
+        calls, wanted = self._calls, requests[0]
         now = self._driver.now()
         probe_at = self._probe_at
         timeout_s = min(self._calls._timeout_s, wanted.wait_s)
@@ -82,39 +95,65 @@ class StoredValues:
             timeout_s = min(timeout_s, MUTE_READ_S)
         elif probe_at is not None:
             self._probe_at = now + timeout_s + PROBE_PAUSE_S
+        keys = [encode_key(each.encoded, calls._prefix) for each in requests]
         try:
-            record = await self._calls._read_value(wanted.encoded, timeout_s)
+            reading = calls._read_operation(keys, Consistency.QUORUM, timeout_s)
+            await calls._runner.run(reading, "get_entry")
+            records = [single([outcome]) for outcome in reading.outcomes]
         except PASSING as error:
             self.bear(wanted, error)
             if not isinstance(error, Timeout):
                 self._probe_at = None
             elif not waits_briefly:
                 self._probe_at = self._driver.now() + PROBE_PAUSE_S
-            return error
+            raise
         self._probe_at = None
-        if record is not None:
+        if any(map(has_value, records)):
             await check_time(self._driver, now + timeout_s)
-        return self.hit_in(wanted, record)
+        return [await self.hit_in(*each) for each in zip(requests, records, strict=True)]
 
-    def hit_in(self, wanted: Loading, record: bytes | None) -> StoredValue | None:
+    async def hit_in(self, wanted: Loading, record: bytes | None) -> StoredValue | None:
         """Decode a record; None if it has no value that this program can read."""
         if not has_value(record):
             return None
+        if wanted.group is not None and stamp_of(record) < wanted.joined_at:
+            # After clocks were set back, new values look old, too, until the group is reset.
+            await self._calls.delete(wanted.group, consistency=Consistency.QUORUM)
+            return None
         try:
-            value = (wanted.codec or _PLAIN).decode(self._calls._values, record)
+            value = await self._decode(wanted, record)
         except InvalidValue as error:  # perhaps stored by another release of the program
             self.bear(wanted, error)
             self._statistics.unreadable += 1
             return None
         return StoredValue(value, wanted.is_fresh(expires_at(record), cluster_time_s(self._driver)))
 
+    async def _decode(self, wanted: Loading, record: bytes) -> Any:
+        codec = wanted.codec or _PLAIN
+        try:
+            return codec.decode(self._calls._values, record)
+        except UnexpectedType as unexpected:
+            try:
+                note = await self._calls._read_value(self._type_note_key(wanted), None)
+            except ClusterError as error:
+                raise unexpected from error
+            if note is None or not codec.accepts_note(value_of(note), record):
+                raise
+        return codec.decode(self._calls._values, record)
+
+    def _type_note_key(self, wanted: Loading) -> bytes:
+        room = KEY_BYTES_MAX - len(self._calls._prefix) - len(_TYPE_NOTE_SUFFIX)
+        return wanted.encoded[:room] + _TYPE_NOTE_SUFFIX
+
     async def is_unreadable(self, wanted: Loading) -> bool:
         """Whether the key has a value that this program cannot read; raises `ClusterError`."""
         record = await self._calls._read_value(wanted.encoded, None)
-        return record is not None and self.hit_in(wanted, record) is None
+        return record is not None and await self.hit_in(wanted, record) is None
 
-    def body_of(self, wanted: Loading, value: Any) -> bytes | None:
+    def body_of(self, wanted: Loading, value: Any, is_skipped: bool) -> bytes | None:
         """Encode a loaded value; None if other callers would not read the same."""
+        if is_skipped:
+            _remember(self._refused, wanted.encoded)
         bytes_max = min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX)
         try:
             return (wanted.codec or _PLAIN).encode(self._calls._values, value, bytes_max)
@@ -123,14 +162,18 @@ class StoredValues:
         except InvalidValue as error:
             self.bear(wanted, error)
             why = str(error)
-        self._statistics.last_fault = why
-        self._statistics.not_stored += 1
-        self._note_refusal(wanted, why)
+        if not is_skipped:
+            self._statistics.last_fault = why
+            self._statistics.not_stored += 1
+            self._note_refusal(wanted, why)
         return None
 
     async def store(self, wanted: Loading, miss: Miss, body: bytes) -> bool:
         """Store a loaded value, unless its key has changed; returns whether it was stored."""
         try:
+            if note := (wanted.codec or _PLAIN).type_note(body):
+                key = self._type_note_key(wanted)
+                await self._calls.set(key, note, wanted.stored_s, consistency=Consistency.QUORUM)
             is_stored = await miss.store(self._calls._within_limit(body), wanted.stored_s)
         except ClusterError as error:
             self.bear(wanted, error)

@@ -1,0 +1,65 @@
+"""Deletes the keys of a cached function, under its own name and under its aliases.
+
+A client with `key_prefixes` may have no access to the aliases. It then deletes the function's own
+keys, and logs a warning.
+"""
+
+import glob
+import os
+from collections.abc import Sequence
+
+from cluster.client.entry import Consistency
+from cluster.client.methods.cache import Cache
+from cluster.client.methods.calls import one_call
+from cluster.client.methods.error_log import warn
+from cluster.client.values import Key
+from cluster.errors import BatchError, Forbidden, InvalidKey
+
+
+async def delete_results(cache: Cache, keys: Sequence[Key], name: str) -> None:
+    """Delete keys; the first is that of the call itself. Raises the errors of a single `delete`."""
+    try:
+        await _delete(cache, keys)
+    except (Forbidden, InvalidKey):  # an alias may also make a key too long
+        own = [key for key in keys[1:] if str(key).startswith(_prefixes([name]))]
+        await _delete(cache, [keys[0], *own])
+        _warn_of_aliases(name)
+
+
+async def delete_all_results(cache: Cache, names: Sequence[str]) -> None:
+    """Delete all keys of a function in one scan, including the claims of running loaders."""
+    prefixes = tuple(prefix.encode() for prefix in _prefixes(names))
+
+    async def delete_page(keys: list[bytes]) -> None:
+        own = [key for key in keys if key.startswith(prefixes)]
+        await cache.delete_many(own, consistency=_level_of(cache))
+
+    start = os.path.commonprefix(names).encode()  # noqa: RUF071 - these are no paths
+    pattern = f"*{glob.escape(names[0].rpartition('.')[2])}[(<]*"
+    with one_call(cache._driver, "clear"):  # noqa: SLF001 - of this package
+        listing = cache._listed(start, pattern, None, with_claims=True)  # noqa: SLF001 - as above
+        await listing.delete(delete_page)
+
+
+async def _delete(cache: Cache, keys: Sequence[Key]) -> None:
+    try:
+        await cache.delete_many(keys, consistency=_level_of(cache))
+    except BatchError as error:
+        raise next(iter(error.errors.values())) from None
+
+
+def _level_of(cache: Cache) -> Consistency | None:
+    """A delete at ONE may miss the owners that decide whether a running load is stored."""
+    is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
+    return Consistency.QUORUM if is_weak else None
+
+
+def _prefixes(names: Sequence[str]) -> tuple[str, ...]:
+    return tuple(name + bracket for name in names for bracket in "(<")
+
+
+def _warn_of_aliases(name: str) -> None:
+    warn(
+        f"{name}.invalidate cannot reach the results of processes that run this module as a "
+        f'script, or import it by another name. Use cached(..., name="{name}")'
+    )

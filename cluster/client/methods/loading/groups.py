@@ -1,0 +1,120 @@
+"""Invalidation groups: deleting one key invalidates values whose keys the deleter cannot know.
+
+A group key holds a random token. **A member's value is used only if the member's key was deleted
+after the current token was drawn.** That delete also stops earlier loaders from storing (`misses`).
+So once the group key is deleted, evicted or expired, no older value of a member is used again.
+
+For example, a caller of `price(7.0)` finds no group key. It claims that key, deletes `price(7.0)`,
+and stores a token that names this first member. A caller of `price(Decimal(7))` finds that token.
+It deletes its own key, and records that under a membership key derived from the token. Then
+`price.invalidate(7)` deletes the group key, and the next callers start over with a new token.
+
+Tokens and memberships are loaded like any other value. So concurrent callers delete a key only
+once, and both are refreshed in the background while they are in use. Both also hold the stamp of
+the delete, since a power cut may lose the delete but keep them. An older value resets the group.
+"""
+
+from collections.abc import Awaitable, Callable
+from hashlib import blake2b
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from cluster.client.entry import Consistency
+from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
+from cluster.client.near.outcomes import MISSED
+from cluster.client.values import TTL_S_MAX
+from cluster.core.storage.clock import STAMP_BYTES
+
+if TYPE_CHECKING:
+    from cluster.client.methods.data import DataCache
+
+MEMBERS_REMEMBERED: Final = 10_000
+"""Keys whose membership a client remembers. It reads each of them in one round trip."""
+LOAD_MARGIN_S: Final = 300.0
+"""Minimum seconds by which a token outlives the `ttl` of a member, whose loader starts later."""
+
+_TOKEN_BYTES: Final = 12
+
+
+class Groups:
+    """The group memberships of one client's keys.
+
+    Args:
+        calls: deletes keys.
+        stored: reads values.
+        load: returns the value of a request, loaded if necessary.
+    """
+
+    def __init__(
+        self, calls: "DataCache", stored: StoredValues, load: Callable[[Loading], Awaitable[Any]]
+    ) -> None:
+        self._calls: Final = calls
+        self._stored: Final = stored
+        self._load: Final = load
+        self._joined: Final = dict[bytes, tuple[bytes, bytes]]()
+        """For each member: the token under which it has joined, and the stamp of that delete."""
+
+    async def read_nearby(self, member: Loading) -> Any:
+        """Return a known member's fresh value from the near cache, else `MISSED`."""
+        joined = self._joined.get(member.encoded)
+        if joined is None or self._calls._near is None:
+            return MISSED
+        is_current = await self._stored.read_nearby(self._request(member)) == joined[0]
+        return await self._stored.read_nearby(member) if is_current else MISSED
+
+    async def read(self, member: Loading) -> tuple[Loading, StoredValue | None]:
+        """Join the group if necessary, and read a member's value; raises `ClusterError`.
+
+        Also returns the request for further reads.
+        """
+        group = self._request(member)
+        # The two reads may happen in any order, so the member must have joined before they start.
+        if joined := self._joined.get(member.encoded):
+            member = attrs.evolve(member, joined_at=joined[1])
+            current, found = await self._stored.read_together(group, member)
+            if current == StoredValue(joined[0], is_fresh=True) and found and found.is_fresh:
+                return member, found
+        token = membership = await self._load(group)
+        if not token.endswith(_digest(member.encoded)):
+            suffix = ":" + _digest(token + member.encoded).hex()
+            membership = await self._load(self._request(member, suffix))
+        member = attrs.evolve(member, joined_at=membership[:STAMP_BYTES])
+        (found,) = await self._stored.read_together(member)
+        if len(self._joined) >= MEMBERS_REMEMBERED:
+            self._joined.clear()
+        self._joined[member.encoded] = token, member.joined_at
+        return member, found
+
+    def _request(self, member: Loading, suffix: str = "") -> Loading:
+        """Return the request for the group key, or with a suffix for a membership key."""
+        calls, key = self._calls, f"{member.group}{suffix}"
+
+        async def join() -> bytes:
+            stamp = await calls.delete(member.encoded, consistency=Consistency.QUORUM)
+            return (
+                bytes(stamp) + calls._driver.rng.randbytes(_TOKEN_BYTES) + _digest(member.encoded)
+            )
+
+        async def prolong() -> Any:
+            record = await calls._read_value(key, None)
+            return await join() if record is None else calls._values.decode(record)
+
+        fresh_s = member.stored_s
+        if fresh_s is not None:
+            fresh_s = min(fresh_s + max(LOAD_MARGIN_S, member.renewed_s), TTL_S_MAX / 2)
+        return Loading(
+            key,
+            join,
+            fresh_s,
+            stale_s=fresh_s or 0.0,
+            timeout_s=member.timeout_s,
+            refresh_wait_s=0.0,
+            refresher=prolong,
+            needs_cluster=True,
+        )
+
+
+def _digest(data: bytes) -> bytes:
+    return blake2b(data, digest_size=_TOKEN_BYTES).digest()
