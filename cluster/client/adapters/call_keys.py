@@ -63,7 +63,7 @@ class CallKeys:
         self._wrapper = signature_of_wrapper(inner, shown)
         if name:  # it also stands for the object of a bound method
             ignore = [*ignore, *positional_names(shown)[: len(self._first)]]
-        self._ignored = IgnoredParameters(ignore, shown, self._wrapper) if ignore else None
+        self._ignored = IgnoredParameters(ignore, inner) if ignore else None
         self._tail = f"; without {', '.join(sorted(ignore))}" if ignore and not name else ""
         kept = [each for each in shown.parameters.values() if each.name not in ignore]
         self._signature = shown.replace(parameters=kept)
@@ -76,12 +76,12 @@ class CallKeys:
 
     def key_of(self, /, *args: Any, **kwargs: Any) -> str:
         """Return the result key of a call, as it is before any `cached_property` is filled."""
-        key, _, _ = self._result_key(self._completed(args, kwargs))
+        key, _, _ = self._result_key(self._completed(self._first + args, kwargs))
         return key
 
     def keys_to_load(self, /, *args: Any, **kwargs: Any) -> tuple[str, str | None]:
         """Return the result key of a call, and its group key if it needs one."""
-        call = self._completed(args, kwargs)
+        call = self._completed(self._first + args, kwargs)
         key, values, details = self._result_key(call)
         if self.identity.flaw:
             raise InvalidKey(self.identity.flaw)
@@ -97,14 +97,28 @@ class CallKeys:
         return key, _group_key(self.identity.group_name, texts)
 
     def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
-        """Return the keys that invalidate a call and all equal ones."""
-        call = self._completed(args, kwargs)
+        """Return the keys that invalidate a call and all equal ones.
+
+        Ignored arguments may be left out. If it is unclear whether they are, both calls count.
+        """
+        args = self._first + args
+        keys, errors = [], []
+        for reading in (args, *(self._ignored.readings_of(args) if self._ignored else ())):
+            try:
+                keys += self._keys_to_delete(self._completed(reading, kwargs))
+            except (TypeError, InvalidKey) as error:
+                errors.append(error)
+        if not keys:
+            raise errors[0]
+        return list(dict.fromkeys(keys))
+
+    def _keys_to_delete(self, call: Arguments) -> list[str]:
         key, values, _ = self._result_key(call)
         texts = self._canonical_texts(call, values)
         keys = [key, *self._keys_of_release_0_6(call, values)]
         for name in self.identity.aliases:
             keys += [_group_key(name, texts), *self._ungrouped_keys(name, texts)]
-        return list(dict.fromkeys(keys))
+        return keys
 
     def _key(self, name: str, text: str) -> str:
         text += self._tail
@@ -116,7 +130,9 @@ class CallKeys:
         values = self._values_of(*call) if self._wrapper is None else ()
         with Details() as details:
             if self._wrapper is None:
-                text = ", ".join(map(_text_of_argument, self._signature.parameters, values))
+                text = ", ".join(
+                    map(_text_of_argument, self._signature.parameters.values(), values)
+                )
             else:
                 text, defaults, given = self._describe(*call)
                 named = max(0, self._count_positional(given) - len(call[0]))
@@ -130,7 +146,7 @@ class CallKeys:
         try:
             if self._defaults is None:
                 return list(map(canonical_text, values))
-            return sorted(set(map(canonical_text, (*args, *kwargs.values()))) - self._defaults)
+            return sorted(set(map(_unquoted_text, (*args, *kwargs.values()))) - self._defaults)
         except RecursionError:
             raise InvalidKey("an argument is nested too deeply. Use cached(..., key=...)") from None
 
@@ -159,7 +175,7 @@ class CallKeys:
 
     def _completed(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
         """Return the arguments that count; by position those that a wrapper takes either way."""
-        args, kwargs = self._first + args, self._options | kwargs
+        kwargs = self._options | kwargs
         if self._wrapper is not None:
             bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind
             call = bind(*args, **kwargs)
@@ -193,8 +209,10 @@ class CallKeys:
             return self._text_as_given(args, kwargs), [], set()
         given = set(call.arguments)
         call.apply_defaults()
-        texts = {name: _text_of_argument(name, value) for name, value in call.arguments.items()}
         parameters = self._signature.parameters.values()
+        texts = {
+            each.name: _text_of_argument(each, call.arguments[each.name]) for each in parameters
+        }
         defaults = [each.name for each in parameters if _is_default(each, texts[each.name])]
         return ", ".join(texts.values()), defaults, given
 
@@ -207,14 +225,14 @@ class CallKeys:
         kinds = [each.kind for each in self._signature.parameters.values()]
         names = list(kwargs) if Parameter.VAR_KEYWORD in kinds else sorted(kwargs)
         by_name = {name: kwargs[name] for name in names}
-        return f"*{_text_of_argument('', args)}, **{_text_of_argument('', by_name)}"
+        return f"*{_text_of_argument(None, args)}, **{_text_of_argument(None, by_name)}"
 
 
 def _group_key(name: str, texts: list[str]) -> str:
     return f"{name}({digest(str(texts))}):group"
 
 
-def _text_of_argument(parameter: str, value: Any) -> str:
+def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     """Return the text of an argument, or raise `InvalidKey` with the fix."""
     try:
         return text_of(value)
@@ -222,12 +240,18 @@ def _text_of_argument(parameter: str, value: Any) -> str:
         why = str(error)
     except RecursionError:
         why = "contains itself, or is nested too deeply"
-    if not parameter:
+    if parameter is None or parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
         raise InvalidKey(f"an argument {why}. Use cached(..., key=...)")
+    name = parameter.name
     raise InvalidKey(
-        f'the argument {parameter!r} {why}. Use cached(..., ignore=("{parameter}",)) if the result '
+        f'the argument {name!r} {why}. Use cached(..., ignore=("{name}",)) if the result '
         "does not depend on it, or else cached(..., key=...)"
     )
+
+
+def _unquoted_text(value: Any) -> str:
+    """Return a canonical text in which "7" equals 7: a decorator may convert URL parameters."""
+    return canonical_text(value).strip("'")
 
 
 def _texts_of_defaults(function: Any) -> set[str]:
@@ -237,7 +261,7 @@ def _texts_of_defaults(function: Any) -> set[str]:
         for parameter in signature_of(layer, follow_wrapped=False).parameters.values():
             with suppress(InvalidKey, RecursionError):  # no cached call spells out such a default
                 text_of(parameter.default)
-                texts.add(canonical_text(parameter.default))
+                texts.add(_unquoted_text(parameter.default))
     return texts
 
 

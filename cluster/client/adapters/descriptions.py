@@ -31,6 +31,7 @@ from cluster.client.adapters.hashes import ATTRS_HASH
 from cluster.client.adapters.names import (
     first_holder,
     imported_name,
+    instance_dict,
     is_class_identified_by_name,
     is_identified_by_name,
     layers_of,
@@ -74,7 +75,8 @@ class Details:
     """Collects what the texts made in a `with` block leave out, though a result may depend on it.
 
     Attributes:
-        memos: the filled `cached_property` values of each object. They may have been assigned.
+        memos: the filled `cached_property` values of each object, which may have been assigned,
+            and the attributes that a closure reads from a function or logger.
         scripts: the paths of the scripts that define the classes.
     """
 
@@ -407,8 +409,20 @@ def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
             if variable in (function.__name__, "__class__"):  # the function itself, and its class
                 continue
             raise TooEarly(f"{variable!r}, which it uses, has no value yet") from None
+        _note_attributes(held, function.__code__.co_names)
         try:
             texts.append(text_of_used(held, [*above, function]))
         except InvalidKey as error:
             raise type(error)(f"{variable!r}, which it uses, {error}") from None
     return texts
+
+
+def _note_attributes(held: Any, names: tuple[str, ...]) -> None:
+    """Note the data that a closure reads from an object whose text has no attributes."""
+    details = _details.get()
+    if details and (type(held) is FunctionType or changes_no_result(type(held))):
+        attributes = instance_dict(held).items()
+        data = {*_EXACT, *_CONTAINERS}
+        details.memos.append(
+            {name: value for name, value in attributes if name in names and type(value) in data}
+        )

@@ -88,9 +88,11 @@ class Identity:
         except (InvalidKey, RecursionError) as error:
             if may_wait and isinstance(error, TooEarly):
                 return
+            why = f"a value {error}" if str(error).startswith("of type") else error
+            name = self.group_name.replace("<", "").replace(">", "")
             self.flaw = (
-                f'{error}. Use cached(..., name="{self.name.replace("<", "").replace(">", "")}"), '
-                "with a different name for each variant of the function"
+                f'{why}. Use cached(..., name="{name}"), with a different name for each variant '
+                "of the function"
             )
             self._suffix = ""
 

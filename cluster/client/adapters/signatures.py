@@ -2,7 +2,7 @@
 
 import inspect
 import sys
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterator
 from inspect import Parameter, Signature
 from typing import Any, Final
 
@@ -15,6 +15,8 @@ from cluster.errors import InvalidKey, InvalidValue
 Arguments = tuple[tuple[Any, ...], dict[str, Any]]
 
 _POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+_KEEP_POSITIONS: Final = ("backoff", "pydantic", "tenacity")
+"""Packages whose decorators look at the arguments, but insert none."""
 _ANY: Final = Signature(
     [Parameter("args", Parameter.VAR_POSITIONAL), Parameter("kwargs", Parameter.VAR_KEYWORD)]
 )
@@ -25,14 +27,15 @@ class IgnoredParameters:
 
     Args:
         names: of these parameters.
-        shown: the signature of the function.
-        wrapper: the result of `signature_of_wrapper`.
+        function: has these parameters.
 
     Raises:
         InvalidValue: the function has no such parameter.
     """
 
-    def __init__(self, names: Collection[str], shown: Signature, wrapper: Signature | None) -> None:
+    def __init__(self, names: Collection[str], function: Callable[..., Any]) -> None:
+        shown = signature_of(function)
+        wrapper = signature_of_wrapper(function, shown)
         own = (wrapper or shown).parameters.values()
         named = {each.name for each in own if each.kind in (*_POSITIONAL, Parameter.KEYWORD_ONLY)}
         self._known = named.union(shown.parameters)
@@ -41,7 +44,8 @@ class IgnoredParameters:
         self._names, self._shown = names, shown
         first = positional_names(wrapper or shown)
         self._positions = dict(enumerate(first + positional_names(shown)[len(first) :]))
-        self._certain = self._known if wrapper is None else {*first, "self", "cls"}
+        is_clear = wrapper is None or all(map(_keeps_positions, layers_of(function)[:-1]))
+        self._certain = self._known if is_clear else {*first, "self", "cls"}
         by_kind = {each.kind: each.name for each in shown.parameters.values()}
         self._more_args = by_kind.get(Parameter.VAR_POSITIONAL, "")
         self._more_kwargs = by_kind.get(Parameter.VAR_KEYWORD, "")
@@ -56,13 +60,23 @@ class IgnoredParameters:
             elif name not in self._certain and self._may_be_shifted(value, args, kwargs):
                 raise InvalidKey(
                     f"its decorator may insert arguments, so argument {at + 1} may not be the "
-                    f"ignored {name!r}. Pass it as {name}=..., or do not ignore it"
+                    f"ignored {name!r}. Pass it as {name}=..., or use cached(..., key=...)"
                 )
         return tuple(kept), {
             name: value
             for name, value in kwargs.items()
             if (name if name in self._known else self._more_kwargs) not in self._names
         }
+
+    def readings_of(self, args: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
+        """Yield what positional arguments may mean if the last ignored ones were left out."""
+        ignored = [at for at, name in self._positions.items() if name in self._names]
+        for given in range(len(ignored)):
+            reading = list(args)
+            for at in ignored[given:]:
+                if at < len(reading):
+                    reading.insert(at, None)
+            yield tuple(reading)
 
     def _may_be_shifted(self, value: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
         """Whether a value is plain data, in a call that has room for an inserted argument."""
@@ -72,6 +86,11 @@ class IgnoredParameters:
         except (TypeError, InvalidKey, RecursionError):
             return False
         return value is not None
+
+
+def _keeps_positions(wrapper: Any) -> bool:
+    package = getattr(wrapper, "__globals__", {}).get("__name__", "").partition(".")[0]
+    return package in _KEEP_POSITIONS or only_caches(wrapper) or only_passes_on(wrapper)
 
 
 def positional_names(signature: Signature) -> list[str]:

@@ -733,3 +733,18 @@ def test_a_name_that_is_bound_again_has_the_same_keys_in_any_order_of_calls(monk
         return price.key_of(1)
 
     assert key_in_new_worker(0) != key_in_new_worker(1)
+
+
+def test_attributes_that_a_closure_reads_from_a_function_or_logger_count():
+    def reading(held):
+        return lambda _: held.name
+
+    one, other = scaled(1), scaled(1)
+    one.name, other.name = "ab"
+    held = [one, other, *map(logging.getLogger, "ab")]
+    assert len({key_of(reading(each)) for each in held}) == len(held)
+
+
+def test_a_number_invalidates_its_text_below_a_decorator_that_may_convert_it():
+    keys = CallKeys(span)
+    assert is_deleted(keys.keys_to_load("7"), keys.keys_to_delete(7))

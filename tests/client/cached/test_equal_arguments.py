@@ -209,6 +209,7 @@ async def test_an_old_result_is_not_used_if_the_delete_of_a_joining_member_is_lo
         await trio.sleep(1)
         source.version = 2
         await price.invalidate(7)
+        await cache.add("other", 1)  # its delete gets the same kind of stamp as that of a result
         delete = type(cache).delete
 
         def lose(self, key, **options):

@@ -7,9 +7,10 @@ import tenacity
 import trio
 
 from cluster.client import blocking
+from cluster.client.adapters.call_keys import CallKeys
 from cluster.client.caching import cached
 from cluster.errors import InvalidKey, InvalidValue
-from tests.client.adapters.test_call_keys import Shop, passing, report, rows, scaled
+from tests.client.adapters.test_call_keys import Shop, is_deleted, passing, report, rows, scaled
 from tests.client.cached.test_equal_arguments import without_wraps
 from tests.client.kit.fake_cluster import PATIENCE_S, in_time
 from tests.client.kit.threaded_nodes import nodes_beside
@@ -152,3 +153,34 @@ def test_a_decorator_that_runs_an_async_function_makes_it_a_plain_one():
             functools.wraps(version)(lambda: trio.run(version))
         )
         assert [plain(), plain()] == [0, 0]
+
+
+@pytest.mark.parametrize("decorate", [lambda function: function, tenacity.retry])
+def test_invalidate_may_leave_out_ignored_arguments(decorate):
+    def price(self, db, item, currency="EUR", rounded=False): ...
+
+    keys = CallKeys(decorate(price), "price", ("self", "db"))
+    loaded = keys.keys_to_load(object(), "main database", "tea", "USD")
+    for ignored in ([], [object()], [object(), object()]):
+        assert is_deleted(loaded, keys.keys_to_delete(*ignored, "tea", "USD"))
+        assert not is_deleted(loaded, keys.keys_to_delete(*ignored, "rum", "USD"))
+
+
+def test_a_warning_does_not_advise_to_ignore_all_keywords():
+    with pytest.raises(InvalidKey, match="key=") as refused:
+        key_of(report)(7, db=object())
+    assert "ignore=" not in str(refused.value)
+
+
+@in_time
+async def test_a_refresh_with_a_rejected_result_ends_the_old_one(town):
+    async with town.client("a") as cache:
+        users = {7: "Ada"}
+
+        @cached(cache, 60, refresh=50, name="user", store_if=bool)
+        async def user():
+            return users.pop(7, None)
+
+        for expected in ("Ada", "Ada", None):
+            assert await user() == expected
+            await trio.sleep(11)

@@ -305,7 +305,7 @@ class Loads:
                     await miss.abandon()
                 raise
             if loaded.body is None or loaded.is_skipped:
-                await miss.abandon()
+                await miss.abandon(deletes_old=loaded.is_skipped)
             else:
                 flight.is_stored = await self._stored.store(wanted, miss, loaded.body)
             if lease.is_held and self._stored.was_refused(wanted):

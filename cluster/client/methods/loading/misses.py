@@ -52,9 +52,9 @@ class Miss:
         )
         return bool(stamp)
 
-    async def abandon(self) -> None:
-        """End this caller's claim, since there is no value to store."""
-        if self.has_claimed:
+    async def abandon(self, *, deletes_old: bool = False) -> None:
+        """End this caller's claim, and optionally the old value: there is no value to store."""
+        if self.has_claimed or (deletes_old and has_value(self.record)):
             with suppress(ClusterError):  # then the next caller uses the claim, or it expires
                 await self._calls._decide(
                     self._key, AtomicKind.DELETE, condition=self._condition, timeout=ABANDON_WAIT_S
