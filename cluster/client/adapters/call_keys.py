@@ -23,7 +23,7 @@ from typing import Any, Final
 from cluster.client.adapters.definitions import digest
 from cluster.client.adapters.descriptions import Details, text_of
 from cluster.client.adapters.equality import canonical_text
-from cluster.client.adapters.identity import Identity
+from cluster.client.adapters.identity import FunctionIdentity
 from cluster.client.adapters.names import parts_of
 from cluster.client.adapters.signatures import (
     Arguments,
@@ -56,7 +56,7 @@ class CallKeys:
     def __init__(
         self, function: Callable[..., Any], name: str | None = None, ignore: Collection[str] = ()
     ) -> None:
-        self.identity: Final = Identity(function, name)
+        self.identity: Final = FunctionIdentity(function, name)
         self._is_named = name is not None
         inner, self._first, self._options = parts_of(function)
         shown = signature_of(inner)

@@ -36,7 +36,7 @@ from cluster.client.adapters.wrappers import hidden_function_of
 from cluster.errors import InvalidKey
 
 
-class Identity:
+class FunctionIdentity:
     """The names of one cached function.
 
     Attributes:
