@@ -109,12 +109,17 @@ class Calls:
 
     async def _read_value(self, key: Key, timeout_s: float | None) -> bytes | None:
         """Return the record of a key at QUORUM; None if it has no value."""
-        reading = self._read_operation(
-            [encode_key(key, self._prefix)], Consistency.QUORUM, timeout_s
-        )
+        (record,) = await self._read_values([key], timeout_s)
+        return record
+
+    async def _read_values(
+        self, keys: Iterable[Key], timeout_s: float | None
+    ) -> list[bytes | None]:
+        """Like `_read_value`, for several different keys in one operation."""
+        encoded = [encode_key(key, self._prefix) for key in keys]
+        reading = self._read_operation(encoded, Consistency.QUORUM, timeout_s)
         await self._runner.run(reading, "get_entry")
-        record = single(reading.outcomes)
-        return record if has_value(record) else None
+        return [each if has_value(single([each])) else None for each in reading.outcomes]
 
     async def _run_unique(
         self, encoded: list[bytes], operation: BatchOperation, name: str

@@ -104,13 +104,15 @@ async def test_callers_do_not_queue_for_a_result_that_is_not_stored(town):
     async def nobody():
         runs.append(1)
         await trio.sleep(5)
+        return len(runs) > 3
 
     async with town.client("a") as a, town.client("b") as b, town.client("c") as c:
-        with trio.fail_after(11):
-            async with trio.open_nursery() as nursery:
-                for cache in (a, b, c) * 5:
-                    nursery.start_soon(cached(cache, 60, name="nobody", store_if=bool)(nobody))
-    assert len(runs) == 3
+        for runs_so_far in (3, 4):  # one in each process; one in all once the result is stored
+            with trio.fail_after(11):
+                async with trio.open_nursery() as nursery:
+                    for cache in (a, b, c) * 5:
+                        nursery.start_soon(cached(cache, 60, name="nobody", store_if=bool)(nobody))
+            assert len(runs) == runs_so_far
 
 
 @pytest.mark.parametrize("decorate", [passing, without_wraps, Timed, timed_with_wraps])

@@ -308,7 +308,7 @@ class Loads:
                 await miss.abandon(deletes_old=loaded.is_skipped)
             else:
                 flight.is_stored = await self._stored.store(wanted, miss, loaded.body)
-            if lease.is_held and self._stored.was_refused(wanted):
+            if lease.is_held and (loaded.is_skipped or self._stored.was_refused(wanted)):
                 why = Unkept.NO_COPY if flight.has_no_copy else Unkept.REFUSED
                 await leave_note(self._calls, wanted, lease.body, why)
         return loaded.value

@@ -7,14 +7,14 @@ import attrs
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.statistics import LoadStatistics
-from cluster.client.methods.calls import cluster_time_s, single
+from cluster.client.methods.calls import cluster_time_s
 from cluster.client.methods.error_log import kind_of, warn
 from cluster.client.methods.loading.load_codec import CopyDiffers, LoadCodec, UnexpectedType
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
-from cluster.client.values import encode_key, expires_at
+from cluster.client.values import expires_at
 from cluster.core.storage.record import has_value, stamp_of, value_of
 from cluster.core.values import KEY_BYTES_MAX, VALUE_BYTES_MAX, Consistency
 from cluster.errors import ClusterError, InvalidValue, Timeout, ValueTooLarge
@@ -86,7 +86,7 @@ class StoredValues:
 
         During an outage, only one caller every few seconds waits for its whole timeout.
         """
-        calls, wanted = self._calls, requests[0]
+        wanted = requests[0]
         now = self._driver.now()
         probe_at = self._probe_at
         timeout_s = min(self._calls._timeout_s, wanted.wait_s)
@@ -95,11 +95,8 @@ class StoredValues:
             timeout_s = min(timeout_s, MUTE_READ_S)
         elif probe_at is not None:
             self._probe_at = now + timeout_s + PROBE_PAUSE_S
-        keys = [encode_key(each.encoded, calls._prefix) for each in requests]
         try:
-            reading = calls._read_operation(keys, Consistency.QUORUM, timeout_s)
-            await calls._runner.run(reading, "get_entry")
-            records = [single([outcome]) for outcome in reading.outcomes]
+            records = await self._calls._read_values([each.encoded for each in requests], timeout_s)
         except PASSING as error:
             self.bear(wanted, error)
             if not isinstance(error, Timeout):
@@ -108,7 +105,7 @@ class StoredValues:
                 self._probe_at = self._driver.now() + PROBE_PAUSE_S
             raise
         self._probe_at = None
-        if any(map(has_value, records)):
+        if any(records):
             await check_time(self._driver, now + timeout_s)
         return [await self.hit_in(*each) for each in zip(requests, records, strict=True)]
 
@@ -152,8 +149,6 @@ class StoredValues:
 
     def body_of(self, wanted: Loading, value: Any, is_skipped: bool) -> bytes | None:
         """Encode a loaded value; None if other callers would not read the same."""
-        if is_skipped:
-            _remember(self._refused, wanted.encoded)
         bytes_max = min(self._driver.core.value_bytes_max, VALUE_BYTES_MAX)
         try:
             return (wanted.codec or _PLAIN).encode(self._calls._values, value, bytes_max)
