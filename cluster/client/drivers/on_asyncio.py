@@ -460,7 +460,8 @@ class AsyncioDriver:
         return found
 
     async def _dial(self, family: socket.AddressFamily, place: Any) -> socket.socket:
-        sock = socket.socket(family, socket.SOCK_STREAM)
+        # asyncio disables Nagle's algorithm only on sockets that name their protocol.
+        sock = socket.socket(family, socket.SOCK_STREAM, socket.IPPROTO_TCP)
         try:
             sock.setblocking(False)
             await self._loop.sock_connect(sock, place)

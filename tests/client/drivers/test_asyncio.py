@@ -2,6 +2,7 @@
 
 import asyncio
 import os
+import socket
 import threading
 
 import pytest
@@ -59,6 +60,17 @@ def test_many_tasks_share_frames(town, run):
             before = sum(len(node.headers) for node in town.nodes)
             await asyncio.gather(*(work(cache, number) for number in range(CALLERS)))
             assert sum(len(node.headers) for node in town.nodes) - before < 300, "1,000 operations"
+
+    run(main())
+
+
+def test_nagles_algorithm_is_disabled(town, run):
+    async def main():
+        async with connect(*town.addresses, timeout=PATIENCE_S) as cache:
+            await until(lambda: all(link.state == "up" for link in cache.statistics().links))
+            for connection in cache._driver._by_address.values():
+                sock = connection.transport.get_extra_info("socket")
+                assert sock.getsockopt(socket.IPPROTO_TCP, socket.TCP_NODELAY)
 
     run(main())
 
