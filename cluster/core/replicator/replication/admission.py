@@ -5,7 +5,7 @@ a set is looked for first (`room_elsewhere`). Once a write was sent, the refusal
 owner does not prove that nothing was done: another owner may have taken it.
 """
 
-from collections.abc import Sequence
+from collections.abc import Mapping, Sequence
 from typing import Final
 
 from cluster.core.key_limits import REQUEST_KEYS_MAX
@@ -99,13 +99,29 @@ class Admission:
             do_keys_fit = all(0 < len(key) <= KEY_BYTES_MAX for key in request.keys)
             detail = 0 if do_keys_fit else FailureDetail.KEY_LENGTH.value
             return Refused(request.request_id, *invalid, detail=detail)
-        # A write that its client has begun cannot be refused later, and would wait in vain here.
         is_handed_over = isinstance(request, (Write, Delete)) and request.tried
         if is_handed_over and self._lacks_owners(request):
             self._counters.requests_unavailable += 1
             text = f"{node} reaches too few owners; ask another node"
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
         return None
+
+    def admit_handed_over(
+        self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
+    ) -> dict[int, Sequence[int]]:
+        """Return the groups of a handed-over write that have enough reachable owners.
+
+        The other keys fail at once, so that the client has time to ask another node. The client
+        knows that its own attempt may have taken effect.
+        """
+        served = {}
+        for group, indices in groups.items():
+            if self._routes.route(group).serves[request.level]:
+                served[group] = indices
+            else:
+                text = f"{self._settings.node_id} reaches too few owners; ask another node"
+                request.fail(indices, FailureCode.UNAVAILABLE, text)
+        return served
 
     def _lacks_owners(self, request: ClientRequest) -> bool:
         """Whether every key of a request has too few reachable owners for its level."""

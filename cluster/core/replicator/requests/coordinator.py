@@ -350,7 +350,8 @@ class Coordinator:
         latest_ms = self.time.wall_ms + 2 * self.clock.offset_max_ms
         written_ms = min(wall_ms_of(pending.stamp), latest_ms)
         records = _records_of(request, pending.stamp, written_ms)
-        self._parts.writes.submit(pending, groups, records, is_admitted=True)
+        served = self._parts.admission.admit_handed_over(pending, groups)
+        self._parts.writes.submit(pending, served, records, is_admitted=True)
 
     def _repeat(self, session: SessionReplies, request: ClientRequest) -> bool:
         """Answer a retry with the outcome of the first attempt.

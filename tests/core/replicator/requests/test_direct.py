@@ -165,6 +165,26 @@ def test_a_coordinator_goes_on_with_the_stamp_that_an_owner_has_taken():
     assert cluster.nodes["n2"].coordinator.counters.direct_taken_over == 1
 
 
+def test_only_the_keys_of_a_handed_over_batch_that_lack_owners_fail_and_do_so_at_once():
+    cluster = Cluster(5)
+    coordinator = cluster.nodes["n2"].coordinator
+    unreachable = ("n1", "n3")
+    for node in unreachable:
+        coordinator.peer_down(node)
+    keys = [b"k%d" % number for number in range(30)]
+    lacking = {
+        index
+        for group, indices in coordinator.routes.groups_of(keys).items()
+        if set(coordinator.routes.route(group).owners).issuperset(unreachable)
+        for index in indices
+    }
+    assert 0 < len(lacking) < len(keys)
+    request = Delete(9, Level.QUORUM, cluster.now + 2, keys, tried=stamp_in(cluster))
+    failures = continue_at_n2(cluster, request=request).failures
+    assert {each.index for each in failures} == lacking
+    assert {each.code for each in failures} == {FailureCode.UNAVAILABLE}
+
+
 def test_a_delete_goes_on_too():
     cluster = Cluster(3)
     tried = stamp_in(cluster)
