@@ -259,7 +259,7 @@ class AsyncioDriver:
                 cancelled = error
         if cancelled is not None:
             raise cancelled
-        if task.done():
+        if task.done() and not task.cancelled():  # closing the client cancels it
             task.result()
 
     # ---------------------------------------------------------------- beginning and end

@@ -89,7 +89,7 @@ class Pusher:
         if ring is not None and (view is None or view.digest != ring):
             self._fail(request, f"the ring has changed: compute again what {node} owns")
             return
-        replicas = self._replicas.table.get_many(keys) if records is None else records
+        replicas = self._replicas.table.peek_many(keys) if records is None else records
         held = [
             (key, replica)
             for key, replica in zip(keys, replicas, strict=True)
