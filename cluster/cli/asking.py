@@ -2,7 +2,7 @@
 
 These commands need the answer of each node, not one answer of the cluster. Each node is asked at
 the address that it advertises to others. Some machines cannot dial that, for instance behind
-`kubectl port-forward`. Then a target that leads to the node is used instead.
+`kubectl port-forward`. Then a target that leads to the node is used, or one that relays to it.
 """
 
 import base64

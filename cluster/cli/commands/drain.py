@@ -119,6 +119,8 @@ async def _runs(shell: Shell, member: SurveyedMember, boot: int) -> bool:
 
 def _nobody_listens(error: ClusterError) -> bool:
     """Whether the node could not be dialled; one that is stopping still listens for a while."""
+    if error.detail == FailureDetail.NOT_LISTENING:  # as found by a relay
+        return True
     lost = error.__cause__
     return lost is not None and isinstance(lost.__cause__, OSError)
 

@@ -5,7 +5,8 @@ particular node. This module dials it, does the handshake, asks, reads the answe
 connection.
 """
 
-from collections.abc import Callable, Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
@@ -34,6 +35,7 @@ from cluster.errors import (
 from cluster.net.dialler_handshake import TOKEN_UNCHECKED
 from cluster.net.handshake import dial_handshake
 from cluster.net.interface import Connection
+from cluster.net.nurseries import plain_nursery
 from cluster.net.tls.trust import Trust
 from cluster.net.websocket.transport import WebSocketTransport
 from cluster.plugins import StreamTransport
@@ -45,6 +47,10 @@ from cluster.wire.handshake import Welcome, client_hello
 
 REQUEST_ID: Final = 1
 SESSION_BITS: Final = 64
+RELAY_AFTER_S: Final = 0.25
+"""How long a member may take to accept a connection before a relay is tried as well."""
+RELAYS_MAX: Final = 2
+"""Maximum number of targets that are tried as the relay for one request."""
 _NO_HEADER: Final = FrameHeader(0, 0, 0)
 _ERRORS: Final[Mapping[str, type[ClusterError]]] = {
     each.__name__: each
@@ -124,8 +130,61 @@ def is_stranger(found: Welcome, cluster_ids: Sequence[int]) -> bool:
     return found.ring is not None and are_strangers(found.roots, cluster_ids)
 
 
+class _RelayRace:
+    """Dials a member, and looks for a relay if that fails or takes long.
+
+    A request may change something. So it is sent directly only if no relay has been found, and no
+    relay is chosen after it was sent.
+    """
+
+    def __init__(self, find_relay: Callable[[], Awaitable[str | None]]) -> None:
+        self.relay: str | None = None
+        self._find_relay: Final = find_relay
+        self._direct: Final = trio.CancelScope()
+        self._search: Final = trio.CancelScope()
+        self._has_failed: Final = trio.Event()
+        self._has_searched: Final = trio.Event()
+
+    async def run(
+        self, ask: Callable[..., Awaitable[Any]], accepts: Callable[[Welcome], bool]
+    ) -> Any:
+        """Return the direct answer or raise its error, unless `relay` gets set."""
+
+        def accepts_first(found: Welcome) -> bool:
+            if self.relay is not None or not accepts(found):
+                return False
+            self._search.cancel()
+            return True
+
+        async with plain_nursery() as nursery:
+            nursery.start_soon(self._look_for_relay)
+            with self._direct:
+                try:
+                    return await ask(accepts=accepts_first)
+                except Unavailable:
+                    self._has_failed.set()
+                    await self._has_searched.wait()
+                    if self.relay is None:
+                        raise
+        return None
+
+    async def _look_for_relay(self) -> None:
+        with self._search:
+            with trio.move_on_after(RELAY_AFTER_S):
+                await self._has_failed.wait()
+            relay = await self._find_relay()
+            if relay is not None and not self._search.cancel_called:
+                self.relay = relay
+                self._direct.cancel()
+        self._has_searched.set()
+
+
 class TargetsAsker:
-    """Asks the nodes that a user has named, and other nodes only if they are of their clusters."""
+    """Asks the nodes that a user has named, and other nodes only if they are of their clusters.
+
+    If a member cannot be reached at its own address, as from behind a tunnel or a load balancer, a
+    target relays the requests for it.
+    """
 
     def __init__(
         self,
@@ -141,6 +200,8 @@ class TargetsAsker:
         )
         self._answered: Final[dict[str, Welcome]] = {}
         """By target: how it has described itself last."""
+        self._relays: Final[dict[str, str]] = {}
+        """By member: the target that has relayed its last request."""
 
     async def __call__(
         self,
@@ -152,10 +213,31 @@ class TargetsAsker:
         node_id: str = "",
     ) -> Any:
         """Send a control request; see `ask_node`."""
-        accepts = partial(self._accepts, address)
-        return await self._ask(
-            address, topic, arguments, timeout_s, node_id=node_id, accepts=accepts
-        )
+        relay = self._relays.get(node_id)
+        if relay is None:
+            ask = partial(self._ask, address, topic, arguments, timeout_s, node_id=node_id)
+            if not node_id or not self._answered:
+                return await ask(accepts=partial(self._accepts, address))
+            race = _RelayRace(partial(self._find_relay, node_id, timeout_s))
+            body = await race.run(ask, partial(self._accepts, address))
+            if race.relay is None:
+                return body
+            relay = self._relays[node_id] = race.relay
+        try:
+            return await self._ask(relay, topic, {"member": node_id, **arguments}, timeout_s)
+        except (Unavailable, Timeout) as error:
+            if isinstance(error, Timeout) or error.__cause__:  # the relay itself may have failed
+                self._relays.pop(node_id, None)
+            raise
+
+    async def _find_relay(self, node_id: str, timeout_s: float) -> str | None:
+        """Return a target through which a member answers; None if there is none."""
+        with trio.move_on_after(max(0.0, timeout_s - RELAY_AFTER_S)):
+            for target in list(self._answered)[:RELAYS_MAX]:
+                with suppress(ClusterError):  # the caller reports why the member's address failed
+                    await self._ask(target, "status", {"member": node_id}, timeout_s)
+                    return target
+        return None
 
     def _accepts(self, address: str, found: Welcome) -> bool:
         if address in self._targets:

@@ -326,6 +326,8 @@ class ControlOperation(BatchOperation):
     arguments: Mapping[str, str | int | float | bool]
     node: str | None
     """Id or address of the node to ask; None: any node."""
+    relayed_to: str = attrs.field(init=False, default="")
+    """The id of that node if it is not connected, so that another one relays the request."""
 
     @property
     def moves_freely(self) -> bool:
@@ -335,7 +337,10 @@ class ControlOperation(BatchOperation):
     def request(self, request_id: int, indices: Sequence[int] | None) -> ControlRequest:
         """Make a `ControlRequest`."""
         del indices
-        return ControlRequest(request_id, self.deadline, self.topic, dict(self.arguments))
+        arguments = dict(self.arguments)
+        if self.relayed_to:
+            arguments.setdefault("member", self.relayed_to)
+        return ControlRequest(request_id, self.deadline, self.topic, arguments)
 
 
 @attrs.define(eq=False)

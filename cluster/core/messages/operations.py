@@ -85,6 +85,8 @@ class FailureDetail(enum.IntEnum):
     """The same request continues the work."""
     KEY_LENGTH = 7
     """A key is empty or too long."""
+    NOT_LISTENING = 8
+    """A request could not be relayed, because nothing listens at the address of its member."""
 
 
 class Effect(enum.IntEnum):

@@ -43,7 +43,7 @@ from cluster.gateway.bodies import (
 from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
 from cluster.management.control.drain_topic import DrainTopic
 from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
-from cluster.management.control.forwarding import MEMBER, pass_on
+from cluster.management.control.forwarding import MEMBER, as_own, pass_on
 from cluster.management.control.live_topics import LiveTopics, client_family, scraped_clients
 from cluster.management.control.overview import Overview
 from cluster.management.control.record_topics import RecordTopics
@@ -171,8 +171,8 @@ class ControlAccess:
             self.access_control.check_topic(principal, topic, permission, arguments)
             if arguments.get(MEMBER, self._node.node_id) != self._node.node_id:
                 return await pass_on(self._node, topic, arguments, timeout_s, principal.identity)
-            own = {name: each for name, each in arguments.items() if name != MEMBER}
-            return await self.answer(topic, own, timeout_s, principal.identity)
+            own = as_own(topic, arguments, principal.identity)
+            return await self.answer(topic, own.given, timeout_s, own.asker)
         except ClusterError:
             raise
         except Exception as error:  # noqa: BLE001 - a bug in one topic costs one answer

@@ -9,14 +9,15 @@ from cluster.cli.main import parse_line, run_command
 from cluster.cli.shell import Shell, client_options
 from cluster.cli.terminal.output import Printer
 from cluster.client import connect
-from cluster.client.control.link import ask_node
+from cluster.client.control.link import TargetsAsker, ask_node
 from tests.cli.kit.fake_shell import Ran
 
 
 class SimulatedShell:
     """Runs commands on a host of a simulated cluster."""
 
-    def __init__(self, cluster, token=None, host="shell"):
+    def __init__(self, cluster, token=None, host="shell", *, relays=False):
+        self.relays = relays
         self.cluster = cluster
         stream = f"shell at {trio.current_time()}"  # else all commands would have one session id
         self.environment = cluster._environment(stream, host)
@@ -41,7 +42,9 @@ class SimulatedShell:
             options=options,
             output=Printer(out, err, options.as_json, for_people=False),
             connect=self.connect,
-            ask_node=self.ask,
+            ask_node=TargetsAsker(options.targets, self.environment, token=self.token)
+            if self.relays
+            else self.ask,
             open_input=lambda: io.BytesIO(self.stdin),
             wall_s=lambda: self.environment.wall_ms() / 1000,
         )

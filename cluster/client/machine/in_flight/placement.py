@@ -101,10 +101,22 @@ class KeyPlacement:
             return False
         named = operation.node
         link = self._router.any_node(tried) if named is None else self._links.find(named)
+        operation.relayed_to = ""
+        if link is None and named is not None and (member := self._unconnected_member(named)):
+            link = self._router.any_node(tried)
+            operation.relayed_to = member
         if link is None or link.node_id in self.absent:
             return False
         self._requests.add(operation, None, link, tried)
         return True
+
+    def _unconnected_member(self, named: str) -> str:
+        """Return the id of the member with this id or address, if a relay may reach it."""
+        for member, addresses in self._links.members.items():
+            if named == member or named in addresses:
+                is_connecting = member in self._router.coordinators.expected
+                return "" if is_connecting or member in self.absent else member
+        return ""
 
     def replace(self, part: NodePart, tried: tuple[int, ...]) -> None:
         """Drop a request, and place its keys anew, except those that other nodes have already."""
