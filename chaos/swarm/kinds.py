@@ -206,6 +206,12 @@ def _cut(scene: Scene) -> list[PlanStep]:
     return [PlanStep(method="cut", subjects=ends, for_s=scene.span())]
 
 
+def _blackhole(scene: Scene) -> list[PlanStep]:
+    options = {"both": scene.rng.choice((False, True))}
+    for_s = scene.span(2.0, 10.0)
+    return [PlanStep(method="blackhole", subjects=scene.ends(), options=options, for_s=for_s)]
+
+
 def _clog(scene: Scene) -> list[PlanStep]:
     return [PlanStep(method="clog", subjects=scene.ends(), for_s=scene.span(0.3, 3.0))]
 
@@ -466,6 +472,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "corrupt": _corrupt,
     "slow_link": _slow_link,
     "cut": _cut,
+    "blackhole": _blackhole,
     "clog": _clog,
     "swizzle": _swizzle,
     "partition": _partition,

@@ -185,6 +185,13 @@ class Faults(WorldBase):
         """Lose all frames of one direction."""
         return self._on_wire("cut", sources, targets, both, kind="cut")
 
+    def blackhole(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
+        """Lose all frames of the established connections, as a firewall does that lost its state.
+
+        Neither end is notified. New connections work.
+        """
+        return self._on_wire("blackhole", sources, targets, both, kind="blackhole")
+
     def partition(self, one: Names, other: Names) -> FaultHandle:
         """Cut two sides from each other, in both directions."""
         return self._on_wire("partition", one, other, both=True, kind="cut")

@@ -20,6 +20,10 @@ class CompressedConnection:
         """Names in the certificate that the other side has proven to own; empty without one."""
         self.aclose: Final = inner.aclose
         self.flush: Final = inner.flush
+        self.watch: Final = inner.watch
+        self.ping: Final = inner.ping
+        self.send_receipt: Final = inner.send_receipt
+        self.abort: Final = inner.abort
 
     @property
     def has_unsent(self) -> bool:

@@ -16,6 +16,7 @@ import trio
 
 from cluster.errors import ConnectionLost, ProtocolError
 from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.signs import OnSign
 
 if TYPE_CHECKING:
     from cluster.core.telemetry.metrics import Counter
@@ -85,6 +86,18 @@ class Connection(Protocol):
 
         None means that `receive` has to go on. Only that reports the end of the connection.
         """
+
+    def watch(self, on_sign: OnSign) -> None:
+        """Calls `on_sign` for signs of life other than whole frames, while a task receives."""
+
+    def ping(self) -> bool:
+        """Asks the other end for a `Sign.PONG`; returns False if that would have to wait."""
+
+    def send_receipt(self) -> None:
+        """Gives the other end a `Sign.PROGRESS`, unless that would have to wait."""
+
+    def abort(self, reason: str) -> None:
+        """Ends the connection at once, without waiting for the other end."""
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Ends the connection and tells the other side why, within `CLOSE_TIMEOUT_S`.

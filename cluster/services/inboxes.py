@@ -54,8 +54,10 @@ from cluster.services.messages.peers import (
     MembersHeard,
     OrderedHeard,
     PeerNews,
+    PeerProgress,
     PeersReset,
     PeerUp,
+    ReplyOverdue,
     SeedsFound,
     SeedStandsFor,
 )
@@ -146,6 +148,7 @@ ToReplicator: TypeAlias = (
     | BootProven
     # About peers and ring.
     | PeerNews
+    | PeerProgress
     | RingChanged
     | Republish[RingHeard]
     # From the hint queue and anti-entropy.
@@ -181,7 +184,14 @@ ToReplicator: TypeAlias = (
 )
 
 ToHintQueue: TypeAlias = (
-    PeerNews | RingChanged | Missed | Delivered | GetHints | WaitDrained | Republish[HintsHeld]
+    PeerNews
+    | PeerProgress
+    | RingChanged
+    | Missed
+    | Delivered
+    | GetHints
+    | WaitDrained
+    | Republish[HintsHeld]
 )
 
 ToFailureDetector: TypeAlias = (
@@ -191,6 +201,7 @@ ToFailureDetector: TypeAlias = (
     | RingChanged
     | SwimHeard
     | ProbeNow
+    | PeerProgress
     | Leave
     | IsDegraded
     | Republish[MemberVerdict]
@@ -200,6 +211,7 @@ ToAntiEntropy: TypeAlias = (
     PeerNews
     | RingChanged
     | DigestHeard
+    | PeerProgress
     | Delivered
     | HintsHeld
     | MarkDirty
@@ -210,7 +222,13 @@ ToAntiEntropy: TypeAlias = (
 )
 
 ToRebalancer: TypeAlias = (
-    PeerNews | PullPartitions | TransferHeard | RootsFound | PageMerged | PartitionsJudged
+    PeerNews
+    | PeerProgress
+    | PullPartitions
+    | TransferHeard
+    | RootsFound
+    | PageMerged
+    | PartitionsJudged
 )
 
 # --------------------------------------------------------------------------- the other actors
@@ -228,6 +246,7 @@ ToPeers: TypeAlias = (
     | RootsChanged
     | MembersHeard
     | MemberVerdict
+    | ReplyOverdue
     | SeedStandsFor
     | SeedsFound
     | RingChanged

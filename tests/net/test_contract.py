@@ -12,6 +12,7 @@ from cluster.net.dial_causes import DialCause, cause_of
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError
 from cluster.net.handshake import HELLO_BYTES_MAX, accept_handshake, dial_handshake
 from cluster.net.interface import CLOSE_TIMEOUT_S
+from cluster.net.signs import Sign
 from cluster.wire.client_messages import FrameHeader, RingRequest
 from cluster.wire.codec import Codec
 from cluster.wire.formats.limits import FrameLimits
@@ -447,3 +448,24 @@ async def test_nothing_is_sent_now_on_a_connection_that_has_ended_or_beyond_the_
         assert not connection.send_now(bytes(LIMITS.frame_bytes_max + 1))
         await connection.aclose("had enough")
         assert not connection.send_now(b"late")
+
+
+@contract
+async def test_pongs_and_receipts_are_signs_and_no_frames(world: World):
+    async def acknowledge(connection):
+        await connection.receive()
+        connection.send_receipt()
+        await echo(connection)
+
+    async def receive():
+        assert await connection.receive() == b"last"
+
+    report, signs = trio.open_memory_channel(10)
+    async with connected(world, acknowledge) as connection, trio.open_nursery() as nursery:
+        connection.watch(report.send_nowait)
+        nursery.start_soon(receive)
+        assert connection.ping()
+        assert await signs.receive() is Sign.PONG
+        await connection.send(b"first")
+        assert await signs.receive() is Sign.PROGRESS
+        await connection.send(b"last")

@@ -7,6 +7,7 @@ Nothing here blocks, and only one thread at a time may call it.
 
 import random
 from collections.abc import Callable, Sequence
+from functools import partial
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, Protocol, TypeAlias
 
@@ -28,6 +29,7 @@ from cluster.core.membership.tickets import TICKET_BYTES, OwnTickets, SentTicket
 from cluster.errors import HandshakeRefused, ProtocolError, Unauthorized
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_PROTOCOL_ERROR
 from cluster.net.dialler_handshake import TOKEN_UNCHECKED, DiallerHandshake
+from cluster.net.signs import Sign
 from cluster.net.websocket.dialled_opening import ClientWebSocket
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import SAME_MOMENT_S, Codec, CodecName
@@ -349,10 +351,15 @@ class ClientConnections:
         websocket = self._sockets.dial(address) or ClientWebSocket(
             address, self._rng, FRAME_BYTES_MAX
         )
+        websocket.on_sign = partial(self._on_sign, address)
         self.dialled_at = now = self._now()
         give_up_at = now + DIAL_TIMEOUT_S
         self._channels[address] = _Channel(websocket, self._handshake_codec, give_up_at)
         self._give_up_by(give_up_at)
+
+    def _on_sign(self, address: str, sign: Sign) -> None:
+        if sign is Sign.PROGRESS and address in self._channels:
+            self.core.progressed(address, self._now())
 
     def _greet(self, address: str, channel: _Channel, now: float) -> None:
         """Send the `Hello`; with a new session id, if no other connection has the present one.

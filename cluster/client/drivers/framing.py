@@ -5,6 +5,7 @@ from typing import Final
 from cluster.client.machine.core import ClientCore
 from cluster.client.machine.output import Flush
 from cluster.net.close_codes import CLOSE_NORMAL
+from cluster.net.signs import OnSign, ignore_sign
 from cluster.wire.codec import Codec
 
 
@@ -14,15 +15,17 @@ class WholeFrames:
     Attributes:
         reason: why the client has closed the connection.
         code: the close code for that reason.
+        on_sign: gets the signs of life of the connection.
     """
 
-    __slots__ = ("code", "outgoing", "reason")
+    __slots__ = ("code", "on_sign", "outgoing", "reason")
 
     is_open: Final = True
     ended: Final = ""
 
     def __init__(self) -> None:
         self.outgoing = bytearray()
+        self.on_sign: OnSign = ignore_sign
         self.code, self.reason = CLOSE_NORMAL, ""
 
     def framed(self, message: bytes) -> bytes:

@@ -332,6 +332,7 @@ class TrioDriver:
     async def _read(self, address: str, state: _TrioConnection, connection: Connection) -> None:
         """Pass on what arrives, until the connection ends or the client has closed it."""
         connections = self._connections
+        connection.watch(state.on_sign)
         connections.opened(address)
         while True:
             self._set_timer()

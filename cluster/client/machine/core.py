@@ -519,6 +519,10 @@ class ClientCore:
             return False
         return not link.gathering and not link.writing
 
+    def progressed(self, address: str, now: float) -> None:
+        """Note that a large frame to or from a node has made progress."""
+        self._links.by_address[address].progress_at = now
+
     def _handle_health_flags(self, link: ClientLink, health_flags: int, now: float) -> None:
         """Route around a newly degraded node, also with the writes that were held for it."""
         if self._links.note_health_flags(link, health_flags, now):
@@ -605,6 +609,8 @@ class ClientCore:
         if verdict.late:
             self._hedge(verdict.late, now)
             self._silence.probe_others(now)
+        for link in verdict.transferring:
+            self._operations.bypass(link, now)
         for link in verdict.lagging:
             self._operations.move_unsent(link)
 

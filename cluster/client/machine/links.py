@@ -25,6 +25,7 @@ import attrs
 
 from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
+from cluster.core.progress import STALL_S
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.values import Level
 from cluster.wire.client_messages import BUSY, DEGRADED
@@ -117,6 +118,8 @@ class ClientLink:
     """
     heard_at: float = -inf
     """When the last frame of the node arrived."""
+    progress_at: float = -inf
+    """When a large frame to or from the node last made progress; see `core.progress`."""
     heard_count: int = 0
     """How many messages have arrived."""
     reading: int = 0
@@ -192,6 +195,10 @@ class ClientLink:
     def avoided_until(self) -> float:
         """Until when other nodes are asked first, for any reason."""
         return inf if self.is_shunned else max(self.refusing_until, self.late_until)
+
+    def is_transferring(self, now: float) -> bool:
+        """Whether a large frame has made progress since the last answer, and has not stalled."""
+        return self.heard_at < self.progress_at and now < self.progress_at + STALL_S
 
     def is_healthy(self, now: float) -> bool:
         """Whether the node can be asked first: it is neither silent nor avoided."""
@@ -408,6 +415,8 @@ class Links:
         self.withdraw(link)
         link.state, link.lost_at, link.reason = LinkState.DOWN, now, reason
         delay_s = 0.0 if link.was_forgotten else link.backoff.next_delay()
+        if was_dialled and link.dialled_at > self.busy_until:  # a timeout counts as the pause
+            delay_s = max(0.0, link.dialled_at + delay_s - now)
         self.by_address[link.address] = ClientLink(
             link.address,
             link.backoff,

@@ -48,11 +48,13 @@ class SilenceVerdict(NamedTuple):
         must_reroute: whether the health of any node has changed.
         late: the nodes that have just become late or silent; other nodes should get their requests.
         lagging: the late nodes that have just begun to lag; they lose the writes that are held.
+        transferring: the nodes whose connection is occupied by a large frame.
     """
 
     must_reroute: bool
     late: Sequence[ClientLink]
     lagging: Sequence[ClientLink] = ()
+    transferring: Sequence[ClientLink] = ()
 
 
 _UNCHANGED: Final = SilenceVerdict(must_reroute=False, late=())
@@ -131,6 +133,7 @@ class SilenceJudge:
         self._judge_at = inf
         late = []
         lagging = []
+        transferring = []
         must_reroute = False
         for link in owing:
             decision, again_at = self._slow_nodes.judge(link, now, was_busy=was_busy)
@@ -142,11 +145,13 @@ class SilenceJudge:
                 self._close(link, f"no answer for {CLOSE_AFTER_S:.0f} s")
             elif decision is WaitDecision.PASS_OVER:
                 lagging.append(link)
+            elif decision is WaitDecision.BYPASS:
+                transferring.append(link)
             elif decision is WaitDecision.HEDGE:
                 assert link.is_awaited, "only a late or silent node loses its requests"
                 late.append(link)
             must_reroute |= decision is not WaitDecision.WAIT
-        return SilenceVerdict(must_reroute, late, lagging)
+        return SilenceVerdict(must_reroute, late, lagging, transferring)
 
     def _spared_until(self, link: ClientLink) -> float:
         """Return until when a silent node keeps its connection, because nodes are busy."""

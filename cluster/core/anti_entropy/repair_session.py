@@ -131,6 +131,11 @@ class RepairSession:
                 actions += part.actions()[:1]  # only the question to the peer
         return actions
 
+    def progressed(self, now: float) -> None:
+        """Postpone resends while a large message to or from the peer makes progress."""
+        for part in self._open.values():
+            part.sent_at = now
+
     def on_own(self, answer: Answer) -> list[Action]:
         """Take an answer of this node's replicator."""
         return self._on_answer(answer, own=True)

@@ -18,7 +18,8 @@ both at once would send the same records twice, just when the peer is furthest b
 
 While more is being written to this node than it holds, comparisons are postponed, up to
 `BURST_GAPS` times the longest gap. Digests cost most then, and most records that differ are
-overwritten before they are repaired.
+overwritten before they are repaired. The same limit applies while a large message to or from the
+peer is in transit: a comparison would find its records missing, and send them again.
 
 Replicas that were equal stay so until one of them changes. So after a comparison that found all
 roots equal, each of the two nodes only checks its own sum of them, for all such peers at once.
@@ -42,6 +43,7 @@ import attrs
 
 from cluster.core.anti_entropy.comparison import COMPARED
 from cluster.core.backoff import ExponentialBackoff
+from cluster.core.progress import STALL_S
 from cluster.core.values import BootId, NodeId
 
 SESSIONS_MAX: Final = 2
@@ -80,6 +82,8 @@ class _ComparedPeer:
     in_session: bool = False
     forced: bool = False
     failures: int = 0
+    progress_at: float = -math.inf
+    """When a large message to or from the peer last made progress."""
 
 
 class RepairSchedule:
@@ -140,6 +144,11 @@ class RepairSchedule:
         peer = self._peers.pop(node, None)
         if peer is not None and peer.marked:
             self._marks_of_unreachable[node] = peer.marked
+
+    def progressed(self, node: NodeId, now: float) -> None:
+        """Note that a large message to or from a peer is making progress."""
+        if (peer := self._peers.get(node)) is not None:
+            peer.progress_at = now
 
     def keep(self, members: Iterable[NodeId]) -> None:
         """Note a new ring. Unreachable nodes that are not in `members` lose their marks."""
@@ -306,13 +315,13 @@ class RepairSchedule:
                     peer.compared_at, peer.due_at = now, now + self._longest_s(node)
 
     def _postpone(self, node: NodeId, peer: _ComparedPeer, now: float) -> bool:
-        """Postpone a comparison if hints or a burst call for it; returns whether it was.
+        """Postpone a comparison for hints, a burst or a transfer; returns whether it was.
 
         Replayed hints, or most writes of a burst, make the comparison unnecessary.
         """
         latest = peer.compared_at + self._interval_s
         puts_off = self._hinted(node)
-        if self.in_burst and not peer.marked:
+        if (self.in_burst and not peer.marked) or now < peer.progress_at + STALL_S:
             puts_off = True
             latest = peer.compared_at + BURST_GAPS * self._longest_s(node)
         if peer.forced or now >= latest or not puts_off:

@@ -17,6 +17,7 @@ The differences from the papers, and the reasons:
 * One member that is dead or has left is probed in each interval, in turn and for ever, so that a
   network partition of any length heals. A new connection leads to a probe at once.
 * A member is suspected only if it has sent a message of this protocol in its current boot.
+* A probe that may be queued behind a large message has no verdict while that makes progress.
 * After a pause of its own, the node suspects no other member for a while.
 * A node that is pinged shortly before its own next probe begins that probe at once. So all nodes
   come to probe at about the same moment, and an idle process wakes up once in an interval instead
@@ -77,6 +78,7 @@ class SwimOutput:
         verdicts: members whose observed state has changed, in this order.
         probe_times_s: response times of the members that have just answered, in seconds.
         late: those of these members whose ping had to be repeated.
+        overdue: connected members that have just missed the timeout of a probe.
         is_degraded: see `Prober.degraded_until`.
         has_left: whether all members have acknowledged that this node leaves, or did not answer.
         wake_at: when to call `wake`, on the clock whose time is passed in.
@@ -86,6 +88,7 @@ class SwimOutput:
     verdicts: Sequence[MemberChange]
     probe_times_s: Sequence[float]
     late: Sequence[NodeId]
+    overdue: Sequence[NodeId]
     is_degraded: bool
     has_left: bool
     wake_at: float
@@ -151,7 +154,7 @@ class Swim:
         if member is not None:
             member.linked = True
             if not self.members.leaving:
-                self._prober.probe(member, own_now)
+                self._prober.reconnected(member, own_now)
                 self._sender.digest_to(node_id)
         return self._output(own_now)
 
@@ -179,6 +182,10 @@ class Swim:
         if member is not None and not self.members.leaving:
             self._prober.on_request(member, own_now)
         return self._output(own_now)
+
+    def progressed(self, node_id: NodeId) -> None:
+        """Note that a large message to or from a member is making progress."""
+        self._prober.progressed(node_id)
 
     def leave(self, now: float) -> SwimOutput:
         """Tell all members that this node leaves.
@@ -279,8 +286,10 @@ class Swim:
         self._prober.on_nack(helper, nack.seq)
 
     def _on_digest(
-        self, sender: KnownMember, message: StateDigest, _own_now: float, _wall_ms: int
+        self, sender: KnownMember, message: StateDigest, own_now: float, _wall_ms: int
     ) -> None:
+        if not (sender.answers or self.members.leaving):  # each new connection brings a digest
+            self._prober.reconnected(sender, own_now)
         if message.digest != self.members.digest():
             states = StateList(self.members.all_news(), answer=True)
             self._sender.send(sender.node_id, states)
@@ -359,10 +368,11 @@ class Swim:
         self.members.verdicts = {}
         times, self._prober.times_s = self._prober.times_s, []
         late, self._prober.late = self._prober.late, []
+        overdue, self._prober.overdue = self._prober.overdue, []
         has_left = self._farewells is not None and not self._farewells
         is_degraded = own_now < self._prober.degraded_until
         return SwimOutput(
-            self._sender.take(), verdicts, times, late, is_degraded, has_left, wake_at
+            self._sender.take(), verdicts, times, late, overdue, is_degraded, has_left, wake_at
         )
 
 

@@ -52,6 +52,8 @@ class Prober:
         """How long members took to answer, since this list was last taken."""
         self.late: list[NodeId] = []
         """Those of them whose ping had to be repeated."""
+        self.overdue: list[NodeId] = []
+        """Connected members that have missed a timeout, since this list was last taken."""
         self.degraded_until = -inf
         """Until when this node is *degraded*: most members answer it late, so the fault is its
         own."""
@@ -113,6 +115,20 @@ class Prober:
         if own_now - self._answered_at.get(member.node_id, -REPROBE_AFTER_S) >= REPROBE_AFTER_S:
             self.probe(member, own_now)
 
+    def reconnected(self, member: KnownMember, own_now: float) -> None:
+        """Ping a member now: earlier pings or their acks were lost with the old connection."""
+        under_way = self._probes.of(member.node_id)
+        if under_way is not None and under_way.boot == member.boot and not member.answers:
+            under_way.next_ping = own_now
+            self._continue(under_way, own_now)
+        else:
+            self.probe(member, own_now)
+
+    def progressed(self, node_id: NodeId) -> None:
+        """Excuse the current probe of a member, which may be queued behind a large message."""
+        if (probe := self._probes.of(node_id)) is not None:
+            probe.is_behind_transfer = True
+
     def forget(self, node_id: NodeId) -> None:
         """Drop all state about a member that was removed."""
         self._answered_at.pop(node_id, None)
@@ -171,6 +187,8 @@ class Prober:
                 self._sender.ping(member, probe.seq)
         if not probe.asked and probe.ask_at <= own_now:
             probe.asked = True
+            if member.linked:
+                self.overdue.append(member.node_id)
             if not member.gone:
                 self._ask_others(probe, member)
 
@@ -188,7 +206,8 @@ class Prober:
         if quiet or member.boot != probe.boot:
             members.counters.probes_void += 1
             return
-        if member.counter > probe.counter:  # it has refuted, so it is alive: probe it again
+        has_refuted = member.counter > probe.counter
+        if has_refuted or probe.is_behind_transfer:  # it is alive: probe it again
             members.counters.probes_void += 1
             self.probe(member, own_now)
             return
@@ -211,7 +230,7 @@ class Prober:
         self._probes.end(probe)
         self._answered_at[member.node_id] = own_now
         self.times_s.append(own_now - probe.began)
-        if probe.was_repeated_by(own_now):
+        if probe.was_repeated_by(own_now) and not probe.is_behind_transfer:
             self._note_late(member, own_now)
         self._answered_in[member.node_id] = member.boot
         self._members.counters.probes_answered += 1

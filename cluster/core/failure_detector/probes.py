@@ -43,6 +43,8 @@ class MemberProbe:
     helpers: dict[NodeId, bool] = attrs.field(factory=dict)
     """Members that were asked for help, and whether each has replied."""
     seen_by_others: bool = False
+    is_behind_transfer: bool = False
+    """Whether a large message to or from the member has made progress during this probe."""
 
     @property
     def ends_at(self) -> float:

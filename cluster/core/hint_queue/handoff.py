@@ -199,6 +199,11 @@ class HintedHandoff:
         if keeps_hints:
             self._keepers.add(node)
 
+    def peer_progressed(self, node: NodeId, now: float) -> None:
+        """Keep waiting for the batch of a peer while a large message makes progress."""
+        if (batch := self._batches.get(node)) is not None:
+            self._batches[node] = attrs.evolve(batch, deadline=now + DELIVERY_S + UNANSWERED_S)
+
     def peer_down(self, node: NodeId) -> None:
         """Stop the replay to a peer that is unreachable now."""
         self._paces.pop(node, None)

@@ -218,6 +218,12 @@ class Pulls:
         if not can_relay:
             self._give_up_relay(node)
 
+    def peer_progressed(self, node: NodeId, now: float) -> None:
+        """Postpone the resends through a peer while a large message makes progress."""
+        for name, source in self._sources.items():
+            if (source.relay or name) == node:
+                source.on_progress(now)
+
     def peer_down(self, node: NodeId) -> None:
         """Note that a node is unreachable, and with it the sources whose relay it is."""
         self._source(node).on_down()

@@ -15,6 +15,7 @@ import attrs
 
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.transfer import TransferRead, TransferReply
+from cluster.core.progress import STALL_S
 from cluster.core.rebalancer.source_queue import SourceQueue
 from cluster.core.values import BootId, NodeId
 
@@ -154,6 +155,11 @@ class RemoteSource:
         self._failures = 0
         self.due_at = now
         self._drop_unanswered()
+
+    def on_progress(self, now: float) -> None:
+        """Postpone the resend of the open request: its page may be arriving."""
+        if isinstance(self.state, AwaitingPage):
+            self.due_at = max(self.due_at, now + STALL_S)
 
     def on_down(self) -> None:
         """Note that the source is unreachable."""

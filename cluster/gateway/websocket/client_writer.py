@@ -83,6 +83,9 @@ AT_ONCE_BYTES: Final = 2 << 20
 REPLIES_BYTES: Final = 64 << 20
 """Most bytes of replies that wait for one client, however much room the node has."""
 
+ANNOUNCED_BYTES: Final = 1 << 20
+"""Replies of this size follow a receipt: encoding them may take so long that the client hedges."""
+
 CONTROL_MAX: Final = 16
 """Most control requests of one client that are handled at a time."""
 
@@ -328,6 +331,8 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
     def _take_large(self, message: Replies, now: float) -> None:
         """Encode large replies if nothing stands before them and the node has room; else queue."""
         size_bytes = message.size_bytes
+        if size_bytes >= ANNOUNCED_BYTES:
+            self._connection.send_receipt()
         is_next = not (self._large or self._encoded_bytes)
         fits = size_bytes <= (AT_ONCE_BYTES if len(message.replies) == 1 else SLICE_BYTES)
         if is_next and fits and self._unread and self._unread.has_room_to_encode(size_bytes):

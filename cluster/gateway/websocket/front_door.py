@@ -6,7 +6,7 @@ the actors they are for. A reader never waits for a mailbox: if the replicator i
 refuses the requests at once. A frame that breaks the protocol ends its connection. The other side
 and the log get the reason, and nothing else is affected.
 
-A session actor for each client (`client_writer`) sends its replies. Nothing is ever sent to a peer
+A session actor for each client (`client_writer`) sends its replies. No message is sent to a peer
 on the connection that the peer dialled: this node sends on its own connection,
 `services.peers.link`.
 """
@@ -85,6 +85,7 @@ from cluster.services.messages.replicator import BootsKnown, tell_gone
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
+from cluster.services.peers.liveness import ProgressReporter
 from cluster.wire.codec import Codec
 from cluster.wire.formats.limits import FrameLimits
 from cluster.wire.handshake import (
@@ -622,6 +623,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._node.refs.peers.tell_control(up)
         scope = self._peer_scopes[number] = trio.CancelScope()
         self._end_older(hello)
+        connection.watch(ProgressReporter(self._node, hello.id))
         try:
             with scope:
                 yield PeerReader(

@@ -48,6 +48,7 @@ FIELDS_BY_KIND: Final[Mapping[str, tuple[str, ...]]] = {
     "cut": (),
     "clog": (),
     "slow_link": ("bytes_per_second",),
+    "blackhole": (),
 }
 """The fields of each kind of fault. All are required except those in `OPTIONAL`."""
 OPTIONAL: Final = frozenset(("rate", "low_ms", "distribution", "message"))

@@ -9,6 +9,7 @@ gets a turn, which reads those that have arrived by then. The processor is charg
 
 from collections import deque
 from collections.abc import Callable
+from functools import partial
 from typing import Final, Protocol
 
 import trio
@@ -16,6 +17,8 @@ import trio
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG
 from cluster.net.interface import SEND_TIMEOUT_S, Keep
+from cluster.net.signs import OnSign, Sign, ignore_sign
+from cluster.net.simulation.fault_rules import FaultTable
 from cluster.net.simulation.processor import READ_S, FrameCosts, Processor, contents_of
 
 WINDOW_BYTES: Final = 1024 * 1024
@@ -27,6 +30,13 @@ READ_BYTES: Final = 64 * 1024
 
 class Carrier(Protocol):
     """The part of the network that a connection uses."""
+
+    @property
+    def faults(self) -> FaultTable:
+        """The active faults."""
+
+    def carry_signal(self, end: "MemoryConnection", event: Callable[[], None]) -> None:
+        """Runs `event` when a control frame of this end reaches the other one."""
 
     def carry(self, end: "MemoryConnection", frame: bytes) -> None:
         """Sends a frame to the other end; `booked` and `received` count what is on its way."""
@@ -47,6 +57,7 @@ class MemoryConnection:
         peer: the other end.
         last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
         greeting: the first frame that either end has sent.
+        generation: decides which blackholes affect it; see `FaultTable`.
         processor: that of its host; None if the host is real.
         contents_of: counts what a frame carries, for the processor.
     """
@@ -71,6 +82,9 @@ class MemoryConnection:
         self.peer: MemoryConnection
         self.last_arrival = 0.0
         self.greeting = b""
+        self.generation = carrier.faults.generation
+        self._on_sign: OnSign = ignore_sign
+        self._receipts = 0
         self.processor: Final = processor
         self.contents_of = contents_of
         self._costs: Final = FrameCosts()
@@ -124,9 +138,12 @@ class MemoryConnection:
         return None if processor is None or processor.share is None else processor
 
     async def _wait_for_room(self) -> None:
-        with trio.move_on_after(SEND_TIMEOUT_S):
-            await self.wait_received(WINDOW_BYTES - 1)
-            return
+        receipts = None
+        while receipts != self._receipts:
+            receipts = self._receipts
+            with trio.move_on_after(SEND_TIMEOUT_S):
+                await self.wait_received(WINDOW_BYTES - 1)
+                return
         self._end(f"the other side accepted no bytes for {SEND_TIMEOUT_S:g} s")
 
     async def wait_received(self, left_bytes_max: int) -> None:
@@ -222,6 +239,24 @@ class MemoryConnection:
         """Ends the connection; see `Connection.aclose`."""
         self.shut(reason, code)
 
+    def abort(self, reason: str) -> None:
+        """Ends the connection at once; see `Connection.abort`."""
+        self._ignores_inbox = True
+        self._end(reason)
+
+    def watch(self, on_sign: OnSign) -> None:
+        """Reports signs of life other than frames; see `Connection.watch`."""
+        self._on_sign = on_sign
+
+    def ping(self) -> bool:
+        """Asks the other end for a pong; see `Connection.ping`."""
+        self._carrier.carry_signal(self, partial(self.peer.send_sign, Sign.PONG))
+        return True
+
+    def send_receipt(self) -> None:
+        """Reports progress to the other end; see `Connection.send_receipt`."""
+        self.send_sign(Sign.PROGRESS)
+
     def shut(self, reason: str, code: int) -> None:
         """Ends the connection by a plain call, as there is nothing to wait for."""
         self._ignores_inbox = True
@@ -230,6 +265,22 @@ class MemoryConnection:
             self._end(f"closed here: {reason}", text)
 
     # ----------------------------------------------------------------------- for the network
+
+    def send_sign(self, sign: Sign) -> None:
+        """Sends a pong or a receipt to the other end."""
+        if self._ended is None:
+            self._carrier.carry_signal(self, partial(self.peer.deliver_sign, sign))
+
+    def deliver_sign(self, sign: Sign) -> None:
+        """Accepts a sign of life of the other end."""
+        if self._ended is None:
+            self._receipts += sign is Sign.PROGRESS
+            self._on_sign(sign)
+
+    def progressed(self) -> None:
+        """Tells both ends that another part of a large frame of this end has arrived."""
+        self.peer.deliver_sign(Sign.PROGRESS)
+        self.peer.send_receipt()
 
     def booked(self, frame: bytes) -> None:
         """Counts a frame that is on its way to the other end."""

@@ -24,7 +24,7 @@ Host: TypeAlias = str | tuple[str, ...]
 """One host: its name, or all the names that rules may call it by."""
 
 Kind: TypeAlias = Literal[
-    "drop", "delay", "duplicate", "reorder", "corrupt", "cut", "clog", "slow_link"
+    "drop", "delay", "duplicate", "reorder", "corrupt", "cut", "clog", "slow_link", "blackhole"
 ]
 Distribution: TypeAlias = Literal["uniform", "exponential", "pareto"]
 
@@ -88,7 +88,8 @@ class FaultRule:
         kind: "drop" loses frames; "delay" delivers them late, in order; "duplicate" sends them
             twice in a row; "reorder" delivers them late while others overtake them; "corrupt"
             damages them; "cut" loses everything, including frames on their way; "clog" holds
-            everything until the fault ends; "slow_link" limits the bytes per second.
+            everything until the fault ends; "slow_link" limits the bytes per second; "blackhole"
+            is a cut of only the connections that were opened before the fault began.
         sources: names of the hosts that send.
         targets: names of the hosts that receive.
         rate: share of the frames that it strikes, 0 to 1 (drop, duplicate, reorder, corrupt).
@@ -161,6 +162,8 @@ class Fault:
 
     rule: FaultRule
     _table: "FaultTable"
+    generation: int = 0
+    """`FaultTable.generation` since this rule was added."""
 
     def stop(self) -> None:
         """Ends this fault; has no effect if it has ended."""
@@ -211,13 +214,16 @@ class FaultTable:
         counters: frames that were "lost", "delayed", "duplicated", "reordered", "corrupted" or
             "held" (at a clog or a slow link) by faults since the start.
         on_hit: is told of each hit, for a trace.
+        generation: the number of blackholes so far. A connection records it when it opens, and is
+            affected only by later blackholes.
     """
 
     def __init__(self) -> None:
         self.counters: Final[dict[str, int]] = dict.fromkeys(COUNTED, 0)
         self.on_hit: Callable[[FrameHit], None] | None = None
         self._faults: list[Fault] = []
-        self._paths: dict[tuple[Host, Host], Path] = {}
+        self.generation = 0
+        self._paths: dict[tuple[Host, Host, float], Path] = {}
         self._watchers: list[Callable[[], None]] = []
 
     # ----------------------------------------------------------------------- by kind
@@ -277,6 +283,10 @@ class FaultTable:
         """Loses everything in one direction, including frames on their way."""
         return self._make("cut", sources, targets)
 
+    def blackhole(self, sources: Hosts, targets: Hosts) -> Fault:
+        """Loses everything in one direction of the established connections; new ones work."""
+        return self._make("blackhole", sources, targets)
+
     def clog(self, sources: Hosts, targets: Hosts) -> Fault:
         """Holds everything in one direction until the fault ends, then delivers it in order."""
         return self._make("clog", sources, targets)
@@ -299,7 +309,9 @@ class FaultTable:
         """
         if len(self._faults) >= RULES_MAX:
             raise ValueError(f"{RULES_MAX} faults are active already; stop some of them first")
-        fault = Fault(rule, self)
+        if rule.kind == "blackhole":
+            self.generation += 1
+        fault = Fault(rule, self, self.generation)
         self._faults.append(fault)
         self._changed()
         return fault
@@ -319,11 +331,11 @@ class FaultTable:
         """The active rules, in the order in which they were added."""
         return [fault.rule for fault in self._faults]
 
-    def path(self, source: Host, target: Host) -> Path:
-        """The combined faults from `source` to `target` now; `CLEAR` if there are none."""
-        path = self._paths.get((source, target))
+    def path(self, source: Host, target: Host, generation: float = math.inf) -> Path:
+        """The combined faults for a connection, by default a new one; `CLEAR` if there are none."""
+        path = self._paths.get((source, target, generation))
         if path is None:
-            path = self._paths[source, target] = self._path(source, target)
+            path = self._paths[source, target, generation] = self._path(source, target, generation)
         return path
 
     def watch(self, changed: Callable[[], None]) -> Callable[[], None]:
@@ -340,13 +352,18 @@ class FaultTable:
         )
         return self.add(rule)
 
-    def _path(self, source: Host, target: Host) -> Path:
-        rules = [rule for rule in self.rules() if rule.concerns(source, target)]
+    def _path(self, source: Host, target: Host, generation: float) -> Path:
+        rules = [
+            fault.rule
+            for fault in self._faults
+            if fault.rule.concerns(source, target)
+            and (fault.rule.kind != "blackhole" or generation < fault.generation)
+        ]
         if not rules:
             return CLEAR
-        barrier_kinds = ("cut", "clog", "slow_link")
+        barrier_kinds = ("cut", "blackhole", "clog", "slow_link")
         rates = [rule.bytes_per_second for rule in rules if rule.kind == "slow_link"]
-        cuts = [rule for rule in rules if rule.kind == "cut"]
+        cuts = [rule for rule in rules if rule.kind in ("cut", "blackhole")]
         barrier_by_fault = {r.tally: r for r in cuts or rules if r.kind in barrier_kinds}
         return Path(
             is_cut=bool(cuts),

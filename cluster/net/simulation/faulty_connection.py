@@ -15,10 +15,12 @@ from typing import Final
 
 import trio
 
+from cluster.core.progress import PROGRESS_S
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.dial_causes import NoAnswer
 from cluster.net.interface import CLOSE_TIMEOUT_S, Connection
+from cluster.net.signs import Sign
 from cluster.net.simulation.connection import WINDOW_BYTES, MemoryConnection
 from cluster.net.simulation.fault_rules import FaultTable, Host
 from cluster.net.simulation.frame_delivery import FrameDelivery
@@ -47,6 +49,29 @@ class FaultyConnection(MemoryConnection):
         self.certificate_names = inner.certificate_names
         self._inner: Final = inner
         self._passing: Final = trio.Lock()
+        inner.watch(self.peer.send_sign)
+        self.peer.watch(self._pass_on_progress)
+        self._receipt_at = -math.inf
+
+    def _pass_on_progress(self, _sign: Sign) -> None:
+        """Tell the real other end of progress on the lines, well within its limit for pongs."""
+        if trio.current_time() >= self._receipt_at:
+            self._receipt_at = trio.current_time() + 2 * PROGRESS_S
+            self._inner.send_receipt()
+
+    def ping(self) -> bool:
+        """Pings the real connection, unless a fault loses the ping; see `Connection.ping`."""
+
+        def ping_inner() -> None:
+            self._inner.ping()
+
+        self._carrier.carry_signal(self, ping_inner)
+        return not self._inner.has_unsent
+
+    def abort(self, reason: str) -> None:
+        """Ends the connection at once; see `Connection.abort`."""
+        super().abort(reason)
+        self._inner.abort(reason)
 
     async def aclose(self, reason: str = "", code: int = CLOSE_NORMAL) -> None:
         """Ends the connection; see `Connection.aclose`. Frames still under way then are lost."""
@@ -109,6 +134,7 @@ class FaultyLines:
     def __init__(
         self, me: str, other: Callable[[], Host], table: FaultTable, rng: random.Random
     ) -> None:
+        self.faults: Final = table
         self._me: Final = me
         self._other: Final = other
         self._timers: Final = LineTimers()
@@ -150,6 +176,10 @@ class FaultyLines:
     def carry(self, end: MemoryConnection, frame: bytes) -> None:
         """Sends a frame to the other end."""
         self._delivery.send(*self._way(end), end, frame)
+
+    def carry_signal(self, end: MemoryConnection, event: Callable[[], None]) -> None:
+        """Runs `event` when a control frame of `end` reaches the other end."""
+        self._delivery.signal(*self._way(end), end, event)
 
     def carry_end(self, end: MemoryConnection, reason: str) -> None:
         """Tells the other end, after all frames, that `end` has ended."""

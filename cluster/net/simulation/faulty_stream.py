@@ -33,8 +33,12 @@ class _StreamLine:
     def __init__(self, source: str, target: str, table: FaultTable) -> None:
         self._way: Final = source, target
         self._table: Final = table
+        self.generation = table.generation
         self._room: Final = trio.Semaphore(WINDOW_FRAMES)
         self._queue, self._arrived = trio.open_memory_channel[bytes](math.inf)
+
+    def progressed(self) -> None:
+        """Do nothing: other protocols have no receipts."""
 
     def booked(self, _order: object, _frame: bytes) -> None:
         """Do nothing: the reader has counted the frame."""
@@ -73,7 +77,7 @@ class _StreamLine:
         self._queue.send_nowait(b"")
 
     async def _wait_uncut(self) -> None:
-        while self._table.path(*self._way).is_cut:
+        while self._table.path(*self._way, self.generation).is_cut:
             changed = trio.Event()
             stop_watching = self._table.watch(changed.set)
             try:

@@ -14,10 +14,11 @@ import random
 from collections import deque
 from collections.abc import Callable
 from functools import partial
-from typing import Any, Final, Protocol, TypeAlias
+from typing import Any, Final, NamedTuple, Protocol, TypeAlias
 
 import attrs
 
+from cluster.core.progress import PROGRESS_BYTES, PROGRESS_S
 from cluster.net.simulation.fault_rules import CLEAR, FaultRule, FaultTable, FrameHit, Host, Path
 from cluster.net.simulation.frame_faults import apply_faults, delay_of
 from cluster.net.tcp.keep_alive import UNREACHABLE_AFTER_S
@@ -45,10 +46,15 @@ class Direction(Protocol):
     Attributes:
         last_arrival: when the last frame sent so far arrives; later frames do not arrive earlier.
         greeting: the first frame of the connection.
+        generation: `FaultTable.generation` when the connection was opened.
     """
 
     last_arrival: float
     greeting: bytes
+    generation: int
+
+    def progressed(self) -> None:
+        """Another part of a large frame has crossed a slow link."""
 
 
 class Owner(Protocol):
@@ -64,14 +70,22 @@ class Owner(Protocol):
         """The frame is lost."""
 
 
+class _Held(NamedTuple):
+    """A frame, or an event without a size, and the functions that report what happens to it."""
+
+    size_bytes: int
+    deliver: Callable[[], None]
+    lose: Callable[[], None]
+    order: Direction | None = None
+
+
 @attrs.define
 class _HeldFrames:
     """The frames and events that wait on one line for the end of a clog, or for a slow link."""
 
     source: Host
     target: Host
-    items: deque[tuple[int, Callable[[], None], Callable[[], None]]] = attrs.field(factory=deque)
-    """Of each: its bytes, the function that delivers it, and the one that loses it."""
+    items: deque[_Held] = attrs.field(factory=deque)
     bytes_per_second: float = 0.0
     """Speed of the current transmission; 0 if there is none."""
     turn: int = 0
@@ -116,7 +130,7 @@ class FrameDelivery:
 
     def send(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
         """Sends a frame from `source` to `target`, behind all earlier frames of `order`."""
-        path = self._faults.path(source, target)
+        path = self._faults.path(source, target, order.generation)
         if path is CLEAR:
             self._owner.booked(order, frame)
             self._schedule(source, target, order, frame, self._latency())
@@ -150,7 +164,25 @@ class FrameDelivery:
         def lose() -> None:
             self._scheduler.call_at(self._scheduler.current_time() + UNREACHABLE_AFTER_S, event)
 
-        self._scheduler.call_at(arrival, partial(self._event_arrives, source, target, event, lose))
+        arrive = partial(self._event_arrives, source, target, event, lose, order.generation)
+        self._scheduler.call_at(arrival, arrive)
+
+    def signal(
+        self, source: Host, target: Host, order: Direction, event: Callable[[], None]
+    ) -> None:
+        """Runs `event` when a control frame arrives. It needs no bandwidth and no random number."""
+        path = self._faults.path(source, target, order.generation)
+        if path.is_cut:
+            return
+        delay_s = min(self._latency_s or (0.0,)) + sum(rule.low_s for rule in path.delays)
+
+        def arrive() -> None:
+            if self._faults.path(source, target).is_clogged:
+                self._event_arrives(source, target, event, _nothing, order.generation)
+            else:
+                event()
+
+        self._scheduler.call_at(self._scheduler.current_time() + delay_s, arrive)
 
     def run_after_latency(self, source: Host, target: Host, event: Callable[[], None]) -> None:
         """Runs `event` after the latency and delay of one frame; a cut loses it."""
@@ -205,7 +237,7 @@ class FrameDelivery:
 
     def _arrive(self, source: Host, target: Host, order: Direction, frame: bytes) -> None:
         """Deliver a frame at the end of its way, unless a fault holds it up or loses it."""
-        path = self._faults.path(source, target)
+        path = self._faults.path(source, target, order.generation)
         if path is CLEAR and not self._waiting:
             self._owner.deliver(order, frame)
             return
@@ -220,45 +252,43 @@ class FrameDelivery:
 
         def lose() -> None:
             self._faults.counters["lost"] += 1
-            mark("dropped", self._faults.path(source, target).barriers[0])
+            mark("dropped", self._faults.path(source, target, order.generation).barriers[0])
             self._owner.lose(order, frame, "cut")
 
         if path.is_clogged and not path.is_cut:
             mark("held", path.barriers[0])  # perhaps for ever
-        self._deliver_or_hold(path, source, target, len(frame), deliver, lose)
+        self._deliver_or_hold(path, source, target, _Held(len(frame), deliver, lose, order))
 
     def _event_arrives(
-        self, source: Host, target: Host, event: Callable[[], None], lose: Callable[[], None]
+        self,
+        source: Host,
+        target: Host,
+        event: Callable[[], None],
+        lose: Callable[[], None],
+        generation: float = math.inf,
     ) -> None:
-        self._deliver_or_hold(self._faults.path(source, target), source, target, 0, event, lose)
+        path = self._faults.path(source, target, generation)
+        self._deliver_or_hold(path, source, target, _Held(0, event, lose))
 
     # ----------------------------------------------------------------------- clogs, slow links
 
-    def _deliver_or_hold(
-        self,
-        path: Path,
-        source: Host,
-        target: Host,
-        size_bytes: int,
-        pass_on: Callable[[], None],
-        lose: Callable[[], None],
-    ) -> None:
+    def _deliver_or_hold(self, path: Path, source: Host, target: Host, item: _Held) -> None:
         """Lose, hold or deliver a frame or event that has reached the end of its line."""
         for rule in path.barriers:
             rule.tally.hit()
         if path.is_cut:
-            lose()
+            item.lose()
             return
         line = _place(source), _place(target)
         waiting = self._waiting.get(line)
         if waiting is None:
             if not path.holds:
-                pass_on()
+                item.deliver()
                 return
             waiting = self._waiting[line] = _HeldFrames(source, target)
         waiting.source, waiting.target = source, target  # more names may be known by now
-        waiting.items.append((size_bytes, pass_on, lose))
-        self._faults.counters["held"] += bool(size_bytes)  # events have no size, and do not count
+        waiting.items.append(item)
+        self._faults.counters["held"] += bool(item.size_bytes)  # events do not count
         if not waiting.bytes_per_second:
             self._resume(line)
 
@@ -269,7 +299,7 @@ class FrameDelivery:
             return
         path = self._faults.path(waiting.source, waiting.target)
         while waiting.items and not path.holds:
-            self._release(waiting, path)
+            self._release(waiting)
             path = self._faults.path(waiting.source, waiting.target)
         waiting.bytes_per_second = 0.0
         if not waiting.items:
@@ -277,19 +307,36 @@ class FrameDelivery:
         elif not path.is_clogged:
             waiting.bytes_per_second = path.bytes_per_second
             self._turn = waiting.turn = self._turn + 1
-            size_bytes, _, _ = waiting.items[0]
-            done_at = self._scheduler.current_time() + size_bytes / path.bytes_per_second
-            self._scheduler.call_at(done_at, partial(self._transmitted, line, waiting.turn))
+            self._transmit(line, waiting, waiting.items[0].size_bytes)
 
-    def _transmitted(self, line: tuple[str, str], turn: int) -> None:
+    def _transmit(self, line: tuple[str, str], waiting: _HeldFrames, left_bytes: float) -> None:
+        """Transmit the next part of the first frame."""
+        rate = waiting.bytes_per_second
+        part_bytes = min(left_bytes, max(PROGRESS_BYTES, PROGRESS_S * rate))
+        done = partial(self._transmitted, line, waiting.turn, left_bytes - part_bytes)
+        self._scheduler.call_at(self._scheduler.current_time() + part_bytes / rate, done)
+
+    def _transmitted(self, line: tuple[str, str], turn: int, left_bytes: float) -> None:
         waiting = self._waiting.get(line)
-        if waiting is not None and waiting.bytes_per_second and waiting.turn == turn:
-            self._release(waiting, self._faults.path(waiting.source, waiting.target))
+        if waiting is None or not waiting.bytes_per_second or waiting.turn != turn:
+            return
+        order = waiting.items[0].order
+        if left_bytes and order is not None and not self._is_first_cut(waiting):
+            self._transmit(line, waiting, left_bytes)
+            order.progressed()
+        else:
+            self._release(waiting)
             self._resume(line)
 
-    def _release(self, waiting: _HeldFrames, path: Path) -> None:
-        _, pass_on, lose = waiting.items.popleft()
-        (lose if path.is_cut else pass_on)()
+    def _is_first_cut(self, waiting: _HeldFrames) -> bool:
+        order = waiting.items[0].order
+        generation = math.inf if order is None else order.generation
+        return self._faults.path(waiting.source, waiting.target, generation).is_cut
+
+    def _release(self, waiting: _HeldFrames) -> None:
+        is_cut = self._is_first_cut(waiting)
+        item = waiting.items.popleft()
+        (item.lose if is_cut else item.deliver)()
 
     def _faults_changed(self) -> None:
         """Adapt waiting lines to the changed faults: release them, or transmit at the new speed."""

@@ -34,6 +34,8 @@ from cluster.net.tcp.accept_loop import turned_away
 
 LATENCY_S_DEFAULT: Final[LatencyS] = (0.0002, 0.001)
 _EPHEMERAL_PORT_MIN: Final = 49_152
+SYN_RETRANSMIT_S: Final = 1.0
+"""TCP repeats a lost request for a connection after this time (RFC 6298)."""
 
 
 class MemoryNetwork:
@@ -105,6 +107,10 @@ class MemoryNetwork:
         """Sends a frame to the other end."""
         self.delivery.send(end.host, end.peer.host, end, frame)
 
+    def carry_signal(self, end: MemoryConnection, event: Callable[[], None]) -> None:
+        """Runs `event` when a control frame of `end` reaches the other end."""
+        self.delivery.signal(end.host, end.peer.host, end, event)
+
     def carry_end(self, end: MemoryConnection, reason: str) -> None:
         """Tells the other end, after all frames, that `end` has ended."""
         self.delivery.follow(end.host, end.peer.host, end, partial(end.peer.end_from_afar, reason))
@@ -141,9 +147,11 @@ class MemoryNetwork:
         if host not in self._hosts:
             dial.fail(f"no host of the name {host}")
             return
-        self.delivery.run_after_latency(
-            dialler.host, host, partial(self._arrive, dialler, host, port, dial)
-        )
+        arrive = partial(self._arrive, dialler, host, port, dial)
+        send = partial(self.delivery.run_after_latency, dialler.host, host, arrive)
+        send()
+        if self.faults.path(dialler.host, host).is_cut:
+            self.call_later(SYN_RETRANSMIT_S, send)
 
     def _arrive(self, dialler: "MemoryTransport", host: str, port: int, dial: "_Dial") -> None:
         """Refuse a dial that has reached its host, or create both ends of its connection."""
@@ -153,7 +161,7 @@ class MemoryNetwork:
         if refusal is not None:
             self.delivery.run_after_latency(host, source, partial(dial.fail, *refusal))
             return
-        if dial.decided.is_set() or not dialler.alive:
+        if dial.decided.is_set() or dial.end is not None or not dialler.alive:
             return
         here = self._new_end(dialler, format_address(host, port))
         there = self._new_end(target, format_address(source, _EPHEMERAL_PORT_MIN + here.number))

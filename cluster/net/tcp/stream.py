@@ -19,6 +19,7 @@ from typing import Final
 
 import trio
 
+from cluster.core.progress import STALL_S
 from cluster.net.addresses import format_address
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import SEND_TIMEOUT_S
@@ -144,12 +145,15 @@ class TcpStream:
         """
         limit_s = SEND_TIMEOUT_S if self._untaken_s is None else self._untaken_s
         untaken = _untaken_bytes(self._socket)
+        give_up_at = trio.current_time() + limit_s
         while True:
-            with trio.move_on_after(limit_s):
+            with trio.move_on_at(min(give_up_at, trio.current_time() + STALL_S)):
                 await trio.lowlevel.wait_writable(self._socket)
                 return
             before, untaken = untaken, _untaken_bytes(self._socket)
-            if untaken >= before:
+            if untaken < before:
+                give_up_at = trio.current_time() + limit_s
+            elif trio.current_time() >= give_up_at:
                 raise UntakenError(f"the other side accepted no bytes for {limit_s:g} s")
 
     def _send(self, data: bytes | bytearray | memoryview) -> int:

@@ -14,11 +14,13 @@ from typing import TYPE_CHECKING, Final
 
 import trio
 
+from cluster.core.progress import PROGRESS_S
 from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S, BadFrame, Keep
-from cluster.net.websocket.protocol import WebSocketProtocol
+from cluster.net.signs import OnSign, Sign, ignore_sign
+from cluster.net.websocket.protocol import ServerWebSocket, WebSocketProtocol
 
 if TYPE_CHECKING:
     from cluster.net.tls.stream import ByteStream
@@ -83,6 +85,12 @@ class WebSocketConnection:
         self._received: trio.Event | None = None
         """Set when the receiving task has stopped, for another task that wants to close; None
         without one."""
+        self._on_sign: OnSign = ignore_sign
+        self._receipt_at: float | None = None
+        """When the message that is arriving is due for a receipt; None before it makes progress."""
+        self._signs: Final = set[Sign]()
+        """Those of the current read."""
+        websocket.on_sign = self._signs.add
         notify_after_fork(self)
 
     async def open(self) -> None:
@@ -135,7 +143,7 @@ class WebSocketConnection:
                     return self._frames.popleft()
         except STREAM_ERRORS:
             if not self._ended:  # else another task closes the connection
-                self._drop(stream.trouble or _DROPPED)
+                self.abort(stream.trouble or _DROPPED)
         finally:
             self._receiving = False
             if self._received is not None:
@@ -157,7 +165,7 @@ class WebSocketConnection:
         try:
             data = self._stream.receive_now(self._read_bytes)
         except STREAM_ERRORS:
-            self._drop(self._stream.trouble or _DROPPED)
+            self.abort(self._stream.trouble or _DROPPED)
             return False
         if data:  # at the end of the stream, `receive` reads no bytes either, and reports it
             self._frames.extend(self._frames_in(data))
@@ -179,7 +187,27 @@ class WebSocketConnection:
         frames = websocket.receive(data)
         if websocket.outgoing:
             self._write_outgoing_now()
+        if frames:
+            self._receipt_at = None
+        while self._signs:
+            self._pass_on(self._signs.pop())
         return [] if self._ended else frames
+
+    def watch(self, on_sign: OnSign) -> None:
+        """Reports signs of life other than frames; see `Connection.watch`."""
+        self._on_sign = on_sign
+
+    def _pass_on(self, sign: Sign) -> None:
+        """Report a sign. The accepting end reports progress at intervals, and sends a receipt."""
+        if sign is Sign.PROGRESS and isinstance(self._websocket, ServerWebSocket):
+            now = trio.current_time()
+            if self._receipt_at is None:
+                self._receipt_at = now + PROGRESS_S
+            if now < self._receipt_at:
+                return
+            self._receipt_at = now + PROGRESS_S
+            self.send_receipt()
+        self._on_sign(sign)
 
     async def _receive_large(self) -> list[bytes]:
         """Let other tasks run. If a large message has begun, wait for room and receive its rest.
@@ -233,6 +261,20 @@ class WebSocketConnection:
         except STREAM_ERRORS:
             return False
 
+    def ping(self) -> bool:
+        """Asks the other end for a pong; see `Connection.ping`."""
+        return self._send_control_now(self._websocket.ping_frame())
+
+    def send_receipt(self) -> None:
+        """Reports progress to the other end; see `Connection.send_receipt`."""
+        self._send_control_now(self._websocket.receipt_frame())
+
+    def _send_control_now(self, frame: bytes) -> bool:
+        try:
+            return not (self._ended or self._websocket.ended) and self._stream.send_now(frame)
+        except STREAM_ERRORS:  # the reader reports the end
+            return False
+
     @property
     def has_unsent(self) -> bool:
         """Whether accepted bytes are still unsent."""
@@ -253,9 +295,9 @@ class WebSocketConnection:
         except STREAM_ERRORS as error:
             self._is_reset = isinstance(error.__cause__, ConnectionError)
             if not self._is_reset:
-                self._drop(self._stream.trouble or str(error))
+                self.abort(self._stream.trouble or str(error))
         except BaseException:
-            self._drop("a send was interrupted")
+            self.abort("a send was interrupted")
             raise
         raise self._lost()
 
@@ -314,7 +356,7 @@ class WebSocketConnection:
         self._is_closed = True
         self._frames.clear()  # the parent has them, too
 
-    def _drop(self, reason: str) -> None:
+    def abort(self, reason: str) -> None:
         """End the connection without telling the other end."""
         self._ended = self._ended or reason
         self._is_closed = True

@@ -22,6 +22,10 @@ EIGHT_BYTES: Final = 127
 CONTROL_BYTES_MAX: Final = 125
 
 
+RECEIPT_PAYLOAD: Final = b"more"
+RECEIPT: Final = bytes((FIN | PONG, len(RECEIPT_PAYLOAD))) + RECEIPT_PAYLOAD
+"""An unsolicited pong (RFC 6455, section 5.5.3): the accepting end is receiving a large message."""
+
 _LARGE_BYTES: Final = 4096
 _NO_MASK: Final = bytes(KEY_BYTES)
 _LIKE_HTTP: Final = b" HTTP/1."

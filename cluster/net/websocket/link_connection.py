@@ -20,8 +20,16 @@ from cluster.errors import ConnectionLost
 from cluster.net.close_codes import CLOSE_NORMAL, CLOSE_TOO_BIG, CLOSE_UNSUPPORTED
 from cluster.net.forking import FORKED, notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S
+from cluster.net.signs import OnSign, Sign, ignore_sign
 from cluster.net.websocket.connection import STREAM_ERRORS
-from cluster.net.websocket.frames import dialled_frame
+from cluster.net.websocket.frames import (
+    PING,
+    PONG,
+    RECEIPT,
+    RECEIPT_PAYLOAD,
+    dialled_frame,
+    frame_of,
+)
 from cluster.net.websocket.protocol import REASON_BYTES_MAX
 
 if TYPE_CHECKING:
@@ -98,6 +106,7 @@ class _SharedStream(trio.abc.Stream):
     def __init__(self, stream: "ByteStream") -> None:
         self._stream: Final = stream
         self._sending: Final = trio.Lock()
+        self.on_sign: OnSign = ignore_sign
         self.failure = ""
         """Why a write has failed, which trio-websocket does not pass on; empty if none has."""
 
@@ -121,7 +130,10 @@ class _SharedStream(trio.abc.Stream):
 
     async def receive_some(self, max_bytes: int | None = None) -> bytes:
         """Wait for some bytes and return them; empty at the end of the stream."""
-        return await self._stream.receive_some(max_bytes)
+        data = await self._stream.receive_some(max_bytes)
+        if data:  # The library hides pongs, but a link receives nothing else after its handshake.
+            self.on_sign(Sign.PROGRESS if RECEIPT in data else Sign.PONG)
+        return data
 
     async def aclose(self) -> None:
         """Closes it."""
@@ -198,6 +210,24 @@ class LinkConnection:
         except STREAM_ERRORS:
             return False
 
+    def watch(self, on_sign: OnSign) -> None:
+        """Reports signs of life other than frames; see `Connection.watch`."""
+        self._shared.on_sign = on_sign
+
+    def ping(self) -> bool:
+        """Asks the other end for a pong; see `Connection.ping`."""
+        return self._send_control_now(PING, b"")
+
+    def send_receipt(self) -> None:
+        """Reports progress to the other end; see `Connection.send_receipt`."""
+        self._send_control_now(PONG, RECEIPT_PAYLOAD)
+
+    def _send_control_now(self, opcode: int, payload: bytes) -> bool:
+        try:
+            return not self._ended and self._stream.send_now(frame_of(opcode, payload, mask=0))
+        except STREAM_ERRORS:  # the reader reports the end
+            return False
+
     @property
     def has_unsent(self) -> bool:
         """Whether accepted bytes are still unsent."""
@@ -215,10 +245,10 @@ class LinkConnection:
         try:
             await send(data)
         except (trio_websocket.ConnectionClosed, *STREAM_ERRORS):
-            self._drop(self._why_closed())
+            self.abort(self._why_closed())
             raise self._lost() from None
         except BaseException:
-            self._drop("a send was interrupted")
+            self.abort("a send was interrupted")
             raise
         finally:
             self._is_sending = False
@@ -262,7 +292,8 @@ class LinkConnection:
         if in_trio:
             self._reader.stop()
 
-    def _drop(self, reason: str) -> None:
+    def abort(self, reason: str) -> None:
+        """Ends the connection at once; see `Connection.abort`."""
         if not self._ended:
             self._ended = reason
             self._stream.close()

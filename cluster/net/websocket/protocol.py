@@ -14,6 +14,7 @@ import math
 import sys
 from typing import ClassVar, Final
 
+from cluster.core.progress import PROGRESS_BYTES
 from cluster.net.close_codes import (
     CLOSE_NORMAL,
     CLOSE_PROTOCOL_ERROR,
@@ -21,6 +22,7 @@ from cluster.net.close_codes import (
     CLOSE_TOO_BIG,
     CLOSE_UNSUPPORTED,
 )
+from cluster.net.signs import OnSign, Sign, ignore_sign
 from cluster.net.websocket.frames import (
     BINARY,
     CLOSE,
@@ -32,6 +34,7 @@ from cluster.net.websocket.frames import (
     MASKED,
     PING,
     PONG,
+    RECEIPT_PAYLOAD,
     TEXT,
     TWO_BYTES,
     accepted_frame,
@@ -80,13 +83,15 @@ class WebSocketProtocol:
         is_broken: whether it has ended because the other end broke the protocol, and was told so.
         is_in_message: whether a message is incomplete.
         has_more: whole frames may wait here; call `receive` without new bytes to get them.
+        on_sign: called for each pong, and when a large message has made progress at either end.
         control_frames_left: pings and pongs that the other end may still send.
         frame_bytes_max: largest message accepted.
     """
 
     __slots__ = (
         "_closing", "_held_bytes", "_message", "_needed", "_pieces", "control_frames_left", "ended",
-        "frame_bytes_max", "has_more", "is_broken", "is_in_message", "is_open", "outgoing",
+        "frame_bytes_max", "has_more", "is_broken", "is_in_message", "is_open", "on_sign",
+        "outgoing",
     )  # fmt: skip
 
     _mask_bit: ClassVar[int] = 0
@@ -101,6 +106,7 @@ class WebSocketProtocol:
         self.is_in_message = False
         self.has_more = False
         self.control_frames_left = math.inf
+        self.on_sign: OnSign = ignore_sign
         self.frame_bytes_max = frame_bytes_max
         self._pieces: list[bytes] = []
         """The received parts of the next frame."""
@@ -128,6 +134,14 @@ class WebSocketProtocol:
         """A message as it is sent."""
         return accepted_frame(message)
 
+    def ping_frame(self) -> bytes:
+        """A ping as it is sent."""
+        return self._control_frame(PING, b"")
+
+    def receipt_frame(self) -> bytes:
+        """A receipt as it is sent."""
+        return self._control_frame(PONG, RECEIPT_PAYLOAD)
+
     def close(self, code: int = CLOSE_NORMAL, reason: str = "") -> None:
         """Write a close frame with a code and a reason; nothing may be sent afterwards."""
         if not self._closing and self.is_open:
@@ -147,6 +161,8 @@ class WebSocketProtocol:
             if self._held_bytes < self._needed:
                 if len(self._pieces) > PIECES_MAX:
                     self._pieces = [b"".join(self._pieces)]
+                if self._held_bytes % PROGRESS_BYTES < len(data):  # it has passed another multiple
+                    self.on_sign(Sign.PROGRESS)
                 return []
             data = b"".join(self._pieces)
         self._needed = 1
@@ -276,8 +292,10 @@ class WebSocketProtocol:
         self.control_frames_left -= 1
         if self.control_frames_left < 0:
             self._fail(CLOSE_REFUSED, "too many pings and pongs per second")
-        elif first == FIN | PING:  # unrequested pongs are allowed
+        elif first == FIN | PING:
             self._control(PONG, payload)
+        else:
+            self.on_sign(Sign.PROGRESS if payload == RECEIPT_PAYLOAD else Sign.PONG)
 
     def _fail_frame(self, first: int) -> None:
         self._fail(CLOSE_PROTOCOL_ERROR, f"a frame that begins with {first:#04x}")

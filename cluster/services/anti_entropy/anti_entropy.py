@@ -46,7 +46,7 @@ from cluster.services.messages.anti_entropy import (
 )
 from cluster.services.messages.hint_queue import HintsHeld
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
     ComparedEqual,
     Delivered,
@@ -156,6 +156,10 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 self._stop(ctx, message.node_id, "lost", f"{message.node_id} has a new connection")
                 self._peers.add(message)
                 self._schedule.peer_up(message.node_id, message.boot, ctx.now())
+            case PeerProgress():
+                self._schedule.progressed(message.node_id, ctx.now())
+                if under_way := self._under_way.get(message.node_id):
+                    under_way.session.progressed(ctx.now())
             case PeerDown() | PeersReset():
                 for node in self._peers.remove(message):
                     self._on_lost(ctx, node)

@@ -31,7 +31,7 @@ from cluster.services.messages.failure_detector import (
 )
 from cluster.services.messages.front_door import ShakinessChanged
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import PeersReset
+from cluster.services.messages.peers import PeerProgress, PeersReset, ReplyOverdue
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
 from cluster.services.node_context import NodeContext
@@ -116,6 +116,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 self._on_forget(ctx, message.node_id)
             case ProbeNow():
                 self._carry_out(ctx, self._swim.probe_now(message.node_id, ctx.now()))
+            case PeerProgress():
+                self._swim.progressed(message.node_id)
             case PeersReset():
                 for node in list(self._links):
                     self._unlink(ctx, node)
@@ -189,6 +191,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._metrics.probe_times.observe(took_s)
         for node in output.late:
             self._metrics.late_probes.add(node)
+        for node in output.overdue:
+            self._node.refs.peers.tell(ReplyOverdue(node))
         if output.is_degraded != self._is_degraded:
             self._report_shakiness(is_degraded=output.is_degraded)
         if output.has_left:

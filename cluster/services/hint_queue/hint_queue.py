@@ -25,7 +25,7 @@ from cluster.services.inboxes import ToHintQueue
 from cluster.services.messages.anti_entropy import MarkDirty
 from cluster.services.messages.hint_queue import GetHints, HintsHeld, HintStatus, WaitDrained
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.replicator import Deliver, Delivered, Missed
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged
@@ -99,7 +99,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._ring.catch_up(ctx, self._node.refs)
         self.settled(ctx)
 
-    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:  # noqa: C901 - one case for each message
+    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""
         match message:
             case Missed():
@@ -109,6 +109,8 @@ class HintQueue(Behaviour[HintQueueMessage]):
             case PeerUp():
                 self._peers.add(message)
                 self._hints.peer_up(message.node_id, ctx.now(), keeps_hints=message.keeps_hints)
+            case PeerProgress():
+                self._hints.peer_progressed(message.node_id, ctx.now())
             case PeerDown() | PeersReset():
                 for node in self._peers.remove(message):
                     self._hints.peer_down(node)

@@ -83,4 +83,9 @@ class DialNow:
     """Tells a link to dial now, because its address probably answers."""
 
 
-ToLink: TypeAlias = Outgoing | DialNow
+@attrs.frozen
+class CheckConnection:
+    """Tells a link to replace its connection if that is dead; see `peers.liveness`."""
+
+
+ToLink: TypeAlias = Outgoing | DialNow | CheckConnection

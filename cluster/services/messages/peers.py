@@ -61,6 +61,20 @@ PeerNews: TypeAlias = PeerUp | PeerDown | PeersReset
 
 
 @attrs.frozen
+class PeerProgress:
+    """A large message to or from a peer is making progress, so replies may be queued behind it."""
+
+    node_id: str
+
+
+@attrs.frozen
+class ReplyOverdue:
+    """A peer has not replied in time, so its link should check the connection."""
+
+    node_id: str
+
+
+@attrs.frozen
 class MembersHeard:
     """A peer listed the members that it knows."""
 

@@ -9,12 +9,16 @@ The connection carries only frames of this node; a reader waits on it only to no
 there is no connection, messages are dropped and counted: their senders resend them, or give up at
 their deadlines. The same holds for data while the outbox is full, as the peer reads too slowly.
 
+If a reply is overdue, the link checks its connection and replaces a dead one; see `liveness`.
+
 The link dials for ever, with backoff; `peers` decides when it is no longer wanted. A node that
 refuses this one does so for a lasting reason, so it is dialled more and more rarely. `peers` gets
 the reason of each failure immediately. The log gets one line once the link has failed for a while.
 """
 
 from collections.abc import Awaitable, Callable, Sequence
+from contextlib import suppress
+from functools import partial
 from typing import Final, TypeAlias, assert_never
 
 import attrs
@@ -37,7 +41,7 @@ from cluster.core.messages.paxos import (
 )
 from cluster.core.ring.cluster_ids import Introduction
 from cluster.core.storage.promises import AWAITED
-from cluster.errors import ClusterError, HandshakeRefused, Unauthorized
+from cluster.errors import ClusterError, ConnectionLost, HandshakeRefused, Unauthorized
 from cluster.net.compressed_connection import compressed
 from cluster.net.dial_causes import DialCause, cause_of
 from cluster.net.dialler_handshake import DialledSelfError, DuplicateNodeIdError, OutdatedBootError
@@ -47,6 +51,7 @@ from cluster.services.asking import ask
 from cluster.services.decisions import Decision
 from cluster.services.inboxes import ToPeers
 from cluster.services.messages.link import (
+    CheckConnection,
     DialNow,
     GetIntroduction,
     LinkDown,
@@ -58,6 +63,7 @@ from cluster.services.messages.link import (
     ToLink,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.peers.liveness import ConnectionCheck, ProgressReporter
 from cluster.services.peers.outbox import Outbox
 from cluster.services.peers.traffic import Traffic
 from cluster.services.timer import AT_ONCE_S, Timer
@@ -183,6 +189,8 @@ class Link(Behaviour[LinkMessage]):
         self._is_refusal_told = False
         """Whether a refusal was announced since the link was last up."""
         self._dial_timer: Final = Timer(_Dial())
+        self._dialled_at = 0.0
+        self._check: ConnectionCheck | None = None
         self._is_dialling_or_up = False
         self._outbox = Outbox(options.codec, options.traffic, self._tell_dropped)
 
@@ -192,7 +200,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_peers(LinkDown(self._address, "the link crashed"))
         self._dial_timer.restart(ctx, AT_ONCE_S)
 
-    def receive(self, ctx: _Context, message: LinkMessage) -> None:
+    def receive(self, ctx: _Context, message: LinkMessage) -> None:  # noqa: C901 - one case for each message
         """Encode messages that are to be sent, or follow the connection."""
         match message:
             case Outgoing():
@@ -214,10 +222,14 @@ class Link(Behaviour[LinkMessage]):
                 )
             case _Dial():
                 self._is_dialling_or_up = True
+                self._dialled_at = ctx.now()
                 ctx.start_task(self._converse, ctx, then=_Ended, name="converse")
             case DialNow():
                 if not self._is_dialling_or_up:
                     self._dial_timer.restart(ctx, AT_ONCE_S)
+            case CheckConnection():
+                if self._check is not None:
+                    self._check.start(ctx.start_task)
             case _Connected():
                 self._on_connected(ctx, message)
             case _Ended():
@@ -317,13 +329,42 @@ class Link(Behaviour[LinkMessage]):
             limit = options.codec.limits.frame_bytes_max
             carrier = compressed(connection, welcome.compression, limit)
             ctx.ref.tell_control(_Connected(carrier, welcome))
-            while True:
-                await connection.receive()
-                options.node.log(
-                    "warning",
-                    f"{self._address} sent a frame on our link: ignored",
-                    peer=self._address,
-                )
+            await self._watch(connection, welcome.node_id, introduction)
+
+    async def _watch(self, connection: Connection, peer: str, introduction: Introduction) -> None:
+        """Wait until a connection ends or turns out to be dead; raises `ConnectionLost`."""
+        node = self._options.node
+        trial = partial(self._try_new_connection, introduction)
+        check = self._check = ConnectionCheck(connection, ProgressReporter(node, peer), trial)
+        try:
+            with check.while_alive:
+                while True:
+                    await connection.receive()
+                    text = f"{self._address} sent a frame on our link: ignored"
+                    node.log("warning", text, peer=self._address)
+        finally:
+            check.stop()
+            self._check = None
+        self._options.traffic.replaced.value += 1
+        reason = f"the connection to {self._address} is silent, although a new one works"
+        connection.abort(reason)
+        raise ConnectionLost(reason)
+
+    async def _try_new_connection(self, introduction: Introduction) -> float | None:
+        """Open and close a trial connection; see `liveness.Trial`."""
+        environment = self._options.node.environment
+        try:
+            async with environment.transport.dial(self._address, timeout_s=DIAL_TIMEOUT_S) as trial:
+                began = environment.now()
+                with suppress(HandshakeRefused):  # a refusal has crossed the network, too
+                    await self._greet(trial, introduction)
+                return environment.now() - began
+        except ClusterError:
+            return None
+        except Exception as error:  # noqa: BLE001 - see `_on_unforeseen_error`
+            text = f"cannot connect to {self._address}: {type(error).__name__}: {error}"
+            self._options.node.log("error", text, peer=self._address)
+            return None
 
     def _on_connected(self, ctx: _Context, message: _Connected) -> None:
         self._backoffs.clear()
@@ -411,6 +452,8 @@ class Link(Behaviour[LinkMessage]):
         if max_s not in self._backoffs:
             self._backoffs[max_s] = RetryDelays(REDIAL_FIRST_S, max_s, ctx.rng)
         delay_s = self._backoffs[max_s].next_delay()
+        if cause is DialCause.NO_ANSWER:  # the timeout has been a pause already
+            delay_s = max(AT_ONCE_S, self._dialled_at + delay_s - ctx.now())
         if self._options.node.environment.buggify("link_redials_late"):
             delay_s += BUGGIFIED_REDIAL_S
         self._dial_timer.restart(ctx, delay_s)

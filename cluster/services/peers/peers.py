@@ -22,6 +22,7 @@ from cluster.services.inboxes import ToFailureDetector, ToPeers
 from cluster.services.messages.failure_detector import ForgetMember, LinkTo, MemberVerdict
 from cluster.services.messages.front_door import Bound, PeerConnection, RootsChanged
 from cluster.services.messages.link import (
+    CheckConnection,
     DialNow,
     GetIntroduction,
     LinkDown,
@@ -42,6 +43,7 @@ from cluster.services.messages.peers import (
     PeerNews,
     PeersReset,
     PeerUp,
+    ReplyOverdue,
     SeedsFound,
     SeedStandsFor,
     UnreachableAddress,
@@ -194,6 +196,10 @@ class Peers(Behaviour[PeersMessage]):
             case MemberVerdict():
                 verdict = message.node_id, message.boot, message.state, message.counter
                 await self._do(ctx, members.set_verdict(*verdict))
+            case ReplyOverdue():
+                _, link, _ = self._linked.get(message.node_id, (NO_BOOT, None, NO_BOOT))
+                if link is not None:
+                    link.hand_over(CheckConnection())
             case RootsChanged():
                 self._merge_cluster_ids(message.cluster_ids)
             case NodeIdTaken():

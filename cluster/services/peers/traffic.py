@@ -29,6 +29,7 @@ class Traffic:
             "Messages dropped because too many bytes were waiting for a slow peer. Those that need "
             "an answer are sent again."
         )
+        replaced = "Dialled connections that were replaced because only a new one worked."
         series = registry.counters(
             {
                 "frames_out": (*frames, "out"),
@@ -38,6 +39,7 @@ class Traffic:
                 "heartbeats": ("heartbeat_frames", heartbeats, "kind", kind),
                 "dropped": ("messages_dropped", dropped, "kind", kind),
                 "overflowed": ("messages_overflowed", overflowed, "kind", kind),
+                "replaced": ("connections_replaced", replaced, "kind", kind),
                 "errors": (
                     "protocol_errors",
                     "Connections closed because of a malformed frame.",
@@ -53,6 +55,7 @@ class Traffic:
         self.heartbeats: Final = series["heartbeats"]
         self.dropped: Final = series["dropped"]
         self.overflowed: Final = series["overflowed"]
+        self.replaced: Final = series["replaced"]
         self.protocol_errors: Final = series["errors"]
         self.batch: Final = registry.histogram(
             "hypercache_dist_frame_messages", "Messages per frame sent.", ("kind",)

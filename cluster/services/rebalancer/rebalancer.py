@@ -26,7 +26,7 @@ from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_d
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.inboxes import ToRebalancer
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
     MergePage,
@@ -130,7 +130,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._peers.catch_up(ctx, self._node.refs)
         self._node.refs.replicator.tell_control(SubscribeToPulls(ctx.ref))
 
-    def receive(self, ctx: _Context, message: RebalancerMessage) -> None:  # noqa: C901 - one case for each message
+    def receive(self, ctx: _Context, message: RebalancerMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
         """Pass a message to the core; `settled` sends the requests that follow from it."""
         match message:
             case PullPartitions():
@@ -147,6 +147,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
                 self._peers.add(message)
                 can_relay = message.knows_relayed_pulls
                 self._pulls.peer_up(message.node_id, message.boot, ctx.now(), can_relay=can_relay)
+            case PeerProgress():
+                self._pulls.peer_progressed(message.node_id, ctx.now())
             case PeerDown() | PeersReset():
                 for node in self._peers.remove(message):
                     self._pulls.peer_down(node)

@@ -21,7 +21,7 @@ from cluster.core.telemetry.slow_requests import SlowRequest
 from cluster.services.decisions import SumsDue
 from cluster.services.inboxes import ToReplicator
 from cluster.services.messages.front_door import BootProven, RootsChanged
-from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
+from cluster.services.messages.peers import PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
     MergePage,
@@ -222,6 +222,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
             # Peers and ring.
             case PeerUp():
                 parts.peers.peer_up(message)
+            case PeerProgress():
+                self._coordinator.peer_progressed(message.node_id)
             case PeerDown() | PeersReset():
                 parts.peers.peers_down(message)
             case RingChanged():

@@ -49,7 +49,9 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
     judged.ask_first()
     assert judged.actions.wake_at == silence.due_at == LATE_MIN_S
     verdict = silence.judge(LATE_MIN_S, planned_at=LATE_MIN_S)
-    assert verdict == SilenceVerdict(must_reroute=True, late=[judged.first], lagging=[])
+    assert verdict == SilenceVerdict(
+        must_reroute=True, late=[judged.first], lagging=[], transferring=[]
+    )
     silence.probe_others(LATE_MIN_S)
     assert judged.actions.flushes == [judged.second.address]
     assert silence.heard(judged.first, 0.1), "it was late"
@@ -60,7 +62,7 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
 def test_a_busy_client_does_not_blame_the_node(judged):
     judged.ask_first()
     verdict = judged.silence.judge(0.5, planned_at=LATE_MIN_S)
-    assert verdict == SilenceVerdict(must_reroute=False, late=[], lagging=[])
+    assert verdict == SilenceVerdict(must_reroute=False, late=[], lagging=[], transferring=[])
 
 
 def test_only_a_node_that_owes_an_answer_is_given_up(judged):
@@ -83,3 +85,15 @@ def test_after_a_pause_all_idle_connections_are_replaced_together(judged):
     assert not judged.silence.close_if_forgotten(judged.first, ASLEEP_S - 1)
     assert judged.silence.close_if_forgotten(judged.first, ASLEEP_S)
     assert judged.closed == {"n1": FORGOTTEN, "n2": FORGOTTEN}
+
+
+def test_silence_is_measured_from_the_last_progress(judged):
+    judged.ask_first()
+    for now in range(1, 20):
+        judged.first.progress_at = now - 0.5
+        verdict = judged.silence.judge(now, planned_at=now)
+        assert (verdict.late, verdict.transferring) == ([], [judged.first])
+    while not judged.closed:
+        now = judged.silence.due_at
+        judged.silence.judge(now, planned_at=now)
+    assert now == judged.first.progress_at + CLOSE_AFTER_S

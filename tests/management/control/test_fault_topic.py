@@ -87,6 +87,7 @@ async def test_every_kind_can_be_had_and_is_listed_as_it_was_ordered(world):
         "corrupt": {"rate": 0.0},
         "cut": {},
         "clog": {},
+        "blackhole": {},
         "slow_link": {"bytes_per_second": 1000},
     }
     assert set(fields) == set(KINDS) == set(FIELDS_BY_KIND)

@@ -27,6 +27,7 @@ def test_every_kind_has_a_method_that_makes_its_rule():
         table.cut("a", "b"),
         table.clog("a", "b"),
         table.slow_link("a", "b", 1000),
+        table.blackhole("a", "b"),
     )
     assert tuple(fault.rule.kind for fault in made) == KINDS
     assert table.rules() == [fault.rule for fault in made]
@@ -40,6 +41,17 @@ def test_every_kind_has_a_method_that_makes_its_rule():
     assert (made[1].rule.low_s, made[1].rule.high_s, made[1].rule.distribution) == (1, 2, "pareto")
     assert (made[3].rule.rate, made[3].rule.window_s) == (0.2, 3)
     assert made[7].rule.bytes_per_second == 1000
+
+
+def test_a_blackhole_cuts_only_older_connections():
+    table = FaultTable()
+    older = table.generation
+    fault = table.blackhole("a", "b")
+    assert table.path("a", "b", older).is_cut
+    assert table.path("b", "a", older) is CLEAR
+    assert table.path("a", "b", table.generation) is table.path("a", "b") is CLEAR
+    fault.stop()
+    assert table.path("a", "b", older) is CLEAR
 
 
 def test_faults_add_up_and_end_one_by_one():

@@ -124,7 +124,7 @@ async def test_a_reader_is_slow_for_as_long_as_it_acknowledges_something(
 ):
     await fill(pair[0])
     mock_clock.autojump_threshold = 0
-    unacknowledged_bytes = iter([900, 800, 700, 700])
+    unacknowledged_bytes = iter([900] * 5 + [800] * 5 + [700] * 6)
     monkeypatch.setattr(tcp, "_untaken_bytes", lambda _: next(unacknowledged_bytes))
     began_at = trio.current_time()
     with pytest.raises(trio.BrokenResourceError, match="accepted no bytes for 5 s"):

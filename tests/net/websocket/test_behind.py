@@ -44,7 +44,7 @@ async def behind():
             rest = bytes(connection._stream._rest or b"")
             connection._stream.take(rest + connection._websocket.framed(FRAME) * 64)
             yield connection, ends[0]
-            connection._drop("the test is over")
+            connection.abort("the test is over")
         nursery.cancel_scope.cancel()
 
 
@@ -72,7 +72,7 @@ async def outcome(call):
 
 async def test_to_flush_after_the_end_says_that_it_has_ended():
     async with behind() as (connection, _):
-        connection._drop("gone")
+        connection.abort("gone")
         ended = await outcome(connection.flush)
     assert ended is ConnectionLost
     assert not connection.has_unsent

@@ -9,6 +9,7 @@ import trio
 import trio.testing
 
 from cluster.errors import ConnectionLost
+from cluster.net.signs import Sign
 from cluster.net.tcp import stream
 from cluster.net.websocket import connection
 from cluster.net.websocket.frames import PING, frame_of
@@ -105,3 +106,15 @@ async def test_sender_and_reader_learn_that_the_peer_takes_nothing(monkeypatch, 
         monkeypatch.setattr(stream, "SEND_TIMEOUT_S", 0.01)
         both.start_soon(fails, link.receive)
         both.start_soon(fails, link.send, LARGE)
+
+
+async def test_both_ends_see_the_progress_of_a_large_frame(monkeypatch, kind):
+    monkeypatch.setattr(connection, "PROGRESS_S", 0)
+    report, sender_signs = trio.open_memory_channel(1000)
+    receiver_signs = set()
+    async with ends(kind) as (link, peer, nursery):
+        link.watch(report.send_nowait)
+        peer.watch(receiver_signs.add)
+        nursery.start_soon(link.send, LARGE)
+        assert await peer.receive() == LARGE
+        assert receiver_signs == {await sender_signs.receive()} == {Sign.PROGRESS}

@@ -21,6 +21,7 @@ from cluster.net.handshake import accept_handshake
 from cluster.net.simulation.connection import MemoryConnection
 from cluster.net.simulation.network import MemoryNetwork, MemoryTransport
 from cluster.services.messages.link import (
+    CheckConnection,
     DialNow,
     LinkDown,
     LinkFails,
@@ -428,3 +429,28 @@ def test_the_weight_of_a_message_is_that_of_its_records():
     assert weigh(Outgoing(header, [write(1, 500), write(2, 20)])) == 520
     assert weigh(Outgoing(header, [MembersUpdate([])])) == 0
     assert weigh(object()) == 0
+
+
+@pytest.mark.parametrize(("fault", "replaced"), [("blackhole", 1), ("clog", 0), ("cut", 0)])
+@virtual()
+async def test_a_connection_is_replaced_only_if_a_new_one_works_and_it_does_not(fault, replaced):
+    async with linked() as (world, _):
+        await trio.sleep(1)
+        active = getattr(world.network.faults, fault)("n1", "n2")
+        for _ in range(20):
+            world.link.tell(CheckConnection())
+            await trio.sleep(0.5)
+        active.stop()
+        await trio.sleep(5)
+        assert world.traffic.replaced.value == len(world.told(LinkDown)) == replaced
+        assert len(world.told(LinkUp)) == 1 + replaced
+        assert world.dials <= 3
+
+
+@virtual()
+async def test_checks_of_a_working_connection_dial_nothing():
+    async with linked() as (world, _):
+        for _ in range(10):
+            await trio.sleep(2)
+            world.link.tell(CheckConnection())
+        assert world.dials == 1

@@ -445,6 +445,11 @@ class DirectQuorums:
             self._wait_until(round_, now + late_after_s)
         elif round_.is_done:
             return self._request_hints(round_)
+        elif any(
+            link.is_transferring(now) and (link.outstanding == 1 or now < round_.half_time_at)
+            for link in round_.waits_for.values()
+        ):  # the same rule as in `OperationsInFlight.bypass`
+            self._wait_until(round_, now + late_after_s)
         elif now >= round_.half_time_at or self._operations.budget.take(now):
             round_.overload = None  # The hand-over must not be charged to the budget again.
             self._cut_short(round_, now)

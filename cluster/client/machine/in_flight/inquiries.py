@@ -8,6 +8,10 @@ sent again (`resends`). So on a connection that loses nothing, no request is sen
 The pause between the inquiries about a request doubles each time. Inquiries have a budget of their
 own, which each loss that they find fills up. Those that find nothing soon become rarer than
 heartbeats. There are none while nodes say that they are busy.
+
+One inquiry is exempt from these limits: the last one before a connection would be closed as silent
+while a caller still waits. The node may be replicating a large value over a slow link, and a new
+connection would carry that value again.
 """
 
 from math import inf
@@ -16,7 +20,7 @@ from typing import Final, NamedTuple
 from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.requests import Requests
 from cluster.client.machine.in_flight.resends import WriteResends
-from cluster.client.machine.in_flight.slow_nodes import SILENT_AFTER_S, SlowNodes
+from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, SILENT_AFTER_S, SlowNodes
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import ControlOperation, NodePart
 from cluster.core.messages.operations import INQUIRY_IDS_MAX, Inquiry, InquiryReply
@@ -33,6 +37,9 @@ FIRST_PAUSE_SHARE: Final = 1 / 16
 INQUIRIES_SAVED_MAX: Final = 10.0
 INQUIRIES_PER_S: Final = 0.1
 """The largest budget, and what one second adds to it."""
+
+UNUSED_ID: Final = 0
+"""No request has this id, so a node always answers an inquiry that names it."""
 
 INQUIRY_LIFE_S: Final = 1.0
 """The deadline of an inquiry, by which a busy node decides whether to shed it."""
@@ -76,6 +83,7 @@ class Inquiries:
         self._resends: Final = resends
         self._slow_nodes: Final = slow_nodes
         self._retry_budget: Final = retry_budget
+        self._checked_at = now
         self._waits: dict[int, _Wait] = {}
         """The requests that were waiting at the last check, by the id that their node knows."""
 
@@ -96,11 +104,15 @@ class Inquiries:
         due: dict[ClientLink, list[int]] = {}
         for request_id, part in self._waiting().items():
             wait = self._waits.get(request_id) or self._first_wait(part, now)
-            if wait.until <= now:
+            if self._is_last_chance(part, now):
+                part.link.to_inquire = [UNUSED_ID, request_id]
+                self._requests.send_now(part.link)
+            elif wait.until <= now and not part.link.is_transferring(now):
                 due.setdefault(part.link, []).append(request_id)
                 wait = _Wait(now + 2 * wait.pause_s, 2 * wait.pause_s)
             waits[request_id] = wait
         self._waits = waits
+        self._checked_at = now
         self.at = now + CHECK_EVERY_S if waits else inf
         for link, request_ids in due.items():
             self._inquire(link, request_ids, now)
@@ -126,6 +138,12 @@ class Inquiries:
         """Return a part of each unanswered request about which its node can be asked, by id."""
         parts = filter(_can_inquire, self._requests.on_wire())
         return {part.bundle_id or part.request_id: part for part in parts}
+
+    def _is_last_chance(self, part: NodePart, now: float) -> bool:
+        """Whether half of the silence has just passed that would cut a request's connection."""
+        since = max(part.link.unanswered_since, part.link.progress_at)
+        is_half_time = self._checked_at < since + CLOSE_AFTER_S / 2 <= now
+        return is_half_time and part.operation.deadline > since + CLOSE_AFTER_S
 
     def _first_wait(self, part: NodePart, now: float) -> _Wait:
         """Return the wait until a request is late; a shorter one if its caller has little time.

@@ -217,6 +217,20 @@ class OperationsInFlight:
                 self.placement.duplicate(part, tried)
         self.move_unsent(link)
 
+    def bypass(self, link: ClientLink, now: float) -> None:
+        """Ask other nodes for the requests that may be queued behind a large frame.
+
+        The client cannot tell which read that frame answers. So it hedges a read only after half
+        of its time, and never the only request on the connection.
+        """
+        for part, tried in self._movable(link):
+            operation = part.operation
+            is_urgent = now >= (link.unanswered_since + operation.deadline) / 2
+            may_be_queued = part.sent and operation.moves_freely and link.outstanding > 1
+            if may_be_queued and is_urgent and self.budget.take(now):
+                self.placement.duplicate(part, tried)
+        self.move_unsent(link)
+
     def move_unsent(self, link: ClientLink) -> None:
         """Ask other nodes for the requests that a late node has not got yet."""
         for part, tried in self._movable(link):

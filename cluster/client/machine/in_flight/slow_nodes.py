@@ -15,6 +15,9 @@ down, and there is no better node to ask. Then the time after which they became 
 time at once, and they are not asked last. A node that has not answered yet may hang, so it neither
 counts for this nor is excused by it.
 
+Silence is measured from the last byte progress, so a node that transfers a large frame does not
+become late. It is asked last meanwhile, since further requests would queue behind that frame.
+
 A node is *quiet* if it has sent nothing for many times as long. It may have frozen meanwhile, so it
 has to answer a probe before it gets a write; see `silence`.
 
@@ -78,6 +81,8 @@ class WaitDecision(enum.Enum):
     """Send its reads to other nodes as well."""
     PASS_OVER = enum.auto()
     """Choose the coordinators of registers again, also for requests that were not sent yet."""
+    BYPASS = enum.auto()
+    """Let its large frame finish, but ask other nodes for what is queued behind it."""
     CLOSE = enum.auto()
     """Close the connection."""
 
@@ -103,7 +108,7 @@ class SlowNodes:
 
         This can be left out for fast answers of nodes that were not late.
         """
-        silence_s = now - link.unanswered_since
+        silence_s = now - max(link.unanswered_since, link.progress_at)
         if silence_s < self.late_after_s:
             link.times_late = 0
         link.lag_s = max(link.lag_s, silence_s)
@@ -164,7 +169,17 @@ class SlowNodes:
                 as late yet, and its connection is closed only at the next check: the answers
                 may have arrived, and a node that has stopped since cannot repeat them.
         """
-        since, late_after_s = link.unanswered_since, self.late_after_s
+        if not link.is_transferring(now):
+            return self._judge_silence(link, now, was_busy=was_busy)
+        if now < link.unanswered_since + self.late_after_s:
+            return WaitDecision.WAIT, link.unanswered_since + self.late_after_s
+        link.late_until = max(link.late_until, now + 2 * self.late_after_s)  # past the next check
+        return WaitDecision.BYPASS, now + self.late_after_s
+
+    def _judge_silence(
+        self, link: ClientLink, now: float, *, was_busy: bool
+    ) -> tuple[WaitDecision, float]:
+        since, late_after_s = max(link.unanswered_since, link.progress_at), self.late_after_s
         if since + CLOSE_AFTER_S <= now:
             if was_busy and not link.is_overdue:
                 link.is_overdue = True

@@ -17,6 +17,7 @@ import attrs
 
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.routes import Routes
+from cluster.core.progress import transfer_time_s
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.own_replicas import OwnReplicas
@@ -172,7 +173,7 @@ class ReadRepair:
         records = [queue.records.pop(key) for key in keys]
         self._grow(queue, -size)
         self._counters.read_repairs += len(keys)
-        deadline = self._time.now + DEADLINE_S
+        deadline = self._time.now + min(DEADLINE_S + transfer_time_s(size), settings.timeout_max_s)
         queue.round_id = self._push(PushRecords((node,), keys, records, deadline, need=1))
 
     def _grow(self, queue: _Queue, by_bytes: int) -> None:

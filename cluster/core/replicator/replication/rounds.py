@@ -27,6 +27,7 @@ from cluster.core.messages.operations import FailureCode
 from cluster.core.owners.peer_latency import PeerLatency
 from cluster.core.owners.recent_refusals import RecentRefusals
 from cluster.core.owners.routes import Route, Routes, names_of, void_remark
+from cluster.core.progress import STALL_S
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.counters import Counters
 from cluster.core.replicator.common.output import NodeReply, Output
@@ -105,6 +106,8 @@ class Rounds:
         self.recent_refusals: Final = RecentRefusals()
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
+        self.progress_at: Final[dict[NodeId, float]] = {}
+        """When a large message to or from each peer last made progress."""
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
         self._slow_s: Final = self._first_s * QUICK_PART
         """Answers within this time are not measured while no resend timeout is raised."""
@@ -178,14 +181,18 @@ class Rounds:
         """Resend to those of these nodes that take longer than usual, or have turned it away.
 
         Returns:
-            Whether there were any.
+            Whether there were any, or one got no resend only because it is busy with a transfer.
         """
         now = self._time.now
         timeouts = self._resend_timeouts
         turned_away = round_.turned_away
         round_.turned_away = ()
         late = []
+        is_queued = False
         for node in filter(round_.awaits, nodes):
+            if node not in turned_away and now < self.progress_at.get(node, -inf) + STALL_S:
+                is_queued = True
+                continue
             is_overdue = now >= round_.opened_at + timeouts.wait_s(node) + _travel_s(round_)
             if is_overdue:  # a quick refusal must not raise the timeout of other rounds
                 timeouts.asked_again(node, now)
@@ -193,7 +200,7 @@ class Rounds:
                 round_.is_repeated = True
                 late.append(node)
         self.ask_again(round_, late)
-        return bool(late)
+        return bool(late) or is_queued
 
     def answered_by(self, sender: NodeId, reply: NodeReply) -> Round | None:
         """The open round that a reply belongs to; None if the reply does not count.

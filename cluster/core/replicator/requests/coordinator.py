@@ -679,12 +679,17 @@ class Coordinator:
         self.learn_boot(node, boot)
         self._rounds.peer_up(node)
 
+    def peer_progressed(self, node: NodeId) -> None:
+        """Postpone resends to a peer while a large message to or from it makes progress."""
+        self._rounds.progress_at[node] = self.time.now
+
     def peer_down(self, node: NodeId) -> None:
         """Remove a peer that can no longer be reached."""
         self.flush()
         self.output.send_held()
         self.routes.peer_down(node)
         self._rounds.peer_latency.forget(node)
+        self._rounds.progress_at.pop(node, None)
         parts = self._parts
         for handler in (parts.mixed_reads, parts.reads, parts.writes):
             handler.peer_down(node)

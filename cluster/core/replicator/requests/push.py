@@ -13,6 +13,7 @@ from typing import Final
 
 from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.owners.routes import Routes
+from cluster.core.progress import transfer_time_s
 from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.own_replicas import OwnReplicas
@@ -72,7 +73,7 @@ class Pusher:
             records: one for each key; None: the records in the local table, without keys that it
                 does not hold.
             origin: why the records are sent.
-            deadline: seconds on the node's clock.
+            deadline: seconds on the node's clock; the time to transfer large records is added.
             ring: digest of the ring by which the receiver owns the keys; None: any ring will do.
         """
         request = PendingRequest(
@@ -145,6 +146,11 @@ class Pusher:
         """Write the records of a request in pieces that fit into one round each."""
         keys = request.keys
         request.size_bytes = size_of(keys, records)
+        # Purging relies on `timeout_max_s` as the longest life of a message.
+        request.deadline = min(
+            request.deadline + transfer_time_s(request.size_bytes),
+            self._time.now + self._settings.timeout_max_s,
+        )
         runs = pieces(range(len(keys)), keys, records, self._settings.round_bytes_max)
         request.open_parts = len(runs)
         for some, _ in runs:

@@ -9,6 +9,7 @@ from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.values import MS_PER_S
 from cluster.services.messages.failure_detector import ProbeNow
+from cluster.services.messages.peers import ReplyOverdue
 from cluster.services.node_context import NodeContext
 from cluster.services.replicator.memory_manager import Evict, MemoryManager
 from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
@@ -80,6 +81,8 @@ class ReplicatorTimers:
         for node in self._coordinator.take_unresponsive():
             if detector is not None:
                 detector.tell(ProbeNow(node))
+            else:
+                self._node.refs.peers.tell(ReplyOverdue(node))
 
     def sweep_expired(self, ctx: Context[_Expire]) -> None:
         """Remove some expired values, and plan the next slice, unless no record expires."""

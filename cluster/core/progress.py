@@ -1,0 +1,30 @@
+"""Byte progress counts as liveness: the constants that transports, nodes and clients share.
+
+On a slow link, one large message can occupy a connection for many seconds, and all replies queue
+behind it. The receiver sees its bytes arrive, and sends *receipts* so that the sender sees that,
+too. While either end observes progress, it does not resend, suspect the other end or reconnect.
+
+For example, 15 MiB take 12.6 s at 10 Mbit/s. The sender gets a receipt about every 13 ms. If the
+receipts stop for `STALL_S`, its ordinary timeouts apply again.
+"""
+
+from typing import Final
+
+PROGRESS_BYTES: Final = 16 * 1024
+PROGRESS_S: Final = 0.01
+"""Minimum bytes and time between two receipts. Small messages and fast links thus cause none, and a
+mere trickle does not count as progress."""
+
+STALL_S: Final = 1.0
+"""A transfer without progress for this long has stalled. TCP needs part of it to repair a loss."""
+
+SLOWEST_BYTES_PER_S: Final = 500_000
+"""The slowest supported transfer: two of them share a link of 10 Mbit/s."""
+
+
+def transfer_time_s(size_bytes: int) -> float:
+    """Return the whole seconds that a message needs on the slowest supported link.
+
+    A deadline travels inside its message, so it cannot be extended by later progress.
+    """
+    return size_bytes // SLOWEST_BYTES_PER_S
