@@ -1,0 +1,56 @@
+"""Run real nodes and clients on separate hosts (network namespaces), under the history checkers."""
+
+import argparse
+import subprocess
+import sys
+import tempfile
+from pathlib import Path
+
+from chaos.runner.scenario import load
+from tests.hosts.cases import CASES
+from tests.hosts.network import UNSHARE, why_unavailable
+from tests.hosts.world import run_on_hosts
+
+EXIT_SKIPPED = 77
+
+
+def main():
+    parser = argparse.ArgumentParser("python -m tests.hosts", description=__doc__)
+    parser.add_argument("cases", nargs="*", help=f"chaos scenarios, or: {', '.join(CASES)}")
+    parser.add_argument("--seed", type=int, default=0)
+    parser.add_argument("--commit", help="run the nodes of this commit")
+    parser.add_argument("--only", action="append", metavar="NODE", help="only it runs the commit")
+    parser.add_argument("--inside", help=argparse.SUPPRESS)
+    options = parser.parse_args()
+    if options.inside:
+        return run_case(options)
+    if reason := why_unavailable():
+        print(f"skipped: {reason}")
+        return EXIT_SKIPPED
+    failures = 0
+    for case in options.cases or CASES:
+        command = [*UNSHARE, sys.executable, "-m", "tests.hosts", *sys.argv[1:], "--inside", case]
+        has_failed = subprocess.run(command, check=False).returncode != 0
+        print(f"{case}: {'FAILED' if has_failed else 'ok'}", flush=True)
+        failures += has_failed
+    return 1 if failures else 0
+
+
+def run_case(options):
+    scenario = CASES.get(options.inside) or load(options.inside)
+    with tempfile.TemporaryDirectory(prefix="hypercache-hosts-") as name:
+        folder = Path(name)
+        try:
+            violations = run_on_hosts(
+                scenario, folder, seed=options.seed, commit=options.commit, earlier=options.only
+            )
+            assert not violations, [each.text for each in violations]
+        except Exception:
+            for log in sorted(folder.glob("*.log")):
+                print(log.name, *log.read_text().splitlines()[-15:], sep="\n  ")
+            raise
+    return 0
+
+
+if __name__ == "__main__":
+    sys.exit(main())
