@@ -81,7 +81,8 @@ class RateLimit(Generic[H]):
         per: length of a window in seconds.
         strict: whether errors of the cluster are raised. Otherwise this client counts the hits
             itself while the cluster cannot.
-        timeout: seconds for which a hit may wait for the cluster.
+        timeout: seconds for which a hit may wait for the cluster. Without `strict`, it may first
+            queue for up to 5 s behind a burst of other users.
 
     Raises:
         InvalidValue: an argument is not allowed.
@@ -148,7 +149,8 @@ class RateLimit(Generic[H]):
         if type(cost) is not int or cost < 1:
             raise InvalidValue(f"a hit counts as 1 or more, not {cost!r:.80}")
         key = encode_key(self._name + b":" + encode_key(who) + self._suffix)
-        hit: H = run_with(cache_from(self._cache), partial(self._hit, key, check_amount(cost)))
+        cost = min(check_amount(cost), self._rule.limit + 1)  # more could overflow the counter
+        hit: H = run_with(cache_from(self._cache), partial(self._hit, key, cost))
         return hit
 
     async def _hit(self, key: bytes, cost: int, cache: _cache.Cache) -> Hit:

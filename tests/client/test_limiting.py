@@ -8,11 +8,11 @@ import pytest
 import trio
 
 from cluster.client import blocking
-from cluster.client.adapters import hit_counter
+from cluster.client.adapters import hit_counter, hit_queue
 from cluster.client.asyncio import connect as connect_asyncio
 from cluster.client.limiting import Hit, RateLimit
 from cluster.core.messages.operations import Atomic, FailureCode, Refused
-from cluster.errors import InvalidKey, InvalidValue, Unavailable
+from cluster.errors import InvalidKey, InvalidValue, Timeout, Unavailable
 from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_time, mute, run_in
 
 
@@ -235,5 +235,92 @@ def test_a_burst_gets_exactly_the_limit_in_the_other_clients(send):
     async def check(town):
         assert allowed(await trio.to_thread.run_sync(send, town.addresses)) == list(range(50))
         assert len(town.requests(Atomic)) < 150
+
+    run_in("websocket", check, NODES, {})
+
+
+@pytest.mark.parametrize(("users", "new_users_allowed"), [(20, 10), (60, 25)])
+def test_a_burst_of_many_users_is_counted_or_refused(monkeypatch, users, new_users_allowed):
+    """The cluster counts about ten hits per second. Every other user is over the limit."""
+    monkeypatch.setattr(hit_queue, "IN_FLIGHT_MAX", 2)
+    increment, node, passed = hit_counter.HitCounter._increment, trio.Lock(), []
+
+    async def slowly(counter, cache, amount, timeout_s):
+        with trio.move_on_after(timeout_s):
+            async with node:
+                await trio.sleep(0.1)
+            return await increment(counter, cache, amount, timeout_s)
+        raise Timeout("too slow")
+
+    async def hit(limit, user):
+        await trio.sleep(user / 1e6)
+        if (await limit.hit(str(user))).is_allowed:
+            passed.append(user)
+
+    async def check(town):
+        async with town.client("a") as cache, trio.open_nursery() as nursery:
+            for user in range(0, users, 2):
+                await cache.incr(f"api:{user}:rate", 5, 60)
+            for user in range(users):
+                nursery.start_soon(hit, RateLimit(cache, "api", 5, per=60), user)
+
+    monkeypatch.setattr(hit_counter.HitCounter, "_increment", slowly)
+    in_time(check)()
+    assert sorted(passed) == list(range(1, 2 * new_users_allowed, 2))
+
+
+@pytest.mark.slow
+@in_time
+async def test_hits_of_many_users_do_not_queue_through_an_outage(town):
+    async def hit(limit, user):
+        with trio.fail_after(2):
+            assert (await limit.hit(str(user))).is_allowed
+
+    async with town.client("a") as cache, trio.open_nursery() as nursery:
+        answer_with(town, mute)
+        for user in range(6 * hit_queue.IN_FLIGHT_MAX):
+            nursery.start_soon(hit, RateLimit(cache, "api", 5, per=60), user)
+
+
+def without_quorum(message):
+    if not isinstance(message, Atomic):
+        return NotImplemented
+    return Refused(message.request_id, FailureCode.UNAVAILABLE, "no quorum")
+
+
+@in_time
+async def test_a_lost_quorum_is_an_outage_and_hits_that_arrive_late_count_once(town):
+    async with town.client("a") as cache:
+        limit = RateLimit(cache, "api", 5, per=60)
+        answer_with(town, without_quorum)
+        assert allowed(await burst([limit], 6)) == list(range(5))
+        await limit.hit("grace", 3)
+        answer_with(town, None)
+        await cache.incr("api:grace:rate", 3, 60)
+        assert await limit.hit("grace") == Hit(is_allowed=True, left=1)
+        answer_with(town, without_quorum)
+        assert await limit.hit("grace") == Hit(is_allowed=True, left=0)
+
+
+@in_time
+async def test_a_huge_cost_does_not_overflow_the_counter(town):
+    async with town.client("a") as cache:
+        limit = RateLimit(cache, "api", 5, per=60)
+        assert allowed([await limit.hit("ada", cost) for cost in (2**63 - 1, 1)]) == []
+        assert await cache.get("api:ada:rate") == 7
+
+
+def test_closing_an_asyncio_client_does_not_cancel_its_waiting_hits():
+    async def main(town):
+        async with connect_asyncio(*town.addresses, timeout=PATIENCE_S) as cache:
+            limit = RateLimit(cache, "api", 2, per=600, timeout=PATIENCE_S)
+            answer_with(town, mute)
+            hits = asyncio.gather(limit.hit(), limit.hit(), return_exceptions=True)
+            while not town.requests(Atomic):  # noqa: ASYNC110 - the nodes run in another thread
+                await asyncio.sleep(0.01)
+        return await hits
+
+    async def check(town):
+        assert allowed(await trio.to_thread.run_sync(asyncio.run, main(town))) == [0, 1]
 
     run_in("websocket", check, NODES, {})

@@ -17,6 +17,7 @@ from weakref import WeakKeyDictionary
 
 import attrs
 
+from cluster.client.adapters.hit_queue import QUEUED_S_MAX, HitQueue
 from cluster.client.drivers.base import OneShotEvent
 from cluster.client.drivers.time_check import check_time
 from cluster.client.methods.cache import Cache
@@ -27,7 +28,7 @@ from cluster.client.values import amount_of, body_of_amount
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import expiry_of
 from cluster.core.values import MS_PER_S
-from cluster.errors import ClusterError, Overloaded, StoreFull
+from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
 
 COUNTERS_MAX: Final = 10_000
 """Maximum number of counters that a client remembers, unless more are in use."""
@@ -65,7 +66,8 @@ class _Batch:
 class HitCounter:
     """One client's view of one counter. Thread-safe; times are on the client's clock."""
 
-    def __init__(self, key: bytes, rule: Rule) -> None:
+    def __init__(self, key: bytes, rule: Rule, queue: HitQueue) -> None:
+        self._queue: Final = queue
         self._key: Final = key
         self._rule: Final = rule
         self._lock: Final = threading.RLock()
@@ -89,7 +91,7 @@ class HitCounter:
                 self.pending += cost
             try:
                 if offset == cost:
-                    await self._send(cache, batch, cost)
+                    await self._send_in_turn(cache, batch, cost)
                 elif not await batch.done.wait(self._rule.timeout_s + STALL_S):
                     self._finish(batch)
             finally:
@@ -114,9 +116,23 @@ class HitCounter:
             self._recheck_at = now + RECHECK_S
             return False
 
+    async def _send_in_turn(self, cache: Cache, batch: _Batch, own_cost: int) -> None:
+        driver = cache._driver  # noqa: SLF001 - same package
+        turn = driver.new_event()
+        try:
+            self._queue.enter(turn)
+            await driver.sleep(0)  # a burst of tasks joins before the timeout starts
+            # A strict hit needs no turn: its timeout is raised, so it cannot pass uncounted.
+            if self._rule.strict or turn.is_set() or await turn.wait(QUEUED_S_MAX):
+                await self._send(cache, batch, own_cost)
+            else:
+                self._finish(batch, self._rule.limit)
+                warn("a hit was refused, since the cluster cannot count so many hits in time")
+        finally:
+            self._queue.leave(turn)
+
     async def _send(self, cache: Cache, batch: _Batch, own_cost: int) -> None:
         driver, timeout_s = cache._driver, self._rule.timeout_s  # noqa: SLF001 - same package
-        await driver.sleep(0)  # a burst of tasks joins before the timeout starts
         if (previous := self._sending) is not None:
             await previous.wait(timeout_s * QUEUED_SHARE)
             timeout_s *= 1 - QUEUED_SHARE
@@ -148,13 +164,19 @@ class HitCounter:
             if self._rule.strict or not isinstance(error, (*PASSING, StoreFull)):
                 self._finish(batch, error)
             else:
-                self._count_locally(batch, driver.now(), is_outage=driver.core.all_away)
+                self._queue.record(has_failed=True)
+                is_outage = driver.core.all_away or isinstance(error, Unavailable)
+                self._count_locally(batch, driver.now(), is_outage=is_outage)
                 warn("a hit was not counted in the cluster, only in this process", error)
             return
+        self._queue.record(has_failed=False)
         total = amount_of(record)
         if total > self._rule.limit:  # a refusal reports when the window ends
             await check_time(driver, deadline)
         with self._lock:
+            # Increments that have timed out may have been applied after all.
+            applied = max(0, total - batch.cost - self._counted)
+            self._uncounted = max(0, self._uncounted - applied)
             self._counted = total
             self.ends_at = driver.now() + expiry_of(record) / MS_PER_S - cluster_time_s(driver)
             self._finish(batch, total - batch.cost)
@@ -198,11 +220,12 @@ class _Counters:
     def __init__(self) -> None:
         self._lock: Final = threading.RLock()
         self._counters: Final[OrderedDict[tuple[bytes, Rule], HitCounter]] = OrderedDict()
+        self._queue: Final = HitQueue()
 
     def get(self, key: bytes, rule: Rule) -> HitCounter:
         counters = self._counters
         with self._lock:
-            counter = counters.pop((key, rule), None) or HitCounter(key, rule)
+            counter = counters.pop((key, rule), None) or HitCounter(key, rule, self._queue)
             while len(counters) >= COUNTERS_MAX and not next(iter(counters.values())).pending:
                 counters.popitem(last=False)
             counters[key, rule] = counter
