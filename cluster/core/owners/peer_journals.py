@@ -32,7 +32,7 @@ import attrs
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.values import JOURNAL_BOOTS_MAX, NO_BOOT, BootId, NodeId
 
-_P = TypeVar("_P", bound=tuple[int, int])
+_Position = TypeVar("_Position", bound=tuple[int, int])
 
 PositionRow: TypeAlias = tuple[str, int, int]
 """A node and a position of its journal."""
@@ -146,7 +146,7 @@ class PeerJournals:
         """Record a comparison with a release up to 0.6.0, at this time on that node's clock."""
         self._raise(self._legacy, node, (boot, their_ms))
 
-    def _raise(self, known: dict[NodeId, _P], node: NodeId, position: _P) -> None:
+    def _raise(self, known: dict[NodeId, _Position], node: NodeId, position: _Position) -> None:
         if position > known.get(node, NO_POSITION):
             known.pop(node, None)  # the node that was updated least recently comes first
             known[node], self._rows = position, None
