@@ -50,7 +50,8 @@ async def report_equal_replicas(cluster):
             wall_ms = cluster[name].node.environment.wall_ms()
             for other in cluster.names:
                 if other != name:
-                    told = ComparedEqual(other, wall_ms, list(range(partitions(cluster))), [])
+                    compared = list(range(partitions(cluster)))
+                    told = ComparedEqual(other, wall_ms, compared, [], cluster[other].node.boot)
                     replicator(cluster, name).tell(told)
         await trio.sleep(wait_s)
 
