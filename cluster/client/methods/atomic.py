@@ -15,6 +15,7 @@ from cluster.client.methods.calls import all_or_raise, one_call, single
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.retry_pauses import Waiting
 from cluster.client.values import (
+    AMOUNT_LIMIT,
     Duration,
     K,
     Key,
@@ -27,7 +28,6 @@ from cluster.client.values import (
     ttl_to_ms,
 )
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
-from cluster.core.storage.integers import integer_of_body
 from cluster.core.storage.record import body_of, has_value, stamp_of
 from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue
 
@@ -113,7 +113,8 @@ class AtomicCache(DataCache):
         stamp, found = await attempt(condition=condition)
         if not stamp and type(expected_value) is int and has_value(found):
             held = body_of(found)  # `incr` stores its sum without the serializer
-            if held != condition and integer_of_body(held) == expected_value:
+            is_amount = -AMOUNT_LIMIT <= expected_value < AMOUNT_LIMIT
+            if held != condition and is_amount and held == body_of_amount(expected_value):
                 stamp, _ = await attempt(condition=held)
         return Stamp(stamp) if stamp else None
 
