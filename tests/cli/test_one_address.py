@@ -92,3 +92,20 @@ async def test_drain_learns_from_the_relay_that_its_node_has_stopped():
         ran = await tunnel(cluster)("drain", "n3", "--json")
         assert trio.current_time() > began + 2
         assert (ran.code, json.loads(ran.out)) == (0, {"node": "n3", "ended": True})
+
+
+@virtual()
+async def test_a_question_waits_for_a_member_that_is_restarting():
+    async def restart():
+        await trio.sleep(3)
+        await cluster.start("n3", seeds=("n1",))
+
+    async with (
+        memory_cluster(3) as cluster,
+        cluster.client() as cache,
+        trio.open_nursery() as tasks,
+    ):
+        await cluster.stop("n3")
+        await trio.sleep(1)
+        tasks.start_soon(restart)
+        assert (await cache.control("status", node="n3", timeout=20))["node"] == "n3"

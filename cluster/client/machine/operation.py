@@ -28,7 +28,7 @@ from cluster.core.messages.operations import (
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.telemetry.calls import Step
 from cluster.core.values import NO_STAMP, Level, Stamp
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Unavailable
 from cluster.wire.control import ControlRequest
 
 if TYPE_CHECKING:  # programs that only import the client need no links
@@ -333,6 +333,12 @@ class ControlOperation(BatchOperation):
     def moves_freely(self) -> bool:
         """Whether it changes nothing, and any node may answer it."""
         return self.node is None and self.topic in QUESTIONS
+
+    @property
+    def awaits_member(self) -> bool:
+        """Whether a relay has not reached the node, and the request is safe to repeat."""
+        is_unreached = bool(self.relayed_to) and isinstance(self.outcomes[0], Unavailable)
+        return is_unreached and self.topic in QUESTIONS
 
     def request(self, request_id: int, indices: Sequence[int] | None) -> ControlRequest:
         """Make a `ControlRequest`."""

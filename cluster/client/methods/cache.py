@@ -53,6 +53,9 @@ WAIT_S: Final = 30.0
 It is longer than the default leases, which end by themselves if their holder has ended.
 """
 
+RELAY_PAUSE_S: Final = 0.2
+"""Seconds between attempts to relay a question to a member that is down."""
+
 
 class Cache(AtomicCache):
     """A connected client, made by `connect`; any number of tasks may share it.
@@ -317,11 +320,15 @@ class Cache(AtomicCache):
             InvalidValue: the node does not know the topic or refuses an argument.
         """
         _, deadline = self._level_and_deadline(None, timeout)
-        operation = ControlOperation(
-            Consistency.ONE, deadline, [b"control"], topic, arguments, node
-        )
-        await self._driver.run(operation)
-        return single(operation.outcomes)
+        while True:
+            operation = ControlOperation(
+                Consistency.ONE, deadline, [b"control"], topic, arguments, node
+            )
+            await self._driver.run(operation)
+            has_time = self._driver.now() + 2 * RELAY_PAUSE_S < deadline
+            if not (operation.awaits_member and has_time):
+                return single(operation.outcomes)
+            await self._driver.sleep(RELAY_PAUSE_S)
 
     @property
     def last_chain(self) -> int:
