@@ -172,6 +172,7 @@ async def test_one_crash_beside_a_partition_waits_and_loses_nothing():
         for fault in apart:
             fault.stop()
         await cluster.serving()
+        await trio.sleep(3)  # n2 may be ready before n1 and n3 have found each other again
         assert await read(cluster, level=ALL) == NEW
 
 
