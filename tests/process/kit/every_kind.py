@@ -7,8 +7,8 @@ The nodes need `OPTIONS`.
 """
 
 import datetime as dt
-import os
 import random
+import secrets
 import sys
 from contextlib import ExitStack
 from decimal import Decimal
@@ -31,11 +31,6 @@ VALUES = {
 }
 
 
-def process_id(_argument):
-    """Tell which process has computed a cached result."""
-    return os.getpid()
-
-
 def store_by_python(cache):
     cache.set_many(VALUES)
     cache.set("counter", 5, ttl=DAY_S)
@@ -48,7 +43,7 @@ def store_by_python(cache):
     with cache.lock("released", ttl=600) as lock:
         cache.set("token", str(lock.token))
     cache.get_or_load("loaded", lambda: "first", strict=True)
-    cache.set("storer", cached(cache, ttl=DAY_S)(process_id)(7))
+    cache.set("drawn", cached(cache, ttl=DAY_S)(secrets.token_hex)(7))
 
 
 def check_by_python(cache):
@@ -58,7 +53,7 @@ def check_by_python(cache):
     with cache.lock("released", ttl=600) as lock:
         assert str(lock.token) > cache.get("token")
     assert cache.get_or_load("loaded", lambda: "second", strict=True) == "first"
-    assert cached(cache, ttl=DAY_S)(process_id)(7) == cache.get("storer")
+    assert cached(cache, ttl=DAY_S)(secrets.token_hex)(7) == cache.get("drawn")
 
 
 def store_by_redis(client):
