@@ -10,7 +10,7 @@ from cluster.launch import launch_cluster
 from tests.client.adapters.test_keys_of_programs import RELEASE_0_5, RELEASE_0_6
 from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out, python_with
 
-pytestmark = pytest.mark.process
+pytestmark = [pytest.mark.process, pytest.mark.nightly]
 
 IMPORTED = ("-c", "import sys; sys.path.append('.'); import programs; programs.main()")
 EXCEPTIONS = {RELEASE_0_5: {"a_connection by_call", "result: stored hash"}, RELEASE_0_6: set()}
@@ -35,9 +35,7 @@ def is_correct(outcomes):
     return all(type(runs) is int for runs in outcomes)
 
 
-@pytest.mark.parametrize(
-    "start", [IMPORTED, pytest.param(("programs.py",), marks=pytest.mark.nightly)]
-)
+@pytest.mark.parametrize("start", [IMPORTED, ("programs.py",)])
 async def test_programs_that_cached_correctly_still_do(tmp_path, start):
     async with launch_cluster(1) as cluster:
         address = cluster.nodes[0].ws
