@@ -10,6 +10,7 @@ import attrs
 import msgpack
 import pytest
 
+from cluster.core.messages.transfer import RelayedReply
 from cluster.errors import ProtocolError
 from cluster.wire.client_messages import FrameHeader
 from cluster.wire.codec import Codec
@@ -32,6 +33,10 @@ def test_a_recorded_frame_is_read_and_written_as_ever(line):
     written = codec.encode(decoded.header, [message], now=0.0)
     if repr(message) == text:
         assert written.hex(" ") == frame.hex(" ")
+    elif isinstance(message, RelayedReply):  # its nested row has got more fields, too
+        (old,), (new,) = (msgpack.unpackb(each)[-1] for each in (frame, written))
+        del new[3][len(old[3]) :]
+        assert new[: len(old)] == old
     else:  # it has got more fields since
         had_fields = not text.endswith("()")
         assert repr(message).startswith(text.removesuffix(")") + ", " * had_fields)

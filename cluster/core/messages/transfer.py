@@ -15,6 +15,8 @@ PARTITIONS_MAX: Final = 1024
 PAGE_KEYS_MAX: Final = 500
 PAGE_BYTES_MAX: Final = 256 * 1024
 """Limits of one page, except that a single record may be larger: a few milliseconds of work."""
+HEAVY_LOAD: Final = 100
+"""The highest `TransferReply.client_load`."""
 
 
 @attrs.frozen
@@ -73,8 +75,7 @@ class TransferReply:
             transfer has already passed.
         given_up: for partitions that are complete with this page: keys, and the ballots of their
             retired registers (see `storage.retired_registers`).
-        is_idle: whether the source has not worked for clients lately, so that no client would
-            notice more requests.
+        is_idle: whether the client load of the source is so light that pages need no pauses.
         remembers: whether the source recovers its replicas though it has forgotten nothing, see
             `VotingReplicas`.
         withheld: whether the `done` partitions were left out, and have to be requested again later;
@@ -82,6 +83,7 @@ class TransferReply:
         copies: for the partitions that the page is about, the `ReplicaState` at the source; empty
             if that has no journal.
         disk: the state of its journal as one item; empty if it has none.
+        client_load: unless it `is_idle`, the percentage of the full pause that its clients need.
     """
 
     request_id: int
@@ -104,6 +106,7 @@ class TransferReply:
     withheld: bool = False
     copies: list[ReplicaRow] = attrs.field(factory=list)
     disk: list[DiskReport] = attrs.field(factory=list)
+    client_load: int = HEAVY_LOAD
 
 
 @attrs.frozen

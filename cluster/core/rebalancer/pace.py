@@ -1,16 +1,17 @@
-"""How fast replicas for the target owners of a ring are pulled: slowly while clients are active.
+"""Paces the pulls of a ring change by the client load at both ends.
 
-No request waits for such a replica: until it is complete, other owners answer. So while clients are
-active, all sources are left alone after each page, for several times as long as the page took. That
-keeps the work on replicas a small share of the time of both ends, whatever the replicas consist of.
-A page waits in the same places as a client's request, so busy nodes are left alone for longer. If
-the network is what takes long, a pause helps no client, so pauses have a maximum.
+No request waits for such a replica: until it is complete, other owners answer. So under heavy load,
+all sources pause after each page, for several times as long as the page took. That keeps the pulls
+a small share of the time of both ends. A page waits in the same queues as a client request, so
+busier nodes get longer pauses. Pauses have a maximum, because network time burdens no client.
 
-If neither node has worked for clients lately, there is no pause. A limit in bytes per second for
-all sources together can be set, too.
+The pause shrinks with the load (see `replicator.common.client_load`), and under light load there is
+none. A limit in bytes per second for all sources together can be set, too.
 """
 
 from typing import Final
+
+from cluster.core.messages.transfer import HEAVY_LOAD
 
 REST_FACTOR: Final = 9.0
 """Pause after a page, as a multiple of the time that it took, at a node that joins. Such a node has
@@ -43,18 +44,18 @@ class MovePace:
         self.is_owner = False
         """Whether this node already owns partitions."""
 
-    def next_at(self, now: float, took_s: float, size: int, *, is_idle: bool = False) -> float:
+    def next_at(self, now: float, took_s: float, size: int, load: int = HEAVY_LOAD) -> float:
         """Return when the source of a page may be asked for the next one; sources take turns.
 
         Args:
             now: when the page was merged.
             took_s: seconds from its request until then.
             size: its size in bytes.
-            is_idle: whether neither this node nor the source has worked for clients lately.
+            load: the client load of this node or of the source, whichever is higher.
         """
-        self.is_gentle = self._yields and not is_idle
+        self.is_gentle = self._yields and load > 0
         factor = OWNER_REST_FACTOR if self.is_owner else REST_FACTOR
-        rest_s = min(took_s * factor, REST_MAX_S) if self.is_gentle else 0.0
+        rest_s = min(took_s * factor, REST_MAX_S) * load / HEAVY_LOAD if self.is_gentle else 0.0
         if self._bytes_per_s:
             rest_s = max(rest_s, size / self._bytes_per_s)
         self._free_at = max(self._free_at, now) + rest_s

@@ -34,6 +34,7 @@ import attrs
 
 from cluster.core.messages.replicas import DiskReport
 from cluster.core.messages.transfer import (
+    HEAVY_LOAD,
     PAGE_BYTES_MAX,
     PAGE_KEYS_MAX,
     TransferRead,
@@ -421,14 +422,14 @@ class Pulls:
             self._learn_relays(node, reply.disk[0], now)
         return reply
 
-    def merged(self, node: NodeId, now: float, *, ok: bool, is_idle: bool = False) -> list[Pulled]:
+    def merged(self, node: NodeId, now: float, *, ok: bool, load: int = 0) -> list[Pulled]:
         """Note that the page of a source was merged into the local table, or could not be.
 
         Args:
             node: the source.
             now: seconds on the node's clock.
             ok: whether it was merged.
-            is_idle: whether this node has not worked for clients lately.
+            load: the client load of this node.
 
         Returns:
             The partitions that enough sources have sent by now.
@@ -441,7 +442,7 @@ class Pulls:
             self.counters.failures += 1
             source.fail(now)
             return []
-        next_at = self._account_for(merging, now, is_idle=is_idle)
+        next_at = self._account_for(merging, now, load)
         source.finish(next_at)
         if merging.page.boot < source.boot:
             return []  # the source has restarted while its page was merged
@@ -456,7 +457,7 @@ class Pulls:
                 to_judge.append(pulled)
         return to_judge
 
-    def _account_for(self, merging: MergingPage, now: float, *, is_idle: bool) -> float:
+    def _account_for(self, merging: MergingPage, now: float, load: int) -> float:
         """Count a merged page, and return when its source may be asked again; moves are paced."""
         page = merging.page
         size = sum(map(len, page.keys)) + sum(map(len, page.records))
@@ -466,7 +467,8 @@ class Pulls:
         if not self._is_move(merging.request):
             return now
         took_s = now - merging.asked_at
-        next_at = self._pace.next_at(now, took_s, size, is_idle=is_idle and page.is_idle)
+        source_load = 0 if page.is_idle else min(page.client_load, HEAVY_LOAD)
+        next_at = self._pace.next_at(now, took_s, size, max(load, source_load))
         if next_at > now:
             self.counters.throttled += 1
         return next_at

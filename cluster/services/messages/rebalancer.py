@@ -91,14 +91,14 @@ class PageMerged:
         reason: why the page was not merged; empty: it was.
         roots: partitions with the digests of their local replicas.
         sums: partitions with the digests of the sixteenths of their local replicas.
-        is_idle: whether the replicator has not worked for clients lately.
+        client_load: the `ClientLoad.level` of this node.
     """
 
     token: int
     reason: str
     roots: tuple[tuple[int, int], ...] = ()
     sums: tuple[tuple[int, bytes], ...] = ()
-    is_idle: bool = False
+    client_load: int = 0
 
 
 @attrs.frozen

@@ -337,5 +337,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
                 self._node.log("warning", text, peer=node)
             self._decisions.add(ctx, "cannot merge pages of", node, amount=1)
         self._pulls.learn_roots(message.roots, message.sums)
-        pulled = self._pulls.merged(node, ctx.now(), ok=not message.reason, is_idle=message.is_idle)
+        pulled = self._pulls.merged(
+            node, ctx.now(), ok=not message.reason, load=message.client_load
+        )
         self._submit_for_verdict(ctx, pulled)

@@ -398,7 +398,7 @@ class ReplicaRecovery:
             reason=failure,
             roots=roots,
             sums=tuple(self.recovery.receiver.sums(roots)),
-            is_idle=self._coordinator.time.is_idle,
+            client_load=self._coordinator.time.client_load(),
         )
         message.reply_to.tell_control(merged)
 

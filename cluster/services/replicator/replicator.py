@@ -193,7 +193,10 @@ class Replicator(Behaviour[ReplicatorMessage]):
         match message:
             # Clients and peers. These two are nearly all mail, so they come first.
             case ClientBatch():
+                began = ctx.now() if self._time.load.is_measured else None
                 parts.clients.serve(ctx, message, self._before_change)
+                if began is not None:
+                    self._time.load.add(began, ctx.now())
                 message.on_taken()
             case PeerBatch():
                 parts.peers.serve(ctx, message)

@@ -146,3 +146,23 @@ async def test_hardly_more_moves_than_has_to(joins):
         )
         pulled = sum(cluster[name].counter(PULLED) - before[name] for name in cluster.names)
         assert new_replicas <= pulled <= 1.1 * new_replicas
+
+
+@pytest.mark.slow
+@virtual()
+@pytest.mark.parametrize(("rate", "is_paced"), [(20, False), (500, True)])
+async def test_pulls_pause_only_under_heavy_client_load(rate, is_paced):
+    async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
+        await cache.set_many(dict.fromkeys(KEYS, "v" * 20_000), consistency=ALL)
+        await ring_changes.add_guest(cluster, "n4", rebalance_sources=1)
+        cluster.network.faults.delay("n4", "*", 40, 40)
+        await trio.sleep(2)
+        await ring_changes.begin(cluster, "n1", "n2", "n3", "n4")
+        await ring_changes.spread(cluster)
+        await trio.sleep(0.4)
+        async with trio.open_nursery() as nursery:
+            for _ in range(rate):
+                nursery.start_soon(cache.set, "small", 1)
+                await trio.sleep(1 / rate)
+        assert cluster["n4"].counter(UNSYNCED) > 0
+        assert (cluster["n4"].counter("hypercache_dist_transfer_throttled_total") > 0) == is_paced

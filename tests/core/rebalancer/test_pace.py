@@ -65,7 +65,7 @@ def test_a_long_way_does_not_keep_a_change_from_its_end():
 def test_without_clients_and_where_they_do_not_count_nothing_rests(times):
     idle, eager = MovePace(), MovePace(yields=False)
     for took_s in times:
-        assert idle.next_at(50.0, took_s, PAGE_BYTES, is_idle=True) == 50.0
+        assert idle.next_at(50.0, took_s, PAGE_BYTES, load=0) == 50.0
         assert eager.next_at(50.0, took_s, PAGE_BYTES) == 50.0
     assert not eager.is_gentle
     assert idle.is_gentle is not bool(times)
@@ -73,7 +73,7 @@ def test_without_clients_and_where_they_do_not_count_nothing_rests(times):
 
 def test_it_is_gentle_again_with_the_first_page_after_a_client_has_asked():
     pace = MovePace()
-    assert pace.next_at(1.0, 0.002, PAGE_BYTES, is_idle=True) == 1.0
+    assert pace.next_at(1.0, 0.002, PAGE_BYTES, load=0) == 1.0
     assert pace.next_at(2.0, 0.002, PAGE_BYTES) == pytest.approx(2.0 + 0.002 * REST_FACTOR)
     assert pace.is_gentle
 
@@ -83,12 +83,17 @@ def test_all_sources_together_keep_within_the_limit(yields):
     pace, now, pulled = MovePace(1_000_000, yields=yields), 100.0, 0
     for _ in range(50):
         for size in (100_000, 1_000, 250_000):
-            now = max(now, pace.next_at(now, 0.001, size, is_idle=True))
+            now = max(now, pace.next_at(now, 0.001, size, load=0))
             pulled += size
     assert now - 100.0 == pytest.approx(pulled / 1_000_000)
 
 
 def test_a_time_in_which_nothing_was_pulled_is_not_made_up_for():
     pace = MovePace(1_000_000)
-    pace.next_at(0.0, 0.001, 1_000_000, is_idle=True)
-    assert pace.next_at(60.0, 0.001, 500_000, is_idle=True) == pytest.approx(60.5)
+    pace.next_at(0.0, 0.001, 1_000_000, load=0)
+    assert pace.next_at(60.0, 0.001, 500_000, load=0) == pytest.approx(60.5)
+
+
+@pytest.mark.parametrize(("took_s", "full_s"), [(0.002, 0.002 * REST_FACTOR), (0.1, REST_MAX_S)])
+def test_the_pause_is_proportional_to_the_load(took_s, full_s):
+    assert MovePace().next_at(0.0, took_s, PAGE_BYTES, load=25) == pytest.approx(full_s / 4)

@@ -5,6 +5,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.replicator.common.client_load import ClientLoad
 from cluster.core.values import MS_PER_S
 
 IDLE_AFTER_S: Final = 1.0
@@ -19,16 +20,22 @@ class BatchTime:
         now: seconds on the node's clock.
         wall_ms: the wall clock in milliseconds.
         asked_at: when this node last worked for a client, either its own or one of another node.
+        load: measures that work.
     """
 
     now: float = 0.0
     wall_ms: int = 0
     asked_at: float = -inf
+    load: ClientLoad = attrs.field(factory=ClientLoad)
 
     @property
     def is_idle(self) -> bool:
         """Whether this node has not worked for any client for `IDLE_AFTER_S`."""
         return self.now > self.asked_at + IDLE_AFTER_S
+
+    def client_load(self) -> int:
+        """Return the current `ClientLoad.level`."""
+        return self.load.level(self.now, is_idle=self.is_idle)
 
     def wall_ms_at(self, earlier: float) -> int:
         """The wall clock at an earlier time of the node's clock."""

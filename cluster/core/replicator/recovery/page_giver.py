@@ -46,7 +46,7 @@ class PageGiver:
         if self._disk is not None and same_ring and request.partitions:
             reply = self._answer_with_disk(self._disk, request)
         else:
-            reply = self._source.answer(request, same_ring=same_ring, is_idle=self._time.is_idle)
+            reply = self._source.answer(request, same_ring=same_ring, load=self._time.client_load())
         if reply.refused:
             self._counters.transfer_refused += 1
         else:
@@ -72,7 +72,7 @@ class PageGiver:
                 return self._source.withhold(request, len(held_back))
             given = list(takewhile(lambda each: not disk.is_held_back(each), asked))
             request = attrs.evolve(request, partitions=given, roots=request.roots[: len(given)])
-        page = self._source.answer(request, same_ring=True, is_idle=self._time.is_idle)
+        page = self._source.answer(request, same_ring=True, load=self._time.client_load())
         if page.refused:
             return page
         # The page may also hold a part of the partition after the complete ones.

@@ -36,6 +36,7 @@ from typing import Final
 
 from cluster.core.messages.operations import FailureCode
 from cluster.core.messages.transfer import (
+    HEAVY_LOAD,
     PAGE_BYTES_MAX,
     PAGE_KEYS_MAX,
     PARTITIONS_MAX,
@@ -94,7 +95,7 @@ class TransferSource:
         """Partitions of which nothing was sent, since the requesting node has the same replica."""
 
     def answer(
-        self, message: TransferRead, *, same_ring: bool, is_idle: bool = False
+        self, message: TransferRead, *, same_ring: bool, load: int = HEAVY_LOAD
     ) -> TransferReply:
         """Answer another owner with a page. Learn the boot of that owner before."""
         partitions = message.partitions
@@ -127,7 +128,8 @@ class TransferSource:
             else b"",
             promised=page.promised,
             given_up=page.given_up,
-            is_idle=is_idle,
+            is_idle=not load,
+            client_load=load,
         )
 
     def _watermarks_of(self, partition: int) -> bytes:

@@ -58,6 +58,7 @@ class PeerFrames:
         self._node: Final = node
         self._dispatcher: Final = dispatcher
         self._coordinator: Final = dispatcher.coordinator
+        self._load: Final = dispatcher.coordinator.time.load
         self._mail: Final = mail
         self._outbox: Final = outbox
         self._digests: Final = digests
@@ -105,6 +106,7 @@ class PeerFrames:
         same_ring: bool,
     ) -> None:
         """Serve the read, write, prepare or accept of another coordinator, and trace it."""
+        began = ctx.now() if self._load.is_measured else None
         answer = self._dispatcher.serve(sender, request, same_ring=same_ring)
         if answer is not None:
             self._outbox.answer_peer(sender, request, answer)
@@ -114,6 +116,8 @@ class PeerFrames:
         ctx.notes(name, request.chains, cause=request.round_id, outcome=outcome, bytes=keys)
         if self._spans is not None and request.traces:
             self._spans.served(request, sender, self._coordinator.time.now, ctx.now(), outcome)
+        if began is not None:
+            self._load.add(began, ctx.now())
 
     def _serve_repair(
         self,
