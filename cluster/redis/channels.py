@@ -11,6 +11,7 @@ that is not connected misses them, as with Redis.
   Nodes that have restarted since it last asked have forgotten their numbers, and do not count.
 * PUBLISH waits only `PUBLISH_S` for a slow node, where a later message of another node may then
   overtake its own. That node sees this by the times of both, and cuts off its listeners.
+* These waits continue while a large message makes progress on the link; see `core.progress`.
 
 Channels have their full names here (`core.channel_names`), so shard channels follow the same rules.
 

@@ -278,7 +278,9 @@ ToFrontDoor: TypeAlias = (
 # The actors of the wings take more than the store sends them. Each wing has their whole inboxes.
 
 StoreToOrdered: TypeAlias = PeerNews | RingChanged | OrderedHeard | Drain
-StoreToRedisPort: TypeAlias = MembersChanged | ChannelsHeard | Drain | GetClients | GetSlowRequests
+StoreToRedisPort: TypeAlias = (
+    MembersChanged | ChannelsHeard | PeerProgress | Drain | GetClients | GetSlowRequests
+)
 
 
 @attrs.frozen(kw_only=True)

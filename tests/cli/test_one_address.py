@@ -109,3 +109,29 @@ async def test_a_question_waits_for_a_member_that_is_restarting():
         await trio.sleep(1)
         tasks.start_soon(restart)
         assert (await cache.control("status", node="n3", timeout=20))["node"] == "n3"
+
+
+@virtual()
+@pytest.mark.parametrize("is_owner", [True, False])
+async def test_watches_and_the_near_cache_see_changes(is_owner):
+    """Only an owner sends invalidations. Without one, `every` and the lease bound the delay."""
+    async with (
+        memory_cluster(5) as cluster,
+        cluster.client() as writer,
+        cluster.only("n1", near=5) as near,
+        cluster.only("n1") as watcher,
+    ):
+        await writer.set_many(dict.fromkeys(KEYS, 1), consistency="ALL")
+        owned = (await cluster.ask("n1", "keys"))["keys"]
+        key = next(each for each in KEYS if (each in owned) == is_owner)
+        states = watcher.watch(key, every=5)
+        assert (await anext(states)).value == await near.get(key) == 1
+        cached_at = trio.current_time()
+        assert await near.get(key) == 1
+        assert trio.current_time() == cached_at
+        await writer.set(key, 2)
+        deadline = cached_at + (0.5 if is_owner else 5.5)
+        with trio.fail_at(deadline):
+            assert (await anext(states)).value == 2
+        await trio.sleep_until(deadline)
+        assert await near.get(key) == 2

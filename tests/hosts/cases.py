@@ -1,8 +1,9 @@
-"""Network scenarios with limits on time and traffic. Each runs on hosts and in the simulation."""
+"""Network scenarios with limits on time and traffic. Most also run in the simulation."""
 
 import random
 from functools import partial
 
+import redis
 import trio
 
 from chaos.runner.scenario import Scenario
@@ -130,6 +131,68 @@ async def slow_write(world, *, size, rate, level="ALL"):
         await expect_copies(world, before, value, 3)
 
 
+async def slow_operations(world, *, size, rate):
+    """Atomic operations and new expiry times send a value at most once to each replica."""
+    value, other = (random.Random(seed).randbytes(size) for seed in range(2))
+    async with world.cache(timeout=50) as cache:
+        await cache.set("plain", value, consistency="ALL")
+        for name, operation, succeeds, copies in (
+            ("add", partial(cache.add, "large", value), True, 3),
+            ("failed add", partial(cache.add, "large", 1), False, 1),
+            ("replace", partial(cache.replace, "large", other), True, 3),
+            ("get", partial(cache.get, "large", consistency="LINEARIZABLE"), True, 1),
+            ("touch", partial(cache.touch, "plain", ttl=600), True, 0),
+        ):
+            before = await traffic(world)
+            world.slow_link("*", "*", rate)
+            assert bool(await operation()) == succeeds, name
+            await flush_links(world)
+            sent = (await traffic(world) - before) / size
+            print(f"{name}: {sent:.1f} copies, {copies} expected")
+            assert sent < copies + 0.5
+
+
+async def slow_move(world, *, size, rate):
+    """One of the three owners leaves, so the fourth node pulls the value."""
+    value = random.Random(0).randbytes(size)
+    async with world.cache(timeout=40) as cache:
+        await cache.set("large", value, consistency="ALL")
+    owners = [node for node in world.up() if (await world.ask(node, "keys"))["keys"]]
+    before = {node: await traffic(world, node) for node in owners}
+    world.slow_link("n*", "n*", rate)
+    await world.change("leave", owners[0])
+    await world.changed()
+    await expect_one_copy_per_link(world, before, size)
+
+
+async def expect_one_copy_per_link(world, before, size):
+    await flush_links(world)
+    copies = {node: (await traffic(world, node) - sent) / size for node, sent in before.items()}
+    print("copies sent:", *(f"{node} {each:.1f}" for node, each in copies.items()))
+    assert 1 <= max(copies.values()) < 1.5
+
+
+async def slow_publish(world, *, size, rate):
+    """A subscriber at another node gets a large message, and the small one behind it."""
+    value = random.Random(0).randbytes(size)
+
+    def publish_and_listen():
+        sender, receiver = (
+            redis.Redis(world.network.addresses[node], socket_timeout=40) for node in ("n1", "n2")
+        )
+        with sender, receiver, receiver.pubsub() as listener:
+            listener.subscribe("news")
+            assert listener.get_message(timeout=5)["type"] == "subscribe"
+            for message in (value, b"small"):
+                sender.publish("news", message)
+            return [listener.get_message(timeout=10)["data"] for _ in range(2)]
+
+    before = await traffic(world)
+    world.slow_link("n*", "n*", rate)
+    assert await trio.to_thread.run_sync(publish_and_listen) == [value, b"small"]
+    await expect_copies(world, before, value, 2)
+
+
 async def slow_catch_up(world, *, size, rate, restarts):
     """n3 gets a value that it lacks: by recovery after a restart, or else by hint or repair."""
     value = random.Random(0).randbytes(size)
@@ -152,14 +215,11 @@ async def slow_catch_up(world, *, size, rate, restarts):
     while not (await world.ask("n3", "keys"))["keys"]:
         assert world.now_s() < deadline_s
         await world.sleep(1)
-    await flush_links(world)
-    copies = [(await traffic(world, node) - sent) / size for node, sent in before.items()]
-    print("copies on the links from n1 and n2:", *(f"{each:.1f}" for each in copies))
-    assert 1 <= max(copies) < 1.5
+    await expect_one_copy_per_link(world, before, size)
 
 
-def _case(name, play, options=LARGE_VALUES, **arguments):
-    return name, Scenario(name, partial(play, **arguments), nodes=3, options=options)
+def _case(name, play, options=LARGE_VALUES, nodes=3, **arguments):
+    return name, Scenario(name, partial(play, **arguments), nodes=nodes, options=options)
 
 
 _SLOWEST = {"size": 15 * MIB, "rate": 10 * MBIT}
@@ -184,5 +244,9 @@ CASES = dict(
             "repair", slow_catch_up, LARGE_VALUES | {"hint_ttl": "1s"}, restarts=False, **_SLOWEST
         ),
         _case("recovery", slow_catch_up, restarts=True, **_SLOWEST),
+        _case("rebalancing", slow_move, nodes=4, **_SLOWEST),
+        _case("atomic", slow_operations, size=4 * MIB, rate=10 * MBIT),
+        _case("publish", slow_publish, LARGE_VALUES | {"resp": "0.0.0.0:6379"}, **_SLOWEST),
     ]
 )
+ONLY_ON_HOSTS = {"publish"}

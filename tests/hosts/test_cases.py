@@ -8,15 +8,15 @@ import pytest
 
 from chaos.history.result import Verdict
 from chaos.runner.scenario import run_simulated
-from tests.hosts.cases import CASES
+from tests.hosts.cases import CASES, ONLY_ON_HOSTS
 from tests.hosts.network import why_unavailable
 from tests.hosts.world import ROOT
 
 SIMULATED_IN_CI = ("brief_partition", "read_1_mib", "queued_reads", "write_15_mib", "hint")
 
 
-def nightly_except(names):
-    return [pytest.param(name, marks=[pytest.mark.nightly] * (name not in names)) for name in CASES]
+def nightly_except(names, cases=CASES):
+    return [pytest.param(name, marks=[pytest.mark.nightly] * (name not in names)) for name in cases]
 
 
 def simulate(scenario):
@@ -25,7 +25,9 @@ def simulate(scenario):
 
 
 @pytest.mark.swarm
-@pytest.mark.parametrize("name", nightly_except(SIMULATED_IN_CI))
+@pytest.mark.parametrize(
+    "name", nightly_except(SIMULATED_IN_CI, sorted(CASES.keys() - ONLY_ON_HOSTS))
+)
 def test_in_the_simulation(name):
     simulate(CASES[name])
 

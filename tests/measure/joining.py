@@ -23,7 +23,7 @@ async def measure(keys, rate, rebalance_rate):
             await until_stable(stage, change["epoch"])
             ended = trio.current_time()
     before, during = load.between(began - CALM_S, began), load.between(began, ended)
-    print(
+    print(  # noqa: T201 - the result
         f"{rate:g} requests/s, --rebalance-rate {rebalance_rate}: {ended - began:.1f} s, "
         f"p95 from {p95_ms(before):.1f} to {p95_ms(during):.1f} ms, {len(failures(during))} failed",
         flush=True,

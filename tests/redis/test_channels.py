@@ -381,3 +381,19 @@ async def test_nodes_without_a_redis_port_count_for_the_majority():
         await trio.sleep(3)
         assert await (await talker(cluster))("PUBLISH news a") == 0
         assert [*(await cluster.ask("n2", "channels"))["numbers"].values()] == [1]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_large_message_crosses_slow_links_once_and_disconnects_no_subscriber():
+    large = b"x" * 900_000
+    async with redis_cluster(3) as cluster:
+        say, far = await talker(cluster), await talker(cluster, "n3")
+        await far("SUBSCRIBE news")
+        cluster.network.faults.slow_link("n1", "n2", 120_000)
+        cluster.network.faults.slow_link("n1", "n3", 60_000)
+        messages = [large, b"second", b"third"]
+        for message in messages:
+            assert await say("PUBLISH news", message) == 1
+        assert await heard(far) == [[b"message", b"news", each] for each in messages]
+        assert cluster["n1"].counter("hypercache_dist_resp_resent_batches_total") == 0

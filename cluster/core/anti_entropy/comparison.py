@@ -60,6 +60,7 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.owners.voting_replicas import bits_of
+from cluster.core.progress import transfer_time_s
 from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum, unpacked
 from cluster.core.values import hash_of
 
@@ -339,13 +340,18 @@ class Comparison:
         before = self._result.bytes_in
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
-        while not self.full_here and (some := self._next(todo, chunks)):
+        # On a slow link, several large answers could outlast the session before one is merged.
+        at_once = 1
+        while not self.full_here and (some := self._next(todo, chunks, at_once)):
             if self._result.bytes_in - before > self._limits.bytes:
                 self.left_out = True
                 return
             answered = yield [self._records_question(each, apart, own=False) for each in some]
+            at_once = AT_ONCE
             for part in answered:
                 keys, records = self._covered(part, part.theirs, todo)
+                if transfer_time_s(sum(map(len, records))) > 1:
+                    at_once = 1
                 if keys:
                     repair = MergeHere(self._new_id(), keys, records)
                     yield [DigestQuery(repair.exchange_id, repair=repair)]
@@ -355,7 +361,7 @@ class Comparison:
         before = self._result.bytes_out
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
-        while not self.full_there and (some := self._next(todo, chunks)):
+        while not self.full_there and (some := self._next(todo, chunks, AT_ONCE)):
             if self._result.bytes_out - before > self._limits.bytes:
                 self.left_out = True
                 return
@@ -365,10 +371,12 @@ class Comparison:
             if repairs:
                 yield [DigestQuery(repair.exchange_id, repair=repair) for repair in repairs]
 
-    def _next(self, todo: deque[list[int]], chunks: Iterable[list[int]]) -> list[list[int]]:
+    def _next(
+        self, todo: deque[list[int]], chunks: Iterable[list[int]], count: int
+    ) -> list[list[int]]:
         """Return the next portions; key hashes that an answer did not cover come first."""
-        todo.extend(islice(chunks, max(0, AT_ONCE - len(todo))))
-        return [todo.popleft() for _ in range(min(AT_ONCE, len(todo)))]
+        todo.extend(islice(chunks, max(0, count - len(todo))))
+        return [todo.popleft() for _ in range(min(count, len(todo)))]
 
     def _records_question(
         self,

@@ -30,12 +30,15 @@ from cluster.core.messages.digests import (
     RecordsRequest,
 )
 from cluster.core.messages.operations import FailureCode
+from cluster.core.progress import STALL_S
 from cluster.core.values import BootId, NodeId
 
 RESEND_S: Final = 1.0
 """Time after which an unanswered question is sent to the peer again."""
 SESSION_S: Final = 30.0
 """The longest time that a session takes."""
+YIELD_S: Final = 0.3
+"""If both nodes begin at once, one waits this much longer, to notice a transfer of the other."""
 WINDOW: Final = 4
 """Most questions under way at the same time."""
 
@@ -58,6 +61,7 @@ class RepairSession:
         ages: PurgeAges,
         first: Iterable[int] = (),
         limits: Limits | None = None,
+        yields: bool = False,
     ) -> None:
         """Prepare the session; `start` begins it.
 
@@ -71,6 +75,7 @@ class RepairSession:
             ages: ages from which on a record may have been purged.
             first: partitions to repair first if there are too many differences for one session.
             limits: limits of the session; None for the default.
+            yields: whether this node is the one that waits for `YIELD_S`.
         """
         self.id: Final = new_id()
         """Its id in traces."""
@@ -92,6 +97,7 @@ class RepairSession:
         self._waiting: deque[DigestQuery] = deque()
         self._open: dict[int, DigestQuery] = {}
         self._rest_until: float | None = None
+        self._yield_s: Final = YIELD_S if yields else 0.0
 
     # ------------------------------------------------------------------ the shell's side
 
@@ -132,7 +138,13 @@ class RepairSession:
         return actions
 
     def progressed(self, now: float) -> None:
-        """Postpone resends while a large message to or from the peer makes progress."""
+        """Postpone resends while a large message to or from the peer makes progress.
+
+        The second look waits too, for up to half of `SESSION_S`: it would find the records of that
+        message missing, and transfer them again.
+        """
+        if self._rest_until is not None and now < self._rest_until < self._now + SESSION_S / 2:
+            self._rest_until = max(self._rest_until, now + STALL_S)
         for part in self._open.values():
             part.sent_at = now
 
@@ -246,7 +258,7 @@ class RepairSession:
             self.end(self._comparison.outcome, self.result.reason)
             return []
         if isinstance(step, float):
-            self._rest_until = self._now + step
+            self._rest_until = self._now + (step + self._yield_s if step else 0.0)
             return []
         self._step = step
         self._waiting.extend(step)

@@ -61,7 +61,7 @@ from cluster.services.messages.front_door import (
     GetClients,
     Replies,
 )
-from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerUp
+from cluster.services.messages.peers import ChannelsHeard, MembersChanged, PeerProgress, PeerUp
 from cluster.services.messages.replicator import GetSlowRequests
 from cluster.services.running_time import sleep_running
 
@@ -183,7 +183,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         match message:
             case Replies():
                 self._local.take(message.replies)
-            case ChannelsHeard():
+            case ChannelsHeard() | PeerProgress():
                 self._services.publisher.take(message)
             case MembersChanged():
                 self._client.follow(message.members)

@@ -18,6 +18,7 @@ import trio
 from actors import Ref
 from cluster.core.messages.channels import Published
 from cluster.core.messages.operations import FailureDetail
+from cluster.core.progress import STALL_S
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 from cluster.redis.channels import (
@@ -36,6 +37,7 @@ from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import (
     ChannelsHeard,
     MembersChanged,
+    PeerProgress,
     PeerUp,
 )
 from cluster.services.messages.republish import Republish
@@ -46,6 +48,8 @@ CHECK_S: Final = 1.0
 """How often a node with listeners asks others which messages there were."""
 LATE_S: Final = 2.0
 """How long it then waits for those that it lacks, or for a majority."""
+TRANSFER_MAX_S: Final = 30.0
+"""Longest wait for a message while the link that it needs makes progress."""
 TICK_S: Final = 0.05
 RESEND_S: Final = 0.2
 """How often deadlines are looked at, and after how long a batch without a reply is sent again."""
@@ -130,6 +134,7 @@ class Publisher:
         self._has_work = trio.Event()
         self._peers: Final = defaultdict[str, _Peer](_Peer)
         self._up: dict[str, PeerUp] = {}
+        self._progress_at: dict[str, float] = {}
         self._owners = set[str]()
         self._resent: Final = node.registry.counter(
             "hypercache_dist_resp_resent_batches_total",
@@ -154,11 +159,14 @@ class Publisher:
                     self._peers.clear()
                     self._has_work = trio.Event()
 
-    def take(self, mail: ChannelsHeard | MembersChanged) -> None:
-        """Handle a batch or reply of a peer, or a change of the members."""
+    def take(self, mail: ChannelsHeard | MembersChanged | PeerProgress) -> None:
+        """Handle a batch, reply or progress of a peer, or a change of the members."""
         if isinstance(mail, MembersChanged):
             self._up = {each.node_id: each for each in mail.up}
             self._owners = {each.id for each in mail.members if each.is_owner}
+            self._progress_at = {x: at for x, at in self._progress_at.items() if x in self._up}
+        elif isinstance(mail, PeerProgress):
+            self._progress_at[mail.node_id] = trio.current_time()
         elif isinstance(mail.message, Published):
             self.channels.take(mail)
         elif mail.message.boot == self._node.boot:
@@ -234,7 +242,8 @@ class Publisher:
 
     def _send(self, node: str, peer: _Peer) -> None:
         """Send or resend the batch of a peer: by its link, or by a control topic if it is old."""
-        peer.resend_at = trio.current_time() + RESEND_S
+        is_large = peer.sent[0].size_bytes > BATCH_BYTES  # its first receipt may take a while
+        peer.resend_at = trio.current_time() + (STALL_S if is_large else RESEND_S)
         if (up := self._up.get(node)) is None:
             return
         rows = [row for own in peer.sent for row in own.rows]
@@ -297,15 +306,24 @@ class Publisher:
         """End the waits for slow nodes, and send batches again that may have been lost."""
         for publishing in [*self._under_way]:
             grace_s = self._store.timeout_s if publishing.missing > 0 else 0.0
-            if now >= publishing.began_at + PUBLISH_S + grace_s:
+            is_due = now >= publishing.began_at + PUBLISH_S + grace_s
+            # Other traffic to a slow minority must not hold up small messages.
+            is_patient = publishing.missing > 0 or publishing.size_bytes > BATCH_BYTES
+            awaited = publishing.waiting if is_patient else ()
+            if is_due and not self._is_in_transit(awaited, publishing.began_at):
                 self._end(publishing)
         for node, peer in self._peers.items():
             if self._under_way.keys().isdisjoint(peer.sent):
                 peer.sent = []
                 self._send_next(node)
-            elif peer.resend_at <= now:
+            elif peer.resend_at <= now and not self._is_in_transit([node], peer.resend_at):
                 self._resent.add()
                 self._send(node, peer)
+
+    def _is_in_transit(self, nodes: Iterable[str], since: float) -> bool:
+        """Whether to continue a wait, because the link to one of these nodes makes progress."""
+        progress_at = max((self._progress_at.get(node, -inf) for node in nodes), default=-inf)
+        return trio.current_time() < min(progress_at + STALL_S, since + TRANSFER_MAX_S)
 
     def _end(self, own: _Publishing) -> None:
         del self._under_way[own]
@@ -372,10 +390,16 @@ class Publisher:
             self.channels.cut_off(NO_MAJORITY)
         elif self.channels.lacks(numbers):
             await trio.sleep(LATE_S)
+            while self._is_in_transit(self._senders_of_missing(numbers), asked_at):  # noqa: ASYNC110 - no event marks a stall
+                await trio.sleep(TICK_S)
             self.channels.skip_to(numbers)
         else:
             self._checked_at = trio.current_time()
         self._unchecked_from = max(self._unchecked_from, asked_at)
+
+    def _senders_of_missing(self, numbers: dict[str, int]) -> list[str]:
+        missing = (each for each in numbers if numbers[each] > self.channels.number_of(each))
+        return [origin.rpartition("/")[0] for origin in missing]
 
     async def _numbers(self, since: float) -> dict[str, int] | None:
         """The highest numbers known to a majority that has run since this time; None: none did."""

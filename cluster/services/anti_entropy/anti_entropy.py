@@ -240,6 +240,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             ages=self._options.ages,
             first=marked,
             limits=self._limits,
+            yields=self._node.node_id > node,
         )
         self._under_way[node] = _UnderWay(session, marked, self._syncs.waiting_for(node))
         await self._carry_out(ctx, node, session.start())

@@ -155,7 +155,7 @@ async def test_pulls_pause_only_under_heavy_client_load(rate, is_paced):
     async with memory_cluster(3) as cluster, cluster.client("n1") as cache:
         await cache.set_many(dict.fromkeys(KEYS, "v" * 20_000), consistency=ALL)
         await ring_changes.add_guest(cluster, "n4", rebalance_sources=1)
-        cluster.network.faults.delay("n4", "*", 40, 40)
+        cluster.network.faults.delay("n4", cluster.names, 0.04, 0.04)
         await trio.sleep(2)
         await ring_changes.begin(cluster, "n1", "n2", "n3", "n4")
         await ring_changes.spread(cluster)
