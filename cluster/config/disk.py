@@ -14,6 +14,10 @@ def _fsync_interval(text: str) -> float:
     return 0.0 if text == "0" or not duration_s(text) else _INTERVAL(text)
 
 
+def _history(text: str) -> float:
+    return 0.0 if text == "0" else duration_s(text)
+
+
 @attrs.frozen(kw_only=True, slots=False)
 class DiskOptions:
     """The journal."""
@@ -40,6 +44,16 @@ class DiskOptions:
         "most seconds of writes that a power cut may lose; 0: write to the disk before each answer",
     )
     """That holds as long as the disk keeps up."""
+
+    journal_history_s: float = option(
+        "journal-history",
+        _history,
+        "DURATION",
+        "15m",
+        "how far apart disk snapshots may be taken to restore ordered databases; 0: no history",
+    )
+    """Compacted journal files are kept this long, in at most a quarter of the free disk space, if
+    the cluster has ordered databases and more nodes than replicas."""
 
     accept_old_journals: bool = switch(
         "accept-old-journals",

@@ -1,12 +1,14 @@
-"""Gathers the keys for `hypercache restore` from the journals that nodes have set aside."""
+"""Gathers the keys for `hypercache restore` from set-aside journals or disk snapshots."""
 
+import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
-from contextlib import suppress
+from contextlib import closing, suppress
 from itertools import groupby
 from pathlib import Path
 
 import attrs
 
+from cluster.cli.backups.commits import CommitIndex
 from cluster.cli.backups.exporting import is_lock
 from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.ordered_keys import may_have, piece_parts
@@ -14,6 +16,7 @@ from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES, PREFIX
 from cluster.core.storage.record import is_tombstone, is_visible, value_of
+from cluster.core.values import CoreError
 from cluster.errors import ConfigError
 from cluster.management.diagnosis.answers import time_text
 from cluster.management.exports.export_file import PART_BYTES, ExportPart
@@ -23,7 +26,14 @@ from cluster.redis.core.ordered.pieces import name_of, weight_max
 from cluster.redis.core.ordered.snapshots import Loading, Snapshot, SnapshotPage
 from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.tree import PageCache
-from cluster.services.journal.set_aside import SetAsideJournal, journals_in, merge_journal
+from cluster.services.journal.files import HISTORY
+from cluster.services.journal.set_aside import (
+    SetAsideJournal,
+    all_states,
+    journals_in,
+    merge_journal,
+    segments_in,
+)
 
 
 @attrs.frozen
@@ -67,9 +77,9 @@ class SetAsideRecords:
 
 
 async def read_set_aside(
-    directories: Sequence[str], prefix: bytes, wall_ms: int
+    directories: Sequence[str], prefix: bytes, wall_ms: int, *, snapshots: bool = False
 ) -> SetAsideRecords:
-    """Read all journals that are set aside in these directories.
+    """Read all journals that are set aside in these directories, or with `snapshots` those in use.
 
     Raises:
         ConfigError: a directory has none or cannot be read, or they are of several clusters.
@@ -78,7 +88,10 @@ async def read_set_aside(
     newest = dict[bytes, bytes]()
     for name in dict.fromkeys(directories):
         try:
-            found = [await merge_journal(files, newest) for files in journals_in(Path(name))]
+            listed = [segments_in(Path(name))] if snapshots else journals_in(Path(name))
+            found = [
+                await merge_journal(each, newest, is_snapshot=snapshots) for each in listed if each
+            ]
         except NotADirectoryError:
             raise ConfigError(
                 f"restore: {name} is no directory: name a --data-dir; a backup is read by "
@@ -86,6 +99,8 @@ async def read_set_aside(
             ) from None
         except OSError as error:
             raise ConfigError(f"restore: {error.filename or name}: {error.strerror}") from error
+        if not found and snapshots:
+            raise ConfigError(f"restore: {name} has no journal: name a copy of a --data-dir")
         if not found:
             raise ConfigError(f"restore: nothing is set aside in {name}: it has no journal-*.old")
         journals += found
@@ -102,11 +117,44 @@ async def read_set_aside(
     reserved = {key: record for key, record in newest.items() if key.startswith(PREFIX)}
     values = {key: value_of(each) for key, each in reserved.items() if is_visible(each, wall_ms)}
     databases = [each for each in DATABASES if may_have(each, prefix)]
+    outdated = list[int]()
+    if snapshots:
+        first_ms = min((each.until_ms for each in journals if each.until_ms), default=0)
+        outdated = _use_complete_commits(directories, databases, values, first_ms)
     ordered = [part for each in databases for part in _ordered_parts(each, values, prefix, wall_ms)]
+    ordered += [ExportPart(incomplete=each) for each in outdated]
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
     locks_left_out = sum(key.startswith(prefix) for key in locks)
     return SetAsideRecords(journals, "".join(clusters), prefix, newest, locks_left_out, ordered)
+
+
+def _use_complete_commits(
+    directories: Sequence[str], databases: Sequence[int], values: dict[bytes, bytes], first_ms: int
+) -> list[int]:
+    """Put the newest complete commit of each database into `values`, if it has one.
+
+    Returns the databases in which that commit was replaced before the first snapshot.
+    """
+    used = [each for each in databases if register_key(each) in values]
+    if not used:
+        return []
+    outdated = list[int]()
+    try:
+        with closing(CommitIndex()) as index:
+            for directory in map(Path, directories):
+                for number, path in segments_in(directory, HISTORY) + segments_in(directory):
+                    index.add(all_states(number, path))
+            for database in used:
+                if commit := index.newest_complete(database, first_ms):
+                    values.update(commit.values)
+                    if not commit.is_recent:
+                        outdated.append(database)
+    except sqlite3.Error as error:
+        raise ConfigError(f"restore: cannot write a temporary file (TMPDIR): {error}") from error
+    except (OSError, CoreError) as error:
+        raise ConfigError(f"restore: cannot read the ordered databases: {error}") from error
+    return outdated
 
 
 def _ordered_parts(

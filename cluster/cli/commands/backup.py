@@ -140,6 +140,12 @@ def add_commands(commands: Commands) -> None:
         "counts",
     )
     restore.add_argument(
+        "--snapshots",
+        action="store_true",
+        help="each DIR is a disk snapshot of one node: restore all keys, including ordered "
+        "databases; changes after the first snapshot may be lost, and deleted keys may come back",
+    )
+    restore.add_argument(
         "--to-file",
         type=checked(path),
         metavar="FILE",
@@ -454,7 +460,9 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
     if name is not None and (name == STREAM or await trio.Path(name).exists()):
         raise ConfigError(f"restore: --to-file needs the name of a new file, not {name}")
     wall_ms = int(shell.wall_s() * 1000)
-    found = await read_set_aside(arguments.directories, arguments.prefix, wall_ms)
+    found = await read_set_aside(
+        arguments.directories, arguments.prefix, wall_ms, snapshots=arguments.snapshots
+    )
     if not shell.output.as_json:
         for line in found.lines():
             shell.output.line(line)

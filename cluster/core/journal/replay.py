@@ -16,6 +16,7 @@ import attrs
 
 from cluster.core.journal.loaded_limit import LoadedLimit
 from cluster.core.owners.peer_journals import NO_POSITION, JournalPosition
+from cluster.core.reserved_keys import any_reserved
 from cluster.core.storage.table import RecordTable
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import (
@@ -125,6 +126,7 @@ class Replay:
         ceiling: the highest `Moment.ceiling`.
         aside: the last `Moment.aside`.
         is_whole: whether no earlier state is damaged or missing.
+        has_ordered: whether any frame had a record of an ordered database.
         retired: ballots of retired registers by key.
         watermarks: eviction watermarks by partition.
         limit: evicts records that do not fit; None: all are loaded.
@@ -151,6 +153,7 @@ class Replay:
         self.ceiling = 0
         self.aside: Sequence[tuple[int, str]] = ()
         self.is_whole = True
+        self.has_ordered = False
         self._flush: list[Portion] = []
         """States of a flush that is not complete yet."""
         self._complete: set[int] = set()
@@ -238,6 +241,7 @@ class Replay:
         """Apply the states of one frame. An empty record removes its key."""
         for partition in portion.dropped:
             self._drop(partition)
+        self.has_ordered = self.has_ordered or any_reserved(portion.keys)
         records, shift = self._records, self._shift
         hashes = map(hash_of, portion.keys)
         loading = range(len(records)) if self.limit is None else self.limit.loading

@@ -116,6 +116,7 @@ class Upkeep:
         aside: segments that are renamed in place of being deleted, with their endings.
         set_aside_bytes: size of the files with records that were set aside.
         has_void_journal: whether the journal of void replicas is set aside.
+        has_ordered: whether records of ordered databases were loaded or saved in this boot.
         saved: the last report.
     """
 
@@ -130,6 +131,7 @@ class Upkeep:
     aside: dict[int, str] = attrs.field(factory=dict)
     set_aside_bytes: int = 0
     has_void_journal: bool = False
+    has_ordered: bool = False
     saved: ChangesSaved = attrs.field(factory=ChangesSaved)
 
     @property

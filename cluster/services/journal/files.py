@@ -7,6 +7,7 @@ import contextlib
 import errno
 import os
 import re
+import shutil
 import time
 from collections.abc import Callable, Iterator
 from functools import partial
@@ -31,6 +32,8 @@ OLD: Final = ".old"
 """The ending of files with records that were set aside."""
 VOID: Final = ".void"
 """The ending of the journal of void replicas, until the node has been refilled."""
+HISTORY: Final = ".history"
+"""The ending of compacted segments that are retained; see `history`."""
 _SEGMENT: Final = re.compile(r"journal-([0-9]{10})")
 
 
@@ -78,6 +81,18 @@ class JournalFiles(Protocol):
     async def set_aside(self, number: int, why: str) -> None:
         """Rename a segment so that it ends with `.` and `why`: it is kept, and not read again."""
 
+    async def move_to_history(self, number: int) -> None:
+        """Like `delete`, but keep the file with the ending `HISTORY`."""
+
+    async def history_sizes(self) -> list[tuple[int, int]]:
+        """Like `sizes`, for the segments in the history."""
+
+    async def delete_history(self, number: int) -> None:
+        """Delete a segment of the history."""
+
+    async def free_bytes(self) -> int:
+        """Return the free space on the disk."""
+
 
 class Directory:
     """A directory of the machine, locked for this process until `close`.
@@ -118,8 +133,9 @@ class Directory:
         """Return the numbers of the segments, ascending, with their bytes."""
         return await self._in_thread(self._sizes)
 
-    def _sizes(self) -> list[tuple[int, int]]:
-        found = ((_SEGMENT.fullmatch(name), size) for name, size in self._files())
+    def _sizes(self, ending: str = "") -> list[tuple[int, int]]:
+        pattern = re.compile(_SEGMENT.pattern + re.escape(ending))
+        found = ((pattern.fullmatch(name), size) for name, size in self._files())
         return sorted((int(match[1]), size) for match, size in found if match is not None)
 
     def _files(self) -> Iterator[tuple[str, int]]:
@@ -201,6 +217,23 @@ class Directory:
         path = Path(self._at(number))
         await self._in_thread(partial(path.rename, path.with_name(f"{path.name}.{why}")))
         await self._in_thread(self._sync_names)
+
+    async def move_to_history(self, number: int) -> None:
+        """Like `delete`, but keep the file with the ending `HISTORY`."""
+        with contextlib.suppress(FileNotFoundError):  # the disk may have been replaced
+            await self.set_aside(number, HISTORY.removeprefix("."))
+
+    async def history_sizes(self) -> list[tuple[int, int]]:
+        """Like `sizes`, for the segments in the history."""
+        return await self._in_thread(partial(self._sizes, HISTORY))
+
+    async def delete_history(self, number: int) -> None:
+        """Delete a segment of the history."""
+        await self._in_thread(partial(Path(self._at(number) + HISTORY).unlink, missing_ok=True))
+
+    async def free_bytes(self) -> int:
+        """Return the free space on the disk."""
+        return (await self._in_thread(partial(shutil.disk_usage, self._path))).free
 
     def _at(self, number: int) -> str:
         """Return the path of a segment, as a text: a `Path` costs more than a small write."""

@@ -39,12 +39,15 @@ from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.journal.upkeep import Upkeep
 from cluster.core.owners.peer_journals import JournalPosition
+from cluster.core.reserved_keys import any_reserved
+from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
 from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import ToJournal
 from cluster.services.journal.contents import packed, packed_head
 from cluster.services.journal.files import VOID, JournalFiles, old_ending
+from cluster.services.journal.history import JournalHistory
 from cluster.services.messages.journal import GetJournal, JournalStatus
 from cluster.services.messages.republish import Republish
 from cluster.services.node_context import NodeContext
@@ -79,6 +82,7 @@ class JournalOptions:
         partitions: number of partitions of the ring.
         interval_s: greatest age of changes that are not on the disk, as long as that keeps up; 0:
             only changes on the disk are acknowledged.
+        history_s: how long compacted segments are retained; see `history`.
         on_failure: called if the disk fails with an interval of 0; the node has to end.
         files: the segments.
         boots: the earlier boots in which the journal was used.
@@ -91,6 +95,7 @@ class JournalOptions:
     cluster: str
     partitions: int
     interval_s: float
+    history_s: float
     files: JournalFiles
     on_failure: Callable[[str], None]
     boots: tuple[int, ...]
@@ -116,6 +121,7 @@ class Journal(Behaviour[ToJournal]):
         self._answered = trio.Event()
         self._options: Final = options
         self._files: Final = options.files
+        self._history: Final = JournalHistory(node, options.files, options.history_s)
         self._stop_began: Final = trio.Event()
         self._flushes_ended: Final = trio.Event()
         self._is_strict: Final = not options.interval_s
@@ -340,7 +346,7 @@ class Journal(Behaviour[ToJournal]):
         start, state, is_empty = changes.start, changes.start.state, not changes.portions
         self._note_start(start)
         await self._end_void_journal(start.void_journal)
-        unwritten = [packed(_GOES_ON, each) for each in changes.portions]
+        unwritten = [*map(self._packed, changes.portions)]
         unwritten_bytes = sum(map(len, unwritten))
         while changes.has_more:
             if unwritten_bytes >= WRITTEN_AT_ONCE:
@@ -350,7 +356,7 @@ class Journal(Behaviour[ToJournal]):
             if changes is None or changes.is_void:
                 return False
             for each in changes.portions:
-                unwritten.append(packed(_GOES_ON, each))
+                unwritten.append(self._packed(each))
                 unwritten_bytes += len(unwritten[-1])
         # With an interval of 0, every flush has all that was acknowledged. None may claim that
         # while the replicas may lack writes.
@@ -377,6 +383,10 @@ class Journal(Behaviour[ToJournal]):
             failure="",
         )
         return True
+
+    def _packed(self, portion: Portion) -> bytes:
+        self._upkeep.has_ordered = self._upkeep.has_ordered or any_reserved(portion.keys)
+        return packed(_GOES_ON, portion)
 
     def _moment(
         self, state: SavedState, began_ms: int, told: ChangesToSave, numbered: int, *, is_last: bool
@@ -458,27 +468,41 @@ class Journal(Behaviour[ToJournal]):
                 if number in upkeep.aside:
                     await self._files.set_aside(number, upkeep.aside[number])
                     upkeep.has_void_journal |= upkeep.aside.pop(number).endswith(VOID)
+                elif self._needs_history():
+                    await self._history.add(number, upkeep.sizes[number], ctx.now())
                 else:
                     await self._files.delete(number)
                 del upkeep.sizes[number]
                 self._listed_at = -math.inf
+            if upkeep.saved.at >= self._history.due_at:
+                await self._history.trim(ctx.now())
             if has_old and self._node.environment.now() >= self._listed_at + SIGN_S:
                 self._listed_at = self._node.environment.now()
                 upkeep.set_aside_bytes = await self._files.set_aside_bytes()
         except OSError as error:
             self._on_failure(ctx, error)
 
+    def _needs_history(self) -> bool:
+        """Whether ordered databases are spread over the nodes, so that no disk has a whole one."""
+        row = self._upkeep.saved.state.ring
+        if not (self._options.history_s and self._upkeep.has_ordered and row):
+            return False
+        ring = RingSpec.from_wire(row)
+        return len(ring.everyone()) > ring.replication_factor
+
     async def _give_up(self, ctx: _Context, error: OSError) -> None:
         """End the segment after a failure, and give back the room of all that does not count."""
         upkeep, number = self._upkeep, self._number
         self._on_failure(ctx, error)
-        if number:
-            size = upkeep.last_bytes or self._head_bytes
-            try:
+        try:
+            if self._is_full:
+                await self._history.trim(ctx.now(), is_full=True)
+            if number:
+                size = upkeep.last_bytes or self._head_bytes
                 await self._files.truncate(number, size)
-            except OSError:
-                return  # it fails as before; the next segment says how much of this one counts
-            upkeep.sizes[number] = size
+                upkeep.sizes[number] = size
+        except OSError:
+            return  # it fails as before; the next segment says how much of this one counts
 
     def _on_failure(self, ctx: _Context, error: OSError) -> None:
         self._number = 0  # how much of the last segment is on the disk is unknown

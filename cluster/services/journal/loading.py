@@ -102,6 +102,7 @@ async def load_journal(
     if upkeep.last in upkeep.sizes:
         await files.sync(upkeep.last)
     upkeep.saved = ChangesSaved(ceiling=replay.ceiling)
+    upkeep.has_ordered = replay.has_ordered
     _check_ring(RingSpec.from_wire(replay.ring) if replay.ring else None, replication_factor)
     _note_gaps(upkeep, replay, damaged, warn)
     records = RecordTable(partitions)

@@ -42,6 +42,8 @@ class MemoryFiles:
         crashes: how many crashes it has been through.
         deleted: numbers of deleted segments, in order.
         aside: the segments that were set aside, by number and ending.
+        history: the compacted segments that are retained.
+        room_bytes: the space that would be free without these.
     """
 
     def __init__(self, crashes: int = 0, latency_s: float = 0.0) -> None:
@@ -53,6 +55,8 @@ class MemoryFiles:
         self._before: Final[dict[int, _File | None]] = {}
         """Names that have changed and are not synced, with the files that they had; None: none."""
         self.aside: Final[dict[tuple[int, str], bytes]] = {}
+        self.history: Final[dict[int, bytes]] = {}
+        self.room_bytes = 64 << 20
         self.deleted: Final[list[int]] = []
         self.delay_s = 0.0
         self.failure = 0
@@ -70,6 +74,7 @@ class MemoryFiles:
             if file is not None:
                 disk._files[number] = file.after_crash(rng)
         disk.aside.update(self.aside)
+        disk.history.update(self.history)
         return disk
 
     @property
@@ -106,6 +111,7 @@ class MemoryFiles:
     def lose(self) -> None:
         """Lose all segments, as if the disk were replaced."""
         self._files.clear()
+        self.history.clear()
         self._before.clear()
 
     def _file(self, number: int) -> _File:
@@ -201,3 +207,21 @@ class MemoryFiles:
         await self._wait()
         self.aside[number, why] = bytes(self._file(number).data)
         await self._name(number, None)
+
+    async def move_to_history(self, number: int) -> None:
+        """Like `delete`, but keep the file with the ending `HISTORY`."""
+        if number in self._files:
+            self.history[number] = bytes(self._files[number].data)
+        await self.delete(number)
+
+    async def history_sizes(self) -> list[tuple[int, int]]:
+        """Like `sizes`, for the segments in the history."""
+        return sorted((number, len(data)) for number, data in self.history.items())
+
+    async def delete_history(self, number: int) -> None:
+        """Delete a segment of the history."""
+        self.history.pop(number, None)
+
+    async def free_bytes(self) -> int:
+        """Return the free space on the disk."""
+        return self.room_bytes - sum(map(len, self.history.values()))

@@ -1,4 +1,4 @@
-"""Reads the journals that nodes have set aside, and merges their records.
+"""Reads the journals that nodes have set aside, or disk snapshots, and merges their records.
 
 It takes no lock and changes nothing, so the nodes may run meanwhile. Unlike a node that starts, it
 also uses the states before damage: they may be the only ones that are left.
@@ -6,16 +6,19 @@ also uses the states before damage: they may be the only ones that are left.
 
 import re
 from collections.abc import Iterable, Iterator
+from itertools import islice
 from pathlib import Path
 from typing import Final
 
 import attrs
 
+from cluster.core.journal.frames import JournalFrame, frames_in
 from cluster.core.journal.replay import Moment, Replay
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import ENCODING_MASK, flags_of
 from cluster.core.storage.unsaved import Portion
 from cluster.core.values import COUNTER_BITS
+from cluster.services.journal.contents import states_of
 from cluster.services.journal.files import OLD
 from cluster.services.journal.loading import replay_segment, segment_of
 from cluster.services.journal.paged_file import PagedFile
@@ -32,7 +35,8 @@ class SetAsideJournal:
         cluster: name of its cluster; empty if nothing is readable.
         node: id of the node that wrote it; empty if nothing is readable.
         until_ms: time of its newest write or delete; 0: it has none. The files may be much younger,
-            since a node writes to them before it learns that they are out of date.
+            since a node writes to them before it learns that they are out of date. For a snapshot,
+            the time of its last flush.
         is_whole: whether no part of it is damaged or missing.
     """
 
@@ -60,10 +64,30 @@ def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
     yield from journals.values()
 
 
+def segments_in(directory: Path, ending: str = "") -> list[tuple[int, Path]]:
+    """Return the numbers and files of the segments with an ending; raises `OSError`."""
+    name = re.compile(r"journal-([0-9]{10})" + re.escape(ending))
+    matches = ((name.fullmatch(path.name), path) for path in directory.iterdir())
+    return sorted((int(match[1]), path) for match, path in matches if match)
+
+
+def all_states(number: int, path: Path) -> Iterator[tuple[bytes, bytes]]:
+    """Yield each readable key and record of a segment, including those that were replaced."""
+    segment = segment_of(number, PagedFile(path))
+    if segment.head is None:
+        return
+    for frame in islice(frames_in(segment.data), 1, None):
+        if isinstance(frame, JournalFrame):
+            _, portion = states_of(frame.content)
+            yield from zip(portion.keys, portion.records, strict=True)
+
+
 async def merge_journal(
-    files: list[tuple[int, Path]], newest: dict[bytes, bytes]
+    files: list[tuple[int, Path]], newest: dict[bytes, bytes], *, is_snapshot: bool = False
 ) -> SetAsideJournal:
-    """Merge the records of one of `journals_in` into `newest`, tombstones and expired ones too.
+    """Merge the records of a journal into `newest`, tombstones and expired ones too.
+
+    Of a snapshot, only the final state counts, as for a node that starts with it.
 
     Raises:
         ConfigError: a later release has written it.
@@ -74,7 +98,7 @@ async def merge_journal(
     head = next(filter(None, heads), None)
     if head is None:
         return SetAsideJournal(str(path))
-    replay = _MergingReplay(head.partitions, newest)
+    replay = (_MergingReplay if is_snapshot else _SetAsideReplay)(head.partitions, newest)
     segment = segment_of(first, PagedFile(path))
     for after in (*files[1:], None):
         following = None if after is None else segment_of(after[0], PagedFile(after[1]))
@@ -82,7 +106,8 @@ async def merge_journal(
         segment = following or segment
     replay.end(first)
     replay.merge()
-    return SetAsideJournal(str(path), head.cluster, head.node_id, replay.until_ms, replay.is_whole)
+    until_ms = replay.until_ms if isinstance(replay, _SetAsideReplay) else replay.saved_ms
+    return SetAsideJournal(str(path), head.cluster, head.node_id, until_ms, replay.is_whole)
 
 
 class _MergingReplay(Replay):
@@ -91,6 +116,28 @@ class _MergingReplay(Replay):
     def __init__(self, partitions: int, newest: dict[bytes, bytes]) -> None:
         super().__init__(partitions)
         self._newest: Final = newest
+
+    def damaged(self) -> None:
+        self.merge()
+        super().damaged()
+
+    def merge(self) -> None:
+        """Merge the records that were replayed so far."""
+        for records in self._records:
+            self._keep(records.items())
+
+    def _keep(self, states: Iterable[tuple[bytes, bytes]]) -> None:
+        newest = self._newest
+        for key, record in states:
+            if record > newest.get(key, b""):
+                newest[key] = record
+
+
+class _SetAsideReplay(_MergingReplay):
+    """Also merges purged deletes, and the records from before the node discarded its replicas."""
+
+    def __init__(self, partitions: int, newest: dict[bytes, bytes]) -> None:
+        super().__init__(partitions, newest)
         self.until_ms = 0
         self._dropped: Final[set[int]] = set()
         """The partitions that the current flush begins anew."""
@@ -117,18 +164,3 @@ class _MergingReplay(Replay):
                 self.merge()
             self._dropped.clear()
         super().apply(moment, portion)
-
-    def damaged(self) -> None:
-        self.merge()
-        super().damaged()
-
-    def merge(self) -> None:
-        """Merge the records that were replayed so far."""
-        for records in self._records:
-            self._keep(records.items())
-
-    def _keep(self, states: Iterable[tuple[bytes, bytes]]) -> None:
-        newest = self._newest
-        for key, record in states:
-            if record > newest.get(key, b""):
-                newest[key] = record

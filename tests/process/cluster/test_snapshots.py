@@ -2,9 +2,9 @@
 
 import itertools
 import shutil
+import sys
 
 import pytest
-import redis
 import trio
 
 from cluster.client import connect
@@ -17,6 +17,7 @@ pytestmark = [pytest.mark.process, pytest.mark.nightly]
 APART_S = 50
 ACCOUNTS = {f"account:{number}": number for number in range(500)}
 JOBS = [b"job %d" % number for number in range(2000)]
+SETTINGS = {f"setting:{number}": b"%0100d" % number for number in range(3000)}
 IDLE, BUSY = 16, 17
 """Two ordered databases. Only the second one is written between the snapshots."""
 
@@ -27,19 +28,19 @@ async def churn(cache, node):
             await cache.set_many({f"page:{turn}:{number}": 1 for number in range(10)}, ttl=1)
             await cache.set(f"session:{turn}", 1)
             await cache.delete(f"session:{turn - 5}")
-            busy.set(f"result:{turn}", "x" * 200, ex=5)
+            with busy.pipeline() as batch:
+                for number in range(10):
+                    batch.set(f"result:{turn}:{number}", "x" * 200, ex=5)
+                batch.set(f"session:{turn}", 1).delete(f"session:{turn - 5}").execute()
             await trio.sleep(0.5)
 
 
-def jobs_in(node, database):
-    """Return the list, or None if the database reports lost pages."""
+def assert_intact_and_usable(node, database):
     with redis_at(node, database) as client:
-        try:
-            return client.lrange("jobs", 0, -1)
-        except redis.ResponseError as error:
-            if "lost" not in str(error):
-                raise
-            return None
+        assert client.lrange("jobs", 0, -1) == JOBS
+        assert client.mget(*SETTINGS) == [*SETTINGS.values()]
+        assert client.rpush("jobs", *JOBS) == 2 * len(JOBS)
+        assert client.lpop("jobs") == JOBS[0]
 
 
 async def test_keys_that_predate_all_snapshots_are_restored(tmp_path):
@@ -54,6 +55,7 @@ async def test_keys_that_predate_all_snapshots_are_restored(tmp_path):
         for database in (IDLE, BUSY):
             with redis_at(first, database) as client:
                 client.rpush("jobs", *JOBS)
+                client.mset(SETTINGS)
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
             await cache.set_many(ACCOUNTS, consistency="ALL")
             async with trio.open_nursery() as nursery:
@@ -78,5 +80,17 @@ async def test_keys_that_predate_all_snapshots_are_restored(tmp_path):
         assert not await restore()
         async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
             assert await cache.get_many(ACCOUNTS) == ACCOUNTS
-        assert jobs_in(first, IDLE) == JOBS
-        assert jobs_in(first, BUSY) in (JOBS, None)
+        assert_intact_and_usable(first, IDLE)
+        assert list(tmp_path.glob("snapshots/n5/*.history")), "journals were compacted meanwhile"
+
+        config.write_text("")
+        await at_all_nodes(cluster, NodeProcess.kill)
+        for node in cluster.nodes:
+            shutil.rmtree(tmp_path / node.id)
+        await at_all_nodes(cluster, lambda node: node.restart(3 * PATIENCE_S))
+        command = sys.executable, "-m", "cluster", "restore", "--target", first.ws
+        await trio.run_process([*command, "--snapshots", *tmp_path.glob("snapshots/*")])
+        async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+            assert await cache.get_many(ACCOUNTS) == ACCOUNTS
+        for database in (IDLE, BUSY):
+            assert_intact_and_usable(first, database)

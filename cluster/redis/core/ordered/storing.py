@@ -58,6 +58,12 @@ def page_prefix(database: int) -> bytes:
     return PREFIX + b"%d:page:" % database
 
 
+def page_keys(prefix: bytes, page_id: PageId) -> list[bytes]:
+    """The keys of the parts of a page, given the `page_prefix` of its database."""
+    parts = range(int.from_bytes(page_id[-_NUMBER_BYTES:]))
+    return [prefix + page_id + part.to_bytes(_NUMBER_BYTES) for part in parts]
+
+
 class StoreFailedError(CoreError):
     """Raised if a request to the store has failed; a write may still take effect."""
 
@@ -168,8 +174,7 @@ class DatabaseStore:
 
     def keys_of(self, page_id: PageId) -> list[bytes]:
         """The keys in which a page lies."""
-        parts = range(int.from_bytes(page_id[-_NUMBER_BYTES:]))
-        return [self._prefix + page_id + part.to_bytes(_NUMBER_BYTES) for part in parts]
+        return page_keys(self._prefix, page_id)
 
     def least_bytes(self, page_id: PageId) -> int:
         """The size of a page without its last part, as far as its id tells."""

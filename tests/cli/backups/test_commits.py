@@ -1,0 +1,136 @@
+"""Ordered databases are restored from disk snapshots that were taken at different times."""
+
+import itertools
+import random
+from contextlib import closing
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.cli.backups.commits import CommitIndex
+from cluster.core.journal import upkeep
+from cluster.core.storage.record import BYTES, make
+from cluster.redis.core.ordered.head import Head, head_of
+from cluster.redis.core.ordered.storing import page_keys, page_prefix, register_key
+from cluster.redis.core.ordered.tree import EMPTY, PageCache, TreeRewrite
+from cluster.services.journal.files import HISTORY
+from tests.cli.backups.test_backup import run
+from tests.cli.backups.test_ordered import EVERY_KIND, LOOKS, call
+from tests.cli.backups.test_restore import stamp_at
+from tests.cli.kit.fake_shell import World
+from tests.cluster.kit.memory_cluster import memory_cluster
+
+PAGES, HEAD = page_prefix(16), register_key(16)
+MINUTES, PART_BYTES = 12, 100
+
+
+class Model:
+    """A real tree with one commit per minute. Each write reaches two or three of three owners."""
+
+    def __init__(self, rng, nodes):
+        self.rng, self.nodes = rng, nodes
+        self.writes, self.replaced_at, self.commits = [], {}, {}
+        cache, root, names = PageCache(), EMPTY, itertools.count()
+        head_owners = rng.sample(range(nodes), 3)
+
+        def new_id(size):
+            return next(names).to_bytes(12) + (-(-size // PART_BYTES)).to_bytes(4)
+
+        stored = {}
+        for minute in range(MINUTES):
+            keys = rng.sample(range(40), 4 if minute else 40)
+            changes = {b"%d" % key: rng.randbytes(rng.choice((0, 9, 30))) or None for key in keys}
+            tree = TreeRewrite(cache, root, changes, lambda _: 150, new_id)
+            root = tree.root
+            for page, data in tree.written.items():
+                for part, key in enumerate(page_keys(PAGES, page)):
+                    stored[key] = data[part * PART_BYTES :][:PART_BYTES]
+                    self.write(minute, key, stored[key], rng.sample(range(nodes), 3))
+            stored[HEAD] = Head("n1", root).written()
+            self.write(minute, HEAD, stored[HEAD], head_owners)
+            for key in (key for page in tree.replaced for key in page_keys(PAGES, page)):
+                del stored[key]
+                self.replaced_at[key] = minute
+                self.write(minute, key, b"", range(nodes))
+            self.commits[root] = minute, dict(stored)
+
+    def write(self, minute, key, value, owners):
+        record = make(stamp_at(minute), bytes([BYTES]) + value)
+        for node in self.rng.sample(owners, self.rng.choice((2, 3))):
+            self.writes.append((node, minute, key, record))
+
+    def restores(self, taken, retention):
+        """Whether snapshots from these minutes yield a commit from the first one or later."""
+        with closing(CommitIndex()) as index:
+            index.add(
+                (key, record)
+                for node, minute, key, record in self.rng.sample(self.writes, len(self.writes))
+                if minute <= taken[node] < self.replaced_at.get(key, MINUTES) + retention[node]
+            )
+            commit = index.newest_complete(16, 60_000 * min(taken) + 1)
+        if commit is None:
+            return False
+        minute, values = self.commits[head_of(commit.values[HEAD]).root]
+        assert commit.values == values
+        assert commit.is_recent == (minute >= min(taken))
+        return commit.is_recent
+
+
+@pytest.mark.slow
+def test_every_order_of_five_snapshots_needs_only_the_history():
+    model = Model(random.Random(0), 5)
+    orders = [*itertools.permutations(range(2, 12, 2))]
+    assert all(model.restores(taken, [8] * 5) for taken in orders)
+    assert not any(model.restores(taken, [0] * 5) for taken in orders[::10])
+
+
+@pytest.mark.parametrize("seeds", [10, pytest.param(1000, marks=pytest.mark.nightly)])
+def test_random_snapshots_restore_an_exact_commit_or_report_that_they_cannot(seeds):
+    for rng in map(random.Random, range(seeds)):
+        model = Model(rng, rng.randint(4, 9))
+        taken = rng.choices(range(MINUTES), k=model.nodes)
+        assert model.restores(taken, [max(taken) - min(taken)] * model.nodes)
+        model.restores(taken, rng.choices((0, MINUTES, MINUTES), k=model.nodes))
+
+
+async def copy_disk(disk, directory):
+    disk = disk.after_crash(random.Random(1))
+    directory.mkdir()
+    for number, _ in await disk.sizes():
+        (directory / f"journal-{number:010}").write_bytes(await disk.read(number))
+    for number, data in disk.history.items():
+        (directory / f"journal-{number:010}{HISTORY}").write_bytes(data)
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_busy_database_is_restored_although_journals_were_compacted(tmp_path, monkeypatch):
+    monkeypatch.setattr(upkeep, "SMALL_BYTES", 0)
+    monkeypatch.setattr(upkeep, "SPARE", 0)
+    looks = [
+        *(each for each in LOOKS if each[0] not in ("xadd", "dbsize")),
+        *(["get", number] for number in range(200)),
+    ]
+    async with memory_cluster(5, data_dir="disk") as cluster, cluster.client() as cache:
+        await cache.set("ordinary", 1)
+        await call(cluster, *EVERY_KIND, *(["set", each, f"{each:0200}"] for each in range(200)))
+        await trio.sleep(1)
+        before = await call(cluster, *looks)
+        for name in cluster.names:
+            await copy_disk(cluster.disks[name], tmp_path / name)
+            for _ in range(3):
+                await call(cluster, *(["set", f"r{n}", "x" * 300, "px", 500] for n in range(40)))
+                await trio.sleep(1.5)
+    async with memory_cluster(1) as cluster, cluster.client() as cache:
+        command = "restore", "--snapshots", *tmp_path.iterdir()
+        assert (await run(cluster, *command)).code == 0
+        assert await call(cluster, *looks) == before
+        assert await cache.get("ordinary") == 1
+        for file in tmp_path.glob(f"*/*{HISTORY}"):
+            file.unlink()
+        assert (await run(cluster, *command)).code == 1
+
+
+async def test_a_directory_without_a_journal_is_refused(tmp_path):
+    assert (await World().run("restore", "--snapshots", str(tmp_path))).code == 2
