@@ -91,9 +91,11 @@ class FlushStart:
 
 @attrs.frozen
 class ChangesToSave:
-    """Answers `question`; for `clock`, `ceiling`, `known_boots` and `peer_journals`, see `Moment`.
+    """Answers `question`; for `clock` and `ceiling`, see `Moment`.
 
     Attributes:
+        known_boots: `KnownBoots.as_rows`.
+        peer_journals: `PeerJournals.as_rows`.
         start: given in the answer to `BeginTurn`, unless that has only the ceiling.
         has_more: whether further portions may follow.
         is_void: whether replicas were dropped since the flush began: its state would call them
@@ -104,7 +106,7 @@ class ChangesToSave:
     ceiling: int
     clock: int = 0
     known_boots: Sequence[Any] = ()
-    peer_journals: Sequence[Any] = ()
+    peer_journals: tuple[Any, ...] = ()
     start: FlushStart | None = None
     portions: tuple[Portion, ...] = ()
     has_more: bool = False

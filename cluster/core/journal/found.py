@@ -53,7 +53,6 @@ class FoundJournal:
         rows = _StateRows()
         if replay is not None:
             self.known_boots.restore(replay.known_boots)
-            self.known_boots.journals.merge(*replay.peer_journals)
             rows = _StateRows(*replay.state[: len(attrs.fields(_StateRows))])
         self.replicas = rows.replicas if self.is_whole else ()
         self.vote: Sequence[Any] = _frozen(rows.vote) if self.is_whole else ()

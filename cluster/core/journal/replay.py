@@ -81,7 +81,7 @@ class Moment:
             one of the frame before.
         is_last: whether everything is saved that the node had acknowledged, or will acknowledge
             before the next frame. Mostly this is the last frame of a boot.
-        known_boots: boots of other nodes, as `KnownBoots.as_rows` gives them; empty: none, or those
+        known_boots: boots and journal positions of peers, see `saved_rows`; empty: none, or those
             of the frame before.
         goes_on: whether the next frame belongs to the same flush. A flush counts as a whole: a part
             of it could void a partition, and lack what the partition holds since.
@@ -91,7 +91,6 @@ class Moment:
             disk; 0: that of the frame before. It counts even if its flush does not.
         aside: the numbers and endings of earlier segments that are still to be set aside.
         position: the `JournalPosition` of the flush; empty up to release 0.6.0.
-        peer_journals: `PeerJournals.as_rows`; empty: those of the frame before.
     """
 
     wall_ms: int = 0
@@ -105,7 +104,6 @@ class Moment:
     ceiling: int = 0
     aside: Sequence[tuple[int, str]] = ()
     position: Sequence[int] = ()
-    peer_journals: Sequence[Any] = ()
 
 
 class Replay:
@@ -117,7 +115,6 @@ class Replay:
         boots: the boots in which the journal was used, ascending.
         known_boots: boots of other nodes; see `Moment`.
         position: that of the last flush.
-        peer_journals: the last `Moment.peer_journals`.
         wall_ms: wall clock of the last frame.
         is_closed: whether nothing that was acknowledged is missing: see `Moment.is_last`.
         is_strict: whether the last boot acknowledged nothing before it was on the disk.
@@ -145,7 +142,6 @@ class Replay:
         self._ends_ms: Final[dict[BootId, int]] = {}
         self.known_boots: Sequence[Any] = ()
         self.position = NO_POSITION
-        self.peer_journals: Sequence[Any] = ()
         self.wall_ms = 0
         self.is_closed = self.is_strict = False
         self.saved_ms = 0
@@ -222,7 +218,6 @@ class Replay:
         self.ring = moment.ring or self.ring
         self.known_boots = moment.known_boots or self.known_boots
         self.position = JournalPosition(*moment.position or (self.boot, 0))
-        self.peer_journals = moment.peer_journals or self.peer_journals
         self.settle_flush(is_complete=True)
 
     @property

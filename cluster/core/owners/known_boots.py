@@ -3,7 +3,7 @@
 from collections.abc import Iterable, Sequence
 from typing import Any, Final, TypeAlias
 
-from cluster.core.owners.peer_journals import JournalPosition, PeerJournals
+from cluster.core.owners.peer_journals import TABLES, JournalPosition, JournalRows, PeerJournals
 from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.values import NO_BOOT, BootId, NodeId, is_fence
 
@@ -12,6 +12,22 @@ BootRows: TypeAlias = tuple[tuple[Any, ...], ...]
 _NOT_COMPARED: Final = -1
 """Follows each boot in a row. Releases up to 0.6.0 store the time of its last comparison there, or
 0 if they only know that the node's journal lists the boot."""
+
+
+def saved_rows(boots: Sequence[Any], journals: JournalRows) -> BootRows:
+    """Combine both `as_rows` for the journal, in a form that survives a rollback to 0.6.0.
+
+    That release drops unknown fields when it compacts, but keeps the rows of unknown nodes. So
+    positions are saved under names such as "n3/floors", which no node can have. It also gets the
+    comparisons and the boots of the floors under the real names, to apply its own rule.
+    """
+    tables = dict(zip(TABLES, journals, strict=True))
+    return (
+        *((f"{node}/{name}", *rest) for name, rows in tables.items() for node, *rest in rows),
+        *boots,
+        *((node, boot, 0) for node, boot, _ in tables["floors"]),
+        *tables["compared"],
+    )
 
 
 class KnownBoots:
@@ -59,11 +75,15 @@ class KnownBoots:
         return self._rows
 
     def restore(self, rows: Iterable[Sequence[Any]]) -> None:
-        """Add saved rows: a node, followed by pairs of boot and time of comparison."""
-        for node, *numbers in rows:
-            for boot, compared_ms in zip(numbers[::2], numbers[1::2], strict=True):
-                self.note(node, boot)
-                if compared_ms != _NOT_COMPARED:
-                    self.note_proven(node, boot)
-                if compared_ms > 0:
-                    self.journals.note_legacy_comparison(node, boot, compared_ms)
+        """Add `as_rows` or `saved_rows`: a name, followed by pairs of a boot and a number."""
+        for name, *numbers in rows:
+            node, _, table = name.partition("/")
+            for boot, number in zip(numbers[::2], numbers[1::2], strict=True):
+                if table in TABLES:
+                    self.journals.merge(**{table: [(node, boot, number)]})
+                    continue
+                self.note(name, boot)
+                if number != _NOT_COMPARED:
+                    self.note_proven(name, boot)
+                if number > 0:  # unless an earlier row had it, a release up to 0.6.0 added it
+                    self.journals.note_comparison(name, boot, number, is_legacy=True)

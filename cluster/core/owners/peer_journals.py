@@ -21,6 +21,8 @@ A boot that begins without a journal is a floor, too: emptying the directories i
 
 Releases up to 0.6.0 neither number flushes nor record purges. A comparison in which one of them
 took part counts as a purge, and is checked by its time on the clock of the journal's own node.
+After a rollback such a release may continue any journal, so the last comparison with each node is
+always recorded. It stands in for the floor if the journal has no flush number.
 """
 
 import enum
@@ -36,8 +38,9 @@ _Position = TypeVar("_Position", bound=tuple[int, int])
 
 PositionRow: TypeAlias = tuple[str, int, int]
 """A node and a position of its journal."""
-JournalRows: TypeAlias = tuple[Sequence[PositionRow], Sequence[PositionRow], Sequence[PositionRow]]
-"""The positions that peers are known to have reached, their floors, and the legacy comparisons."""
+JournalRows: TypeAlias = tuple[Sequence[PositionRow], ...]
+"""The rows of each of `TABLES`."""
+TABLES: Final = "reached", "floors", "legacy", "compared"
 
 UNNUMBERED: Final = (1 << 64) - 1
 """Reported instead of a flush number by a node without a journal."""
@@ -132,6 +135,8 @@ class PeerJournals:
         self._floors: Final[dict[NodeId, JournalPosition]] = {}
         self._legacy: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """By node: boot and time of its last comparison that involved a release up to 0.6.0."""
+        self._compared: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        """The same for all releases."""
         self._rows: JournalRows | None = None
 
     def note_reached(self, node: NodeId, position: JournalPosition) -> None:
@@ -142,9 +147,13 @@ class PeerJournals:
         """Record that a purge relies on this position."""
         self._raise(self._floors, node, position)
 
-    def note_legacy_comparison(self, node: NodeId, boot: BootId, their_ms: int) -> None:
-        """Record a comparison with a release up to 0.6.0, at this time on that node's clock."""
-        self._raise(self._legacy, node, (boot, their_ms))
+    def note_comparison(
+        self, node: NodeId, boot: BootId, their_ms: int, *, is_legacy: bool
+    ) -> None:
+        """Record a comparison at this time on that node's clock, unless it is known already."""
+        if is_legacy and (boot, their_ms) != self._compared.get(node):
+            self._raise(self._legacy, node, (boot, their_ms))
+        self._raise(self._compared, node, (boot, their_ms))
 
     def _raise(self, known: dict[NodeId, _Position], node: NodeId, position: _Position) -> None:
         if position > known.get(node, NO_POSITION):
@@ -159,6 +168,7 @@ class PeerJournals:
             self.note_reached(node, floor)
         self._floors.clear()
         self._legacy.clear()
+        self._compared.clear()
         self._rows = None
 
     def floor_of(self, node: NodeId) -> JournalPosition:
@@ -172,7 +182,8 @@ class PeerJournals:
         floor, reached = self.floor_of(node), self._reached.get(node, NO_POSITION)
         if floor.boot < boot and not claim.has_reached(floor):
             return JournalVerdict.OUTDATED
-        compared_in, compared_ms = self._legacy.get(node, NO_POSITION)
+        timed = self._compared if floor.flushes and not claim.position.flushes else self._legacy
+        compared_in, compared_ms = timed.get(node, NO_POSITION)
         if compared_in < boot and not claim.covers_comparison(compared_in, compared_ms):
             return JournalVerdict.OUTDATED
         # A boot may save votes before its first numbered flush.
@@ -184,7 +195,8 @@ class PeerJournals:
     def as_rows(self) -> JournalRows:
         """Return all positions; the same object until one changes."""
         if self._rows is None:
-            self._rows = _rows_of(self._reached), _rows_of(self._floors), _rows_of(self._legacy)
+            tables = self._reached, self._floors, self._legacy, self._compared
+            self._rows = tuple(_rows_of(each) for each in tables)
         return self._rows
 
     def merge(
@@ -192,6 +204,7 @@ class PeerJournals:
         reached: Iterable[Sequence[Any]] = (),
         floors: Iterable[Sequence[Any]] = (),
         legacy: Iterable[Sequence[Any]] = (),
+        compared: Iterable[Sequence[Any]] = (),
     ) -> None:
         """Add the result of `as_rows`."""
         for node, boot, flushes in reached:
@@ -199,7 +212,9 @@ class PeerJournals:
         for node, boot, flushes in floors:
             self.note_floor(node, JournalPosition(boot, flushes))
         for node, boot, their_ms in legacy:
-            self.note_legacy_comparison(node, boot, their_ms)
+            self._raise(self._legacy, node, (boot, their_ms))
+        for node, boot, their_ms in compared:
+            self._raise(self._compared, node, (boot, their_ms))
 
 
 def _rows_of(positions: Mapping[NodeId, tuple[int, int]]) -> Sequence[PositionRow]:

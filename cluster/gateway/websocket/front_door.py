@@ -459,7 +459,9 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
     def _on_journals_known(self, news: BootsKnown) -> None:
         """Record positions, and disconnect peers that were accepted before a floor was known."""
         self._options.known_boots.restore(news.boots)
-        self._options.known_boots.journals.merge(news.reached, news.floors, news.legacy)
+        self._options.known_boots.journals.merge(
+            news.reached, news.floors, news.legacy, news.compared
+        )
         raised = {node for node, _, _ in news.floors}
         for number, hello in self._peer_hellos.items():
             if hello.id in raised and self._journal_refusal(hello):

@@ -90,23 +90,14 @@ def states_of(content: bytes) -> tuple[Moment, Portion]:
         lists[name] = [tuple(each) for each in lists[name]]
     if not all(map(_is_number_and_ending, moment_fields.get("aside", ()))):
         raise InvalidEntryError("segments that are set aside have a number and an ending")
-    _check_positions(fields)
+    if [*map(type, fields.get("position", (0, 0)))] != [int, int]:
+        raise InvalidEntryError("a journal position is a boot and a number of flushes")
     if "state" in moment_fields:
         try:
             SavedReplicas.from_row(moment_fields["state"][0])
         except (LookupError, TypeError, ValueError):
             raise InvalidEntryError("the states of replicas are rows of four fields") from None
     return Moment(**moment_fields), Portion(**lists)
-
-
-def _check_positions(fields: dict[str, Any]) -> None:
-    match fields.get("position", [0, 0]), fields.get("peer_journals", [[], [], []]):
-        case [int(), int()], [list(reached), list(floors), list(legacy)] if all(
-            type(row) is list and [*map(type, row)] == [str, int, int]
-            for row in reached + floors + legacy
-        ):
-            return
-    raise InvalidEntryError("a journal position is a boot and a number of flushes")
 
 
 def _is_number_and_ending(row: object) -> bool:

@@ -38,6 +38,7 @@ from cluster.core.journal.ledger import CEILING_MS, FlushAnswers
 from cluster.core.journal.replay import Moment, SegmentHead
 from cluster.core.journal.saved_state import SavedState
 from cluster.core.journal.upkeep import Upkeep
+from cluster.core.owners.known_boots import saved_rows
 from cluster.core.owners.peer_journals import JournalPosition
 from cluster.core.reserved_keys import any_reserved
 from cluster.core.ring.ring_spec import RingSpec
@@ -395,19 +396,18 @@ class Journal(Behaviour[ToJournal]):
         upkeep, before = self._upkeep, self._in_segment if self._number else SavedState()
         if upkeep.end_ms or state.replicas.may_be_compared_in(self._node.boot):
             upkeep.end_ms = max(upkeep.end_ms, self._node.environment.wall_ms())
-        are_peers_saved = self._number and told.peer_journals is self._peer_journals
+        are_peers_saved = state.boots == before.boots and told.peer_journals is self._peer_journals
         return Moment(
             wall_ms=max((upkeep.end_ms, *self._options.ends_ms)),
             clock=told.clock,
             ring=state.ring,
             is_last=is_last,
-            known_boots=() if state.boots == before.boots else told.known_boots,
+            known_boots=() if are_peers_saved else saved_rows(told.known_boots, told.peer_journals),
             began_ms=began_ms,
             state=() if state == before else state.as_rows(),
             ceiling=max(told.ceiling, upkeep.saved.ceiling),
             aside=list(upkeep.aside.items()),
             position=(self._node.boot, numbered) if numbered else self._options.position,
-            peer_journals=() if are_peers_saved else told.peer_journals,
         )
 
     async def _commit(self, contents: list[bytes]) -> None:

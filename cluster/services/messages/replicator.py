@@ -115,6 +115,7 @@ class BootsKnown:
     reached: tuple[PositionRow, ...]
     floors: tuple[PositionRow, ...]
     legacy: tuple[PositionRow, ...]
+    compared: tuple[PositionRow, ...]
 
 
 @attrs.frozen

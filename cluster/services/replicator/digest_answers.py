@@ -301,9 +301,10 @@ class DigestAnswers:
         """Note that a comparison has found replicas equal, which allows purging in them."""
         self._note_new_markers()
         journals = self._routes.known_boots.journals
-        if told.flushes is None and told.partitions:
-            journals.note_legacy_comparison(told.node_id, told.boot, told.told_ms)
-        elif told.flushes and told.flushes != UNNUMBERED:
+        if told.partitions:
+            is_legacy = told.flushes is None
+            journals.note_comparison(told.node_id, told.boot, told.told_ms, is_legacy=is_legacy)
+        if told.flushes and told.flushes != UNNUMBERED:
             journals.note_reached(told.node_id, JournalPosition(told.boot, told.flushes))
         if shared := self._responder.shared(told.node_id):
             equal = max(0.0, len(told.partitions) - len(told.except_leaves) / LEAVES)

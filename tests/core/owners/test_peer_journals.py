@@ -78,7 +78,7 @@ def test_without_floors_an_outdated_journal_is_rolled_back():
 )
 def test_a_journal_of_an_earlier_release_is_judged_by_its_times(ends_ms, verdict):
     journals = PeerJournals()
-    journals.note_legacy_comparison("n3", 7, NOW_MS)
+    journals.note_comparison("n3", 7, NOW_MS, is_legacy=True)
     assert journals.judge("n3", 1000, JournalClaim.from_wire(ends_ms, [])) is verdict
 
 
@@ -99,6 +99,16 @@ def test_a_purge_waits_until_the_first_comparison_is_on_the_disk(last, floor):
 def test_times_that_an_earlier_release_has_saved_are_not_compared_with_flush_numbers():
     """In a rolling upgrade, a node of 0.6.0 records comparisons with an upgraded one."""
     journals = witness()
-    journals.note_legacy_comparison("n3", 7, NOW_MS)
+    journals.note_comparison("n3", 7, NOW_MS, is_legacy=True)
     assert journals.judge("n3", 9, claim(7, 60)) is CURRENT
     assert journals.judge("n3", 9, claim(7, 41)) is OUTDATED
+
+
+@pytest.mark.parametrize("position", [[], [(8, 0, True)]])
+def test_a_run_of_an_earlier_release_does_not_make_an_old_copy_current(position):
+    journals = witness()
+    journals.note_comparison("n3", 7, NOW_MS, is_legacy=False)
+    for end_ms, verdict in ((NOW_MS, CURRENT), (NOW_MS - 70_000, OUTDATED)):
+        loaded = JournalClaim.from_wire({7: end_ms, 8: NOW_MS}, position)
+        assert journals.judge("n3", 9, loaded) is verdict
+    assert journals.judge("n3", 9, JournalClaim.from_wire({7: 0}, [(7, 60, True)])) is CURRENT

@@ -13,7 +13,7 @@ import random
 import attrs
 import pytest
 
-from cluster.core.owners.known_boots import KnownBoots
+from cluster.core.owners.known_boots import KnownBoots, saved_rows
 from cluster.core.owners.peer_journals import (
     JournalClaim,
     JournalPosition,
@@ -129,9 +129,10 @@ class Model:
 
     def restart_witness(self):
         before, self.witness = self.witness, KnownBoots()
-        self.witness.restore(before.as_rows())
+        rows = before.as_rows()
         if self.bug != "floors are not saved":
-            self.witness.journals.merge(*before.journals.as_rows())
+            rows = saved_rows(rows, before.journals.as_rows())
+        self.witness.restore(rows)
         self.tombstones = dict.fromkeys(self.tombstones)
 
 

@@ -1,6 +1,7 @@
 """The last release takes over what this one has stored; see docs/operating/upgrading.md."""
 
 import re
+import shutil
 import subprocess
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -204,3 +205,47 @@ def test_the_manual_names_every_option_that_the_last_release_refuses(machines):
     section = page.partition("\n## Going back\n")[2].partition("\n## ")[0]
     named = set(re.findall(r"`(--[a-z-]+)", section))
     assert options_of(ROOT) - options_of(machines.earlier) <= named
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("upgrades_again", [True, False])
+async def test_recorded_purges_survive_a_rollback(machines, upgrades_again):
+    """n3 is down throughout, so only what n1 and n2 have saved shows that its snapshot is old."""
+    keys, folder = [f"key:{number}" for number in range(100)], machines.folder
+    async with machines.cluster_of(ROOT) as cluster:
+        *witnesses, restored = cluster.nodes
+        async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+            await cache.set_many(dict.fromkeys(keys, "old"), consistency="ALL")
+            restored.pause()
+            shutil.copytree(folder / "n3-data", folder / "snapshot")
+            restored.resume()
+            await cache.set_many(dict.fromkeys(keys, "new"), ttl=1, consistency="ALL")
+        await trio.sleep(130)  # until the expired keys are purged
+        await restored.kill()
+        segments = [*folder.glob("n[12]-data/journal-*")]
+
+        async def run_witnesses(source):
+            for node in witnesses:
+                await node.kill()
+            async with trio.open_nursery() as nursery:
+                for node in witnesses:
+                    install(source, folder, node.id)
+                    nursery.start_soon(node.restart, 3 * PATIENCE_S)
+
+        async def keys_after_restore(source):
+            shutil.rmtree(folder / "n3-data")
+            shutil.copytree(folder / "snapshot", folder / "n3-data")
+            install(source, folder, "n3")
+            await restored.restart(3 * PATIENCE_S)
+            async with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+                return len(await cache.get_many(keys, consistency="ALL"))
+
+        await run_witnesses(machines.earlier)
+        async with connect(witnesses[0].ws, timeout=PATIENCE_S) as cache:
+            with trio.fail_after(3 * PATIENCE_S):
+                while any(map(Path.exists, segments)):  # until the last release has compacted them
+                    await cache.set("filler", bytes(500_000))
+        if upgrades_again:
+            await run_witnesses(ROOT)
+        assert await keys_after_restore(ROOT if upgrades_again else machines.earlier) == 0
+        assert [*folder.glob("n3-data/*.old")]

@@ -131,7 +131,7 @@ class Announcer:
         """Add the floors for a peer that may pull replicas from which tombstones were purged."""
         if self._disk is None or not (self._changing_epoch or self._announcements.is_new(node)):
             return message
-        _, floors, _ = self._routes.known_boots.journals.as_rows()
+        _, floors, *_ = self._routes.known_boots.journals.as_rows()
         return attrs.evolve(message, floors=list(floors))
 
     @property
