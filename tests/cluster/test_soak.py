@@ -51,9 +51,9 @@ SESSIONS = "sessions"
 """The number of sessions. An ended session is dropped when the next one ends, so the last one
 stays.
 """
-RECENT = ("_recent_crashes", "_recent_late_probes")
+RECENT = ("_recent_crashes", "_recent_late_probes", "_recent_queued_probes")
 """Endings of gauges that count the random faults of the last minutes. At rest they have to be 0."""
-PASSING = ("_max_seconds", "_gap_seconds", "_clock_offset_seconds", "_version")
+PASSING = ("_max_seconds", "_gap_seconds", "_clock_offset_seconds", "_trip_seconds", "_version")
 """Endings of gauges that may grow: a longest time, the time since an event, the estimate of how far
 clocks differ, or a version number.
 """

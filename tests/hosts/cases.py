@@ -1,6 +1,8 @@
 """Network scenarios with limits on time and traffic. Most also run in the simulation."""
 
+import json
 import random
+import sys
 from functools import partial
 
 import redis
@@ -218,6 +220,31 @@ async def slow_catch_up(world, *, size, rate, restarts):
     await expect_one_copy_per_link(world, before, size)
 
 
+async def doctor_warnings(world):
+    command = [sys.executable, "-m", "cluster", "doctor", "--json", "--target", world.addresses[0]]
+    done = await trio.run_process(command, capture_stdout=True, check=False)
+    findings = [each for each in json.loads(done.stdout)["findings"] if each["advice"]]
+    print("doctor:", *(each["headline"] for each in findings), sep="\n  ")
+    return {each["check"] for each in findings}
+
+
+async def diagnosis(world):
+    distance, bandwidth = "nodes are close to each other", "links have enough bandwidth"
+    network = {distance, bandwidth, "probes are answered in time"}
+    network.add("every member reaches every other")
+    world.isolate("n3")
+    await world.sleep(30)
+    world.heal()
+    await world.sleep(3)
+    assert await doctor_warnings(world) & network == set()
+    world.delay("n3", "*", 40, 40, both=True)
+    await world.sleep(25)
+    assert await doctor_warnings(world) & network == {distance}
+    world.heal()
+    await slow_write(world, **_SLOWEST)
+    assert await doctor_warnings(world) & network == {bandwidth}
+
+
 def _case(name, play, options=LARGE_VALUES, nodes=3, **arguments):
     return name, Scenario(name, partial(play, **arguments), nodes=nodes, options=options)
 
@@ -247,6 +274,7 @@ CASES = dict(
         _case("rebalancing", slow_move, nodes=4, **_SLOWEST),
         _case("atomic", slow_operations, size=4 * MIB, rate=10 * MBIT),
         _case("publish", slow_publish, LARGE_VALUES | {"resp": "0.0.0.0:6379"}, **_SLOWEST),
+        _case("doctor", diagnosis),
     ]
 )
-ONLY_ON_HOSTS = {"publish"}
+ONLY_ON_HOSTS = {"publish", "doctor"}

@@ -76,8 +76,9 @@ class SwimOutput:
     Attributes:
         sends: messages, each with the member to send it to.
         verdicts: members whose observed state has changed, in this order.
-        probe_times_s: response times of the members that have just answered, in seconds.
+        probe_times_s: the members that have just answered, each with its response time.
         late: those of these members whose ping had to be repeated.
+        queued: members whose probe has waited behind a large message.
         overdue: connected members that have just missed the timeout of a probe.
         is_degraded: see `Prober.degraded_until`.
         has_left: whether all members have acknowledged that this node leaves, or did not answer.
@@ -86,8 +87,9 @@ class SwimOutput:
 
     sends: Sequence[tuple[NodeId, SwimMessage]]
     verdicts: Sequence[MemberChange]
-    probe_times_s: Sequence[float]
+    probe_times_s: Sequence[tuple[NodeId, float]]
     late: Sequence[NodeId]
+    queued: Sequence[NodeId]
     overdue: Sequence[NodeId]
     is_degraded: bool
     has_left: bool
@@ -368,11 +370,13 @@ class Swim:
         self.members.verdicts = {}
         times, self._prober.times_s = self._prober.times_s, []
         late, self._prober.late = self._prober.late, []
+        queued, self._prober.queued = self._prober.queued, []
         overdue, self._prober.overdue = self._prober.overdue, []
         has_left = self._farewells is not None and not self._farewells
         is_degraded = own_now < self._prober.degraded_until
+        sends = self._sender.take()
         return SwimOutput(
-            self._sender.take(), verdicts, times, late, overdue, is_degraded, has_left, wake_at
+            sends, verdicts, times, late, queued, overdue, is_degraded, has_left, wake_at
         )
 
 

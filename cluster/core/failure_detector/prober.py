@@ -48,10 +48,12 @@ class Prober:
         self._turn = 0
         self._turn_gone = 0
         self._turn_watched = 0
-        self.times_s: list[float] = []
+        self.times_s: list[tuple[NodeId, float]] = []
         """How long members took to answer, since this list was last taken."""
         self.late: list[NodeId] = []
         """Those of them whose ping had to be repeated."""
+        self.queued: list[NodeId] = []
+        """Members whose probe has waited behind a large message."""
         self.overdue: list[NodeId] = []
         """Connected members that have missed a timeout, since this list was last taken."""
         self.degraded_until = -inf
@@ -206,6 +208,8 @@ class Prober:
         if quiet or member.boot != probe.boot:
             members.counters.probes_void += 1
             return
+        if probe.is_behind_transfer:
+            self.queued.append(member.node_id)
         has_refuted = member.counter > probe.counter
         if has_refuted or probe.is_behind_transfer:  # it is alive: probe it again
             members.counters.probes_void += 1
@@ -229,9 +233,12 @@ class Prober:
             return
         self._probes.end(probe)
         self._answered_at[member.node_id] = own_now
-        self.times_s.append(own_now - probe.began)
-        if probe.was_repeated_by(own_now) and not probe.is_behind_transfer:
-            self._note_late(member, own_now)
+        self.times_s.append((member.node_id, own_now - probe.began))
+        if probe.was_repeated_by(own_now):
+            if probe.is_behind_transfer:
+                self.queued.append(member.node_id)
+            else:
+                self._note_late(member, own_now)
         self._answered_in[member.node_id] = member.boot
         self._members.counters.probes_answered += 1
         self._members.health.improve()
@@ -239,9 +246,9 @@ class Prober:
 
     def _note_late(self, member: KnownMember, own_now: float) -> None:
         """Note a late answer. Late answers of a majority make this node degraded."""
-        self.late.append(member.node_id)
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
             return  # The probe has waited for the end of an outage, or for new connections.
+        self.late.append(member.node_id)
         self._late_at[member.node_id] = own_now
         peers = self._members.count - 1
         needed = max(WITNESSES_MIN, peers // 2 + 1)

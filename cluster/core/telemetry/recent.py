@@ -7,6 +7,8 @@ CRASHES_S: Final = 900.0
 """How long a crash of a member counts."""
 LATE_PROBES_S: Final = 300.0
 """How long a late answer to a probe counts."""
+QUEUED_PROBES_S: Final = 60.0
+"""How long a probe counts that has waited behind a large message."""
 EVENTS_MAX: Final = 300
 """Most events that count for one member."""
 

@@ -586,6 +586,7 @@ class PeerReader:
         self._traffic: Final = traffic
         self._slice_keys: Final = 1 if _has_tiny_turns(context) else SLICE_KEYS
         self._sender: Final = sender
+        self._peer_bytes: Final = traffic.peer_bytes.labels(sender, "in")
         self._boot: Final = boot
         self._clock = 0
         self._trace: Final = context.node.trace
@@ -621,6 +622,7 @@ class PeerReader:
             turn_bytes += size_bytes
             self._traffic.frames_in.value += 1
             self._traffic.bytes_in.value += size_bytes
+            self._peer_bytes.value += size_bytes
             now = environment.now()
             if turn_frames == 1:
                 self._began_at = now

@@ -19,6 +19,7 @@ from cluster.management.diagnosis.findings import (
 from cluster.management.diagnosis.host_checks import check_hosts
 from cluster.management.diagnosis.load_checks import check_load
 from cluster.management.diagnosis.member_checks import check_members
+from cluster.management.diagnosis.network_checks import check_network
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.outage_checks import check_outage
 from cluster.management.diagnosis.redis_checks import check_redis
@@ -44,7 +45,8 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     answered = [answer for answer in situation.survey.statuses if answer.body is not None]
     yield from check_members(situation)
     yield from check_data(situation)
-    yield _pace(situation.survey)
+    yield from check_network(situation)
+    yield _pace(situation)
     yield from check_load(situation)
     yield from check_traffic(situation)
     yield from check_redis(situation)
@@ -54,8 +56,9 @@ def _check_all(situation: Situation) -> Iterator[Finding]:
     yield _openness(situation)
 
 
-def _pace(survey: Survey) -> Finding:
+def _pace(situation: Situation) -> Finding:
     """Check for nodes that answered every question slowly: a single late answer may be chance."""
+    survey = situation.survey
     took_s: dict[str, float] = {}
     for answer in (*survey.statuses, *survey.members, *survey.rings):
         if answer.body is not None:
@@ -66,6 +69,9 @@ def _pace(survey: Survey) -> Finding:
         "look for what keeps these machines busy (docs/alerts/HyperCacheNodeSlow.md); "
         "if all are slow, at the network and this machine"
     )
+    # Nodes that are not busy and exchange probes are only far away from here.
+    if slow.keys() <= set[str]().union(*situation.by_link("peer_round_trip_seconds", min)):
+        advice = "these nodes are not busy: check the distance and the network from this machine"
     return judged(
         "nodes answer quickly",
         named((f"{node_id} in {each * 1000:.0f} ms" for node_id, each in slow.items()), ", "),

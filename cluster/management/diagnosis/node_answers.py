@@ -7,12 +7,17 @@ import attrs
 
 from cluster.core.storage.memory.sizing import memory_max_within
 from cluster.core.telemetry.history import Sample
+from cluster.core.telemetry.load import load_of
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
 from cluster.net.dial_causes import DialCause
 
 HOUR_S: Final = 3600.0
 DAY_S: Final = 24 * HOUR_S
+LAG_S_MAX: Final = 0.05
+"""How late one timer in a hundred may fire."""
+BUSY_SHARE: Final = 0.6
+"""From this share of busy time on, a node itself may be the cause of slow answers."""
 EARLIER_TEXTS: Final = {
     "refused the connection": DialCause.HANDSHAKE,
     "connection refused": DialCause.NOT_LISTENING,
@@ -32,6 +37,8 @@ METRICS: Final = (
     "refutations_total",
     "member_recent_crashes",
     "member_recent_late_probes",
+    "member_recent_queued_probes",
+    "peer_round_trip_seconds",
     "member_cut_off_hosts",
     "loop_lag_seconds",
     "hints_oldest_age_seconds",
@@ -125,6 +132,14 @@ class NodeAnswers:
     def has_disk(self) -> bool:
         """Whether it was started with `--data-dir`."""
         return bool(self.status.get("disk") or self.metric("journal_bytes"))
+
+    @property
+    def is_busy(self) -> bool:
+        """Whether it is short of CPU time, by its last samples or else by its timers."""
+        load = load_of(self.samples[-3:])
+        if load.busy is None:
+            return self.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
+        return load.busy >= BUSY_SHARE or bool(load.shed_per_s)
 
     @property
     def away(self) -> list[str]:

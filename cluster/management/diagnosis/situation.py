@@ -7,7 +7,7 @@ checks advise from that alone.
 """
 
 import enum
-from collections.abc import Iterator, Mapping, Sequence
+from collections.abc import Callable, Iterator, Mapping, Sequence
 from math import inf
 from statistics import median_low
 from typing import Any, Final
@@ -29,6 +29,9 @@ BEHIND_S: Final = 30.0
 """Age of changes that are not on the disk from which on that is wrong."""
 LOW_LIMIT_SHARE: Final = 0.8
 """Share of the usual `--memory-max` below which the limit of a node counts as low."""
+DISTANT_S: Final = 0.03
+ALWAYS_LATE_S: Final = 0.15
+"""Round-trip times from which a link is distant, and from which that explains its late probes."""
 CRASHES_MIN: Final = 2
 """With this many recent crashes, a member is taken to crash again."""
 
@@ -173,13 +176,33 @@ class Situation:
             if count >= CRASHES_MIN and self.absent.get(node_id) is not Presence.DISMISSED
         }
 
+    def by_link(
+        self, metric: str, combine: Callable[[list[float]], float]
+    ) -> dict[tuple[str, ...], float]:
+        """Combine what both ends report, for the links between nodes that are not busy."""
+        calm = {each.id: each for each in self.nodes if not each.is_busy}
+        values: dict[tuple[str, ...], list[float]] = {}
+        for node in calm.values():
+            for peer, value in node.by_label(metric, "node").items():
+                if peer in calm:
+                    values.setdefault(tuple(sorted((node.id, peer))), []).append(value)
+        return {link: combine(values[link]) for link in sorted(values)}
+
+    @property
+    def distant_links(self) -> dict[tuple[str, ...], float]:
+        """The round-trip times of the links that are long although neither end is busy."""
+        times_s = self.by_link("peer_round_trip_seconds", min)
+        return {link: each for link, each in times_s.items() if each >= DISTANT_S}
+
     @property
     def late_places(self) -> list[LatePlace]:
-        """The nodes and links at which probes have lately been answered late."""
+        """The nodes and links at which probes were late, unless distance explains that."""
+        distant = self.distant_links
         late = {
             (each.id, member): int(count)
             for each in self.nodes
             for member, count in each.by_label("member_recent_late_probes", "node").items()
+            if distant.get(tuple(sorted((each.id, member))), 0.0) < ALWAYS_LATE_S
         }
         return late_places(late)
 

@@ -16,15 +16,13 @@ from cluster.management.diagnosis.advice import (
 )
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.management.diagnosis.findings import Finding, judged, named
-from cluster.management.diagnosis.node_answers import NodeAnswers, age_text
+from cluster.management.diagnosis.node_answers import LAG_S_MAX, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 
 FAILED_SHARE_MAX: Final = 0.01
 """Share of all requests that may fail."""
 REFUTATIONS_MAX: Final = 12.0
 """How often an hour a node may have to refute that it is dead."""
-LAG_S_MAX: Final = 0.05
-"""How late one timer in a hundred may fire."""
 HINT_AGE_S_MAX: Final = 900.0
 """How long hints may wait for a node that can be reached."""
 GAP_S_MAX: Final = 600.0

@@ -172,8 +172,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._links.pop(node, None)
         self._verdicts.pop(node, None)
         self._heard_in.pop(node, None)
-        self._metrics.crashes.events.forget(node)
-        self._metrics.late_probes.events.forget(node)
+        self._metrics.forget(node)
         self._carry_out(ctx, self._swim.forget(node, ctx.now()))
 
     def _unlink(self, ctx: _Context, node: NodeId) -> None:
@@ -187,10 +186,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._send(output.sends)
         for verdict in output.verdicts:
             self._report_verdict(ctx, verdict)
-        for took_s in output.probe_times_s:
-            self._metrics.probe_times.observe(took_s)
-        for node in output.late:
-            self._metrics.late_probes.add(node)
+        self._metrics.count_probes(output)
         for node in output.overdue:
             self._node.refs.peers.tell(ReplyOverdue(node))
         if output.is_degraded != self._is_degraded:

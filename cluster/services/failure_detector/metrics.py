@@ -1,13 +1,18 @@
 """Metrics of the failure detector."""
 
+from collections import deque
 from collections.abc import Callable
 from functools import partial
 from typing import Final
 
-from cluster.core.failure_detector.detector import Swim
+from cluster.core.failure_detector.detector import Swim, SwimOutput
 from cluster.core.failure_detector.members import Members, ObservedState
 from cluster.core.telemetry.metrics import Gauge, MetricFamily, Registry
-from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, RecentEvents
+from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, QUEUED_PROBES_S, RecentEvents
+
+ROUND_TRIPS_MIN: Final = 3
+ROUND_TRIPS_MAX: Final = 8
+"""Number of probes of which the shortest counts. The first ones wait for new connections."""
 
 _COUNTERS: Final = {
     "probes_answered": ("heartbeat_successes", "Probes that were answered."),
@@ -69,7 +74,7 @@ class DetectorMetrics:
             " dead or left.",
             ("state",),
         )
-        self.probe_times: Final = registry.histogram(
+        self._probe_times: Final = registry.histogram(
             "hypercache_dist_probe_seconds", "How long members took to answer a probe."
         ).labels()
         crashes = registry.gauge(
@@ -83,7 +88,39 @@ class DetectorMetrics:
             "Probes of the last 5 minutes that a member has answered only after a repeated ping.",
             ("node",),
         )
-        self.late_probes: Final = RecentGauge(late_probes, LATE_PROBES_S, now)
+        self._late_probes: Final = RecentGauge(late_probes, LATE_PROBES_S, now)
+        queued_probes = registry.gauge(
+            "hypercache_dist_member_recent_queued_probes",
+            "Probes of the last minute that were delayed by large messages to or from a member.",
+            ("node",),
+        )
+        self._queued_probes: Final = RecentGauge(queued_probes, QUEUED_PROBES_S, now)
+        self._round_trip: Final = registry.gauge(
+            "hypercache_dist_peer_round_trip_seconds",
+            f"Round-trip time to a peer: the shortest of its last {ROUND_TRIPS_MAX} probes.",
+            ("node",),
+        )
+        self._round_trips_s: Final[dict[str, deque[float]]] = {}
+
+    def count_probes(self, output: SwimOutput) -> None:
+        """Count the probes that have just ended."""
+        for node, took_s in output.probe_times_s:
+            self._probe_times.observe(took_s)
+            times_s = self._round_trips_s.setdefault(node, deque(maxlen=ROUND_TRIPS_MAX))
+            times_s.append(took_s)
+            if len(times_s) >= ROUND_TRIPS_MIN:
+                self._round_trip.labels(node).set(min(times_s))
+        for node in output.late:
+            self._late_probes.add(node)
+        for node in output.queued:
+            self._queued_probes.add(node)
+
+    def forget(self, node: str) -> None:
+        """Drop the figures of a member that was removed."""
+        for gauge in (self.crashes, self._late_probes, self._queued_probes):
+            gauge.events.forget(node)
+        self._round_trips_s.pop(node, None)
+        self._round_trip.series.pop((node,), None)
 
     def follow(self, swim: Swim) -> None:
         """Publish the figures of this core from now on."""

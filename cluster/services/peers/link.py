@@ -377,7 +377,12 @@ class Link(Behaviour[LinkMessage]):
         self._is_failure_logged = self._is_refusal_told = False
         self._connection = message.connection
         welcome = message.welcome
-        self._outbox = Outbox(self._codec_for(welcome), self._options.traffic, self._tell_dropped)
+        self._outbox = Outbox(
+            self._codec_for(welcome),
+            self._options.traffic,
+            self._tell_dropped,
+            peer=welcome.node_id,
+        )
         up = LinkUp(self._address, ctx.ref, welcome.node_id, welcome.boot, tuple(welcome.roots))
         self._tell_peers(up)
 

@@ -39,6 +39,7 @@ class Outbox:
         traffic: Traffic,
         instead: Callable[[Any, ValueError], Any],
         trailer: Callable[[], int] = int,
+        peer: str = "",
     ) -> None:
         """Start empty.
 
@@ -49,6 +50,7 @@ class Outbox:
                 message to send in its place, or None. Such a message must not take the connection
                 down with it.
             trailer: returns the trailer of the next frame; by default 0, which stands for none.
+            peer: id of the receiving node; empty for a client.
         """
         self.is_full = False
         self._trailer: Final = trailer
@@ -56,6 +58,7 @@ class Outbox:
         self._codec: Final = codec
         self._encode: Final = codec.encode_message
         self._traffic: Final = traffic
+        self._peer_bytes: Final = traffic.peer_bytes.labels(peer, "out") if peer else None
         self._header = FrameHeader(clock=0, epoch=0, digest=0)
         self._urgent: list[bytes] = []
         self._parts: list[bytes] = []
@@ -220,4 +223,6 @@ class Outbox:
         traffic.heartbeats.value += heartbeat
         traffic.frames_out.value += 1
         traffic.bytes_out.value += size_bytes
+        if self._peer_bytes is not None:
+            self._peer_bytes.value += size_bytes
         traffic.batch.observe(messages)

@@ -57,6 +57,11 @@ class Traffic:
         self.overflowed: Final = series["overflowed"]
         self.replaced: Final = series["replaced"]
         self.protocol_errors: Final = series["errors"]
+        self.peer_bytes: Final = registry.counter(
+            "hypercache_dist_peer_bytes_total",
+            "Bytes of frames to and from each peer, before compression.",
+            ("node", "direction"),
+        )
         self.batch: Final = registry.histogram(
             "hypercache_dist_frame_messages", "Messages per frame sent.", ("kind",)
         ).labels(kind)

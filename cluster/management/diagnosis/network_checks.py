@@ -1,0 +1,46 @@
+"""Checks of `hypercache doctor` for distant nodes and slow links.
+
+Distance delays every probe, so it shows in the shortest round trip. A slow link delays the probes
+that queue behind large messages. A busy node can cause both, so its links are not judged.
+"""
+
+from collections.abc import Iterator
+from typing import Final
+
+from cluster.core.telemetry.recent import QUEUED_PROBES_S
+from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.node_answers import age_text
+from cluster.management.diagnosis.situation import Situation
+
+QUEUED_PROBES_MIN: Final = 5
+GUIDE: Final = "docs/operating/deploy.md#network"
+
+
+def check_network(situation: Situation) -> Iterator[Finding]:
+    """Run all checks of this module; only those that find something have a finding."""
+    if distant := situation.distant_links:
+        in_all = set.intersection(*map(set, distant))
+        yield judged(
+            "nodes are close to each other",
+            named(f"{a} to {b}: {s * 1000:.0f} ms round trip" for (a, b), s in distant.items()),
+            f"if this distance is intended, adapt the timeouts ({GUIDE}), otherwise check the "
+            "routes; restart no node",
+            headline=f"Node {min(in_all)} is distant"
+            if len(in_all) == 1
+            else "Nodes are far apart",
+            is_warning=True,
+        )
+    queued = situation.by_link("member_recent_queued_probes", sum)
+    slow = {" and ".join(link): n for link, n in queued.items() if n >= QUEUED_PROBES_MIN}
+    if slow:
+        span = age_text(QUEUED_PROBES_S)
+        yield judged(
+            "links have enough bandwidth",
+            named(
+                f"{count:.0f} probes between {link} waited behind large messages in {span}"
+                for link, count in slow.items()
+            ),
+            f"add bandwidth, or use smaller or compressed values ({GUIDE}); restart no node",
+            headline=f"The link between {named(slow)} is too slow for its traffic",
+            is_warning=True,
+        )

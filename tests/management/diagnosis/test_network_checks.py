@@ -1,0 +1,78 @@
+"""The doctor tells distant nodes and slow links from busy nodes."""
+
+import json
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from tests.cli.kit.simulated_shell import SimulatedShell
+from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.management.diagnosis.kit.clauses import names_in
+from tests.management.diagnosis.test_member_checks import LOSSY_N3, with_gauge
+from tests.management.diagnosis.test_outage_checks import outage, troubles
+
+DISTANCE = "nodes are close to each other"
+BANDWIDTH = "links have enough bandwidth"
+
+
+async def warnings(cluster):
+    findings = json.loads((await SimulatedShell(cluster).run("doctor", "--json")).out)["findings"]
+    return {x["check"]: x for x in findings if x["advice"] and x["check"] != "nobody else gets in"}
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_distant_node_is_called_neither_busy_nor_lossy():
+    async with memory_cluster(3) as cluster:
+        cluster.network.faults.delay("n3", ["n1", "n2", "shell"], 0.2, 0.2)
+        await trio.sleep(20)
+        round_trip_s = cluster["n1"].counter("hypercache_dist_peer_round_trip_seconds", node="n3")
+        assert round_trip_s == pytest.approx(0.2, abs=0.01)
+        found = await warnings(cluster)
+        assert found.keys() == {DISTANCE, "nodes answer quickly"}
+        assert names_in(found[DISTANCE]["headline"]) == ["n3"]
+        assert "HyperCacheNodeSlow" not in found["nodes answer quickly"]["advice"]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_slow_link_is_named_and_its_bytes_are_counted():
+    async with memory_cluster(3) as cluster:
+        cluster.network.faults.slow_link("n1", "n3", 100_000)
+        async with cluster.only("n1", timeout=20) as cache:
+            await cache.set("large", bytes(900_000), consistency="ALL")
+        for node, peer, direction in (("n1", "n3", "out"), ("n3", "n1", "in")):
+            labels = {"node": peer, "direction": direction}
+            counted = cluster[node].counter("hypercache_dist_peer_bytes_total", **labels)
+            assert counted == pytest.approx(900_000, rel=0.02)
+        found = await warnings(cluster)
+        assert found.keys() == {BANDWIDTH}
+        assert names_in(found[BANDWIDTH]["headline"]) == ["n1", "n3"]
+
+
+@pytest.mark.parametrize(
+    ("gauge", "check"),
+    [("peer_round_trip_seconds", DISTANCE), ("member_recent_queued_probes", BANDWIDTH)],
+)
+def test_the_network_is_not_blamed_for_a_busy_node(gauge, check):
+    survey = with_gauge(outage(), gauge, LOSSY_N3)
+    assert [each.check for each in troubles(survey)] == [check]
+    lag = {"series": [{"labels": {}, "p99": 0.3}]}
+    survey.stats[2].body["metrics"]["hypercache_dist_loop_lag_seconds"] = lag
+    assert [each.check for each in troubles(survey)] == ["nodes are not overloaded"]
+
+
+@pytest.mark.slow
+@virtual()
+async def test_a_healed_partition_leaves_no_late_probes_and_no_warning():
+    async with memory_cluster(3) as cluster:
+        await trio.sleep(3)
+        cuts = cluster.network.faults.partition("n3", ["n1", "n2"])
+        await trio.sleep(10)
+        for cut in cuts:
+            cut.stop()
+        await trio.sleep(3)
+        for node in cluster.names:
+            assert cluster[node].counter("hypercache_dist_member_recent_late_probes") == 0
+        assert await warnings(cluster) == {}
