@@ -162,6 +162,7 @@ async def slow_move(world, *, size, rate):
     owners = [node for node in world.up() if (await world.ask(node, "keys"))["keys"]]
     before = {node: await traffic(world, node) for node in owners}
     world.slow_link("n*", "n*", rate)
+    world.delay("n*", "n*", 40, 40)  # the request is repeated before its page begins to arrive
     await world.change("leave", owners[0])
     await world.changed()
     await expect_one_copy_per_link(world, before, size)

@@ -12,7 +12,14 @@ from tests.hosts.cases import CASES, ONLY_ON_HOSTS
 from tests.hosts.network import why_unavailable
 from tests.hosts.world import ROOT
 
-SIMULATED_IN_CI = ("brief_partition", "read_1_mib", "queued_reads", "write_15_mib", "hint")
+SIMULATED_IN_CI = (
+    "brief_partition",
+    "read_1_mib",
+    "queued_reads",
+    "write_15_mib",
+    "hint",
+    "rebalancing",
+)
 
 
 def nightly_except(names, cases=CASES):

@@ -167,6 +167,8 @@ class Dispatcher:
         """Handle a peer's message about the recovery of replicas. Returns the answers."""
         recovery = self.recovery
         if isinstance(message, TransferRead):
+            if recovery.giver.is_in_transit(message):
+                return []
             return [recovery.giver.answer(message, same_ring=same_ring)]
         if isinstance(message, WarmBitsHeard):
             self._announcer.on_heard(sender, boot, message)

@@ -41,6 +41,6 @@ def check_network(situation: Situation) -> Iterator[Finding]:
                 for link, count in slow.items()
             ),
             f"add bandwidth, or use smaller or compressed values ({GUIDE}); restart no node",
-            headline=f"The link between {named(slow)} is too slow for its traffic",
+            headline=f"Bandwidth is too low between {named(slow, ', and between ')}",
             is_warning=True,
         )

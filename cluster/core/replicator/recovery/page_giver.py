@@ -9,12 +9,16 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import FailureCode
-from cluster.core.messages.transfer import TransferRead, TransferReply
+from cluster.core.messages.transfer import PAGE_BYTES_MAX, TransferRead, TransferReply
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
 from cluster.core.replicator.recovery.source import TransferSource
 from cluster.core.replicator.requests.coordinator import Coordinator
+
+REPEAT_AFTER_S: Final = 2.0
+"""Minimum time before a page with a large record is sent again. Until its first bytes arrive, the
+puller sees no progress and repeats its request."""
 
 
 class PageGiver:
@@ -32,6 +36,8 @@ class PageGiver:
         self._replicas: Final = coordinator.replicas
         self._disk: Final = disk
         self._counters: Final = counters
+        self._large_pages: dict[int, float] = {}
+        """When each recent large page may be sent again, by request id."""
         self._source: Final = TransferSource(
             self._settings.boot,
             self._replicas.table,
@@ -41,12 +47,19 @@ class PageGiver:
             bytes_max=self._settings.reply_bytes_max,
         )
 
+    def is_in_transit(self, request: TransferRead) -> bool:
+        """Whether this request has just been answered with a large page."""
+        self._large_pages = {x: at for x, at in self._large_pages.items() if at > self._time.now}
+        return request.request_id in self._large_pages
+
     def answer(self, request: TransferRead, *, same_ring: bool) -> TransferReply:
         """Answer a request for a page. Learn the boot of the requesting node before."""
         if self._disk is not None and same_ring and request.partitions:
             reply = self._answer_with_disk(self._disk, request)
         else:
             reply = self._source.answer(request, same_ring=same_ring, load=self._time.client_load())
+        if max(map(len, reply.records), default=0) > PAGE_BYTES_MAX:
+            self._large_pages[request.request_id] = self._time.now + REPEAT_AFTER_S
         if reply.refused:
             self._counters.transfer_refused += 1
         else:

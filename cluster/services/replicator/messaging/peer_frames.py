@@ -162,10 +162,10 @@ class PeerFrames:
         if not self._dispatcher.hear_relayed_read(read, same_ring=same_ring):
             return
         batch = PeerBatch(read.puller, read.boot, header, [read.request], size_bytes=0)
-        (reply,) = self._recovering.on_peer(ctx, batch, read.request, same_ring=same_ring)
-        assert isinstance(reply, TransferReply), "that is the answer to a request for a page"
         journal = list(self._node.journal_ends), list(self._node.journal_position)
-        self._mail.answer(relay, RelayedReply(read.puller, read.source, reply, *journal))
+        for reply in self._recovering.on_peer(ctx, batch, read.request, same_ring=same_ring):
+            assert isinstance(reply, TransferReply), "that is the answer to a request for a page"
+            self._mail.answer(relay, RelayedReply(read.puller, read.source, reply, *journal))
 
     def peer_up(self, peer: PeerUp) -> None:
         """Use the link to a peer that has become reachable; it may complete a quorum."""
