@@ -29,7 +29,7 @@ async def test_the_values_of_labels_are_those_of_the_page():
             for value in values
         }
     assert {"get", "set", "touch", "delete", "peer", "client", "in", "out", "ok"} <= seen
-    assert seen <= named | {"alive", "unreachable"}
+    assert seen <= named | {"alive", "unreachable", *cluster.names}
 
 
 @virtual()
