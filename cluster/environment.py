@@ -95,8 +95,7 @@ class BuggifySites:
 
     def __init__(self, seed: int, sites: Iterable[str]) -> None:
         self.fired: Final[dict[str, int]] = {}
-        self._chosen: Final = {site: random_stream(seed, f"mischief/{site}") for site in sites}
-        self._streams = dict(self._chosen)
+        self._streams = {site: random_stream(seed, f"mischief/{site}") for site in sites}
 
     def happens(self, site: str, rate: float) -> bool:
         """Whether the site misbehaves this time."""
@@ -113,11 +112,6 @@ class BuggifySites:
     def stop_site(self, site: str) -> None:
         """Let one site behave from now on."""
         self._streams.pop(site, None)
-
-    def resume_site(self, site: str) -> None:
-        """Let a stopped site misbehave again, if it is one of this run."""
-        if site in self._chosen:
-            self._streams[site] = self._chosen[site]
 
 
 class _Seeded:

@@ -21,6 +21,8 @@ from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.simulated.cluster import Life, SimulatedCluster
 from chaos.world.base import DifferingLeaf
 from chaos.world.gauges import gauges_of
+from cluster.core.ring.ring_spec import RingMember
+from cluster.core.ring.waiting import is_in_pause
 from cluster.core.storage.merkle import LEAVES
 from cluster.services.messages.peers import GetMembers
 from cluster.services.messages.replicator import GetReplicatorStatistics
@@ -118,14 +120,23 @@ async def unreachable(cluster: SimulatedCluster, names: list[str]) -> set[str]:
     return {name for name in unseen if any(other != name for other in answered)}
 
 
-def void_members(cluster: SimulatedCluster) -> set[str]:
-    """Return the members that are void, or about to be, in the latest ring that a node has."""
+def latest_members(cluster: SimulatedCluster) -> tuple[RingMember, ...]:
+    """Return the current and target members of the latest ring that a node has."""
     replicators = (behaviour_of(life, "replicator", Replicator) for life in cluster.lives.values())
     views = [each._coordinator.view for each in replicators if each]  # noqa: SLF001 - see the module
     latest = max(filter(None, views), key=lambda view: view.epoch, default=None)
-    if latest is None:
-        return set()
-    return {each.id for each in (*latest.members, *latest.target) if each.is_void}
+    return () if latest is None else (*latest.members, *latest.target)
+
+
+def void_members(cluster: SimulatedCluster) -> set[str]:
+    """Return the members that are void, or about to be."""
+    return {each.id for each in latest_members(cluster) if each.is_void}
+
+
+def members_in_backoff(cluster: SimulatedCluster) -> set[str]:
+    """Return the void members that return only if they are needed, by their own clocks."""
+    void = (each for each in latest_members(cluster) if each.is_void and each.id in cluster.lives)
+    return {each.id for each in void if is_in_pause(each, cluster[each.id].node.wall_ms())}
 
 
 def differing_leaves(cluster: SimulatedCluster, names: list[str]) -> set[DifferingLeaf]:

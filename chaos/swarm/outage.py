@@ -16,6 +16,8 @@ import attrs
 import trio
 
 from chaos.history.violation import LIVENESS, Violation
+from chaos.simulated.watch import void_members
+from chaos.simulated.world import SimulatedWorld
 from chaos.world import World
 from chaos.world.base import CRASHED
 from cluster.errors import ClusterError
@@ -158,8 +160,10 @@ async def _start_late(world: World, outage: Outage, rng: random.Random) -> None:
 
 async def _wait_until_serving(world: World, is_calm: Callable[[], bool]) -> None:
     """Wait until no node recovers; report it if that takes too long without other faults."""
+    assert isinstance(world, SimulatedWorld), "the swarm is simulated"
     calm_since_s = world.now_s()
-    while recovering := await world.recovering():
+    # Void members may have to wait; see `wait_for_void_members`.
+    while recovering := sorted({*await world.recovering()} - void_members(world.cluster)):
         calm_since_s = calm_since_s if is_calm() else world.now_s()
         if world.now_s() > calm_since_s + BACK_S:
             text = f"{', '.join(recovering)} did not serve within {BACK_S:g} s after a power cut"

@@ -29,7 +29,6 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.simulated.watch import void_members
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
@@ -58,6 +57,7 @@ from chaos.swarm.plan import (
 from chaos.swarm.trials.full_cache import FULL_CACHE
 from chaos.swarm.trials.play import Trials
 from chaos.swarm.trials.weaker_levels import demand_weaker_levels
+from chaos.swarm.void_members import wait_for_void_members
 from chaos.swarm.watcher import KEY, KeyWatcher
 from chaos.world import World
 from chaos.world.absent_owners import demand_commands_without
@@ -130,14 +130,10 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         world.heal()
         for node in world.nodes:
             world.resume(node)
-        if void_members(world.cluster):
-            # A voiding that has skipped its minute also skips the waits before the return, which
-            # are longer than a run. The table of illnesses plays both with their real times.
-            buggify_sites.resume_site("tender_voids_hastily")
         if any(step.method == CHANGE for step in plan.steps):
             await _end_changes(world)
+        await wait_for_void_members(world)
         await world.settle(timeout=SETTLE_S, idle_s=IDLE_S if ALONE.isdisjoint(plan.kinds) else 0.0)
-        buggify_sites.stop()
         # That site lets leaders hand over after a few commits, so each node may do so once.
         hands_over_soon = "ordered_small_pages" in plan.sites
         await world.demand_one_leader(hand_overs=len(world.nodes) if hands_over_soon else 1)
@@ -413,9 +409,10 @@ class _Steps:
             await self._world.restart(node)
 
 
-async def _liveness(world: World, plan: Plan, watcher: KeyWatcher | None) -> None:
+async def _liveness(world: SimulatedWorld, plan: Plan, watcher: KeyWatcher | None) -> None:
     """Check that every operation works in the core while the outcast is broken."""
     world.heal()
+    await wait_for_void_members(world)
     await _wait_until_recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
     _break_outcast(world, plan.outcast)
     world.event("phase", CORE_WORKS)

@@ -90,7 +90,7 @@ class Observation:
         needing_void: the nodes that ask the void members to skip their pause.
         is_degraded: whether most peers answer it late, so that missing comparisons are its own
             fault.
-        is_hasty: whether to act at once, as if memory were short; only simulations set it.
+        is_hasty: whether to exclude lost members at once; only simulations set it.
     """
 
     now_s: float
@@ -276,7 +276,7 @@ class AbsenceWatch:
         has_broken_link = not holders <= seen.reachable | seen.suspected | seen.lost
         # The pause lets the others purge, which they cannot do while one of them is impaired.
         must_pause = is_in_pause(own, seen.wall_ms) and holders.isdisjoint(seen.needing_void)
-        has_waited = seen.is_hasty or not (seen.is_degraded or must_pause)
+        has_waited = not (seen.is_degraded or must_pause)
         return is_needed or (has_waited and not has_broken_link)
 
     def _needed_for_s(self, view: RingView, seen: Observation) -> float:

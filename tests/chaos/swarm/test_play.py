@@ -15,6 +15,7 @@ from chaos.swarm.kinds import chosen_kinds
 from chaos.swarm.plan import DEMAND_S, GRACE_S, SAFETY_S, Load, Outcast, PlanSelection, PlanStep
 from chaos.swarm.watcher import STEADY_KEY
 from chaos.swarm.work import Task, work
+from cluster.core.replicator.recovery.announcer import Announcer
 from cluster.errors import Unavailable
 from tests.chaos.planted import bugs, near_bugs
 
@@ -181,3 +182,18 @@ def test_a_watch_must_not_show_a_failed_read_as_an_absent_key():
     with near_bugs.watches_that_take_failure_for_absence():
         violations = play_plan(plan).run.violations
     assert (REGULAR_READS, STEADY_KEY) in {(each.property, each.key) for each in violations}
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize("has_bug", [False, True])
+def test_a_member_in_its_backoff_has_to_return_when_it_is_needed(has_bug, monkeypatch):
+    if has_bug:
+        monkeypatch.setattr(Announcer, "set_needs_void", lambda *_, **__: None)
+    monkeypatch.setattr("chaos.swarm.play.SAFETY_S", 65.0)
+    steps = tuple(
+        step(n, at_s, "crash", "n3", for_s=25, undo="restart") for n, at_s in ((1, 1), (2, 35))
+    )
+    plan = attrs.evolve(IDLE_PLAN, steps=steps, sites=("tender_voids_hastily",))
+    run = play_plan(plan).run
+    assert any(text.startswith("partition") for _, text in texts(run))
+    assert {each.property for each in run.violations} == ({LIVENESS} if has_bug else set())
