@@ -1,6 +1,5 @@
 """Gathers the keys for `hypercache restore` from set-aside journals or disk snapshots."""
 
-import sqlite3
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import groupby
@@ -8,7 +7,6 @@ from pathlib import Path
 
 import attrs
 
-from cluster.cli.backups.commits import CommitIndex
 from cluster.cli.backups.exporting import is_lock
 from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.ordered_keys import may_have, piece_parts
@@ -139,6 +137,10 @@ def _use_complete_commits(
     used = [each for each in databases if register_key(each) in values]
     if not used:
         return []
+    import sqlite3  # noqa: PLC0415 - optional in Python builds, and no other command needs it
+
+    from cluster.cli.backups.commits import CommitIndex  # noqa: PLC0415 - likewise
+
     outdated = list[int]()
     try:
         with closing(CommitIndex()) as index:
