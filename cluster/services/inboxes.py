@@ -277,7 +277,7 @@ ToFrontDoor: TypeAlias = (
 
 # The actors of the wings take more than the store sends them. Each wing has their whole inboxes.
 
-StoreToOrdered: TypeAlias = PeerNews | RingChanged | OrderedHeard | Drain
+StoreToOrdered: TypeAlias = PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain
 StoreToRedisPort: TypeAlias = (
     MembersChanged | ChannelsHeard | PeerProgress | Drain | GetClients | GetSlowRequests
 )

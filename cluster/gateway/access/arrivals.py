@@ -6,6 +6,10 @@ busy node would work only for clients that have left meanwhile, and never recove
 turns like one client (`turns`). Once connections have to wait, the newest mostly go first, and
 those whose clients have left are dropped unopened.
 
+Turns are not enough for ordered databases. Their commands take many cycles on two nodes, and each
+new connection both slows those cycles and adds a command. So while these databases are congested,
+opening gets only a small share of the node's time, and the excess load waits here.
+
 A node cannot tell whether a client has closed its connection, or only its sending side. And some
 clients send commands and leave at once. So a single command is refused only when it is overdue, as
 on an open connection, and a pipeline is kept much longer. Both are told that they are refused.
@@ -33,6 +37,10 @@ LEFT_AFTER_S: Final = 1.0
 REFUSED_AFTER_S: Final = 10.0
 """A connection that its client has closed is dropped after the first of these waits if it has no
 commands or an overdue one, and else after the second."""
+PAUSE_FACTOR: Final = 10
+PAUSE_MAX_S: Final = 0.5
+"""A congested port pauses after each opening, for this multiple of the time that the node then
+needed to become idle. A node that only waits for a disk or a distant peer thus hardly pauses."""
 DROPPED_AT_ONCE: Final = 64
 FIRST_BYTES: Final = 16 * 1024
 """Most bytes that are read to find the end of a connection."""
@@ -78,6 +86,7 @@ class Arrivals:
         classify: returns what the bytes of a connection are.
         refusal: the answer to commands that are dropped.
         on_refused: called with the address and the bytes of a client whose commands are dropped.
+        is_congested: returns whether the open connections already bring too much work.
     """
 
     def __init__(
@@ -88,7 +97,9 @@ class Arrivals:
         classify: Callable[[bytes], FirstBytes],
         refusal: bytes,
         on_refused: Callable[[str, bytes], None],
+        is_congested: Callable[[], bool] = lambda: False,
     ) -> None:
+        self._is_congested: Final = is_congested
         self._on_refused: Final = on_refused
         self._classify: Final = classify
         self._refusal: Final = refusal
@@ -110,12 +121,14 @@ class Arrivals:
 
     async def wait_for_room(self) -> None:
         """Wait until the port may accept another connection."""
+        if self._waiting and self._is_congested():  # accepting many at once is cheaper
+            await self._listeners.park()
         while not self.has_room:
             await self._listeners.park()
 
     def add(self, stream: NewStream, serve: Callable[[], None], drop: Callable[[], None]) -> None:
         """Take a new connection. Exactly one of the two functions is called, now or later."""
-        if not self._waiting and self._turns.line.room > 0:
+        if not self._waiting and self._turns.line.room > 0 and not self._is_congested():
             self._turns.use(self._place, OPENING_WORK)
             serve()
             return
@@ -134,10 +147,17 @@ class Arrivals:
                         is_again = True
                     self._take_turn(trio.current_time())
                     self._listeners.unpark_all()
+                    if self._is_congested():
+                        await self._pause()
                 self._has_waiting = trio.Event()
         finally:
             while self._waiting:
                 self._waiting.popleft().drop()
+
+    async def _pause(self) -> None:
+        began = trio.current_time()
+        await self._turns.wait(self._account, self._place, is_again=True)
+        await trio.sleep(min(PAUSE_FACTOR * (trio.current_time() - began), PAUSE_MAX_S))
 
     def _take_turn(self, now: float) -> None:
         """Drop the oldest connections as far as their clients have left, and open one."""

@@ -77,7 +77,7 @@ from cluster.services.asking import ask
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
-from cluster.services.messages.peers import OrderedHeard, PeerDown, PeersReset, PeerUp
+from cluster.services.messages.peers import OrderedHeard, PeerDown, PeerProgress, PeersReset, PeerUp
 from cluster.services.messages.replicator import (
     ClientBatch,
     GetReplicatorStatistics,
@@ -354,6 +354,9 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             case PeerUp():
                 self._peers.add(message)
                 self._on_up(ctx, message)
+            case PeerProgress():
+                if self._session_id:
+                    self._core.on_progress(message.node_id)
             case PeerDown():
                 self._peers.remove(message)
                 self._on_down(ctx, message.node_id, has_left=message.has_left)

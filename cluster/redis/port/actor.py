@@ -282,6 +282,7 @@ class RedisActor(Behaviour[ToRedisPort]):
             self._classify,
             WAITED_TOO_LONG,
             self._note_unopened,
+            self._services.ordered.is_congested,
         )
         failures = self._ended.labels("not_accepted")
         async with trio.open_nursery() as nursery:

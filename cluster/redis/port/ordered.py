@@ -94,6 +94,11 @@ OUTCOME_WAIT_S: Final = 600.0
 """The longest wait for the true answer to a write. Then its client gets an error."""
 FAILOVER_S: Final = 30.0
 """The same for a client that may have come by sentinels. Then its connection is closed."""
+CONGESTED_S: Final = 0.5
+CONGESTED_CALLS: Final = 6
+CONGESTED_MAX_S: Final = 3.0
+"""The databases are congested if leaders answer that many calls together, and the slowest took more
+than `CONGESTED_S`. This state lasts twice as long as that call took, up to `CONGESTED_MAX_S`."""
 
 OTHER_DATABASE: Final = Problem(
     "ERR a transaction of an ordered database has all its keys in that one",
@@ -149,7 +154,7 @@ class OrderedCall:
     is_left_out: bool = False
 
 
-@attrs.frozen
+@attrs.define(eq=False)
 class OrderedAccess:
     """The way of all connections to the ordered databases.
 
@@ -171,6 +176,7 @@ class OrderedAccess:
     _shared: dict[object, list[OrderedCall]] = attrs.field(factory=dict, init=False)
     _open: dict[int, tuple[float, list[OrderedCall]]] = attrs.field(factory=dict, init=False)
     """By chain, when each transaction without an outcome was sent, and the calls that share it."""
+    _congested_until: float = attrs.field(default=-inf, init=False)
     _reads_by_hit: dict[bool, Counter] = attrs.field(init=False)
     """Count the keys that clients have found (True) and missed (False)."""
 
@@ -225,6 +231,10 @@ class OrderedAccess:
         else:
             self._take_outcomes(message.transactions)
 
+    def is_congested(self) -> bool:
+        """Whether more clients would only make commands time out; see `CONGESTED_S`."""
+        return self.node.environment.now() < self._congested_until
+
     def _check_clients(self, check: CheckClients) -> None:
         """Look at the connections of some transactions, and tell `ordered` which have lost any."""
         absent: list[tuple[int, frozenset[int]]] = []
@@ -241,16 +251,23 @@ class OrderedAccess:
 
     def _take_outcomes(self, transactions: Sequence[EndedTransaction]) -> None:
         """Pass outcomes to their calls, and send a receipt for each pop that may be undone."""
+        now = self.node.environment.now()
+        answered, slowest_s = 0, 0.0
         for ended in transactions:
             sent_at, calls = self._open.pop(ended.chain, _FORGOTTEN)
+            if calls and isinstance(ended.outcome, TransactionOutcome):
+                answered += len(calls)
+                slowest_s = max(slowest_s, now - sent_at - ended.blocked_s)
             if ended.held_pop:
                 is_delivered = any(call.is_connected() for call in calls)
                 # The control lane keeps this ahead of a confirmation by the client's last commands.
                 ordered_ref(self.node).tell_control(PopReceipt(*ended.held_pop, is_delivered))
-            self._end_calls(calls, ended, sent_at)
+            self._end_calls(calls, ended, sent_at, now)
+        if answered >= CONGESTED_CALLS and slowest_s > CONGESTED_S:
+            self._congested_until = now + min(2 * slowest_s, CONGESTED_MAX_S)
 
     def _end_calls(
-        self, calls: Sequence[OrderedCall], ended: EndedTransaction, sent_at: float
+        self, calls: Sequence[OrderedCall], ended: EndedTransaction, sent_at: float, now: float
     ) -> None:
         """Give each call its share of an outcome.
 
@@ -261,7 +278,7 @@ class OrderedAccess:
         outcome = ended.outcome
         steps = [
             (sent_at + ended.blocked_s, "attempt", "Transaction", node, ended.chain, 0.0),
-            (self.node.environment.now(), "answer", ended.ending, node, ended.chain, 0.0),
+            (now, "answer", ended.ending, node, ended.chain, 0.0),
         ]
         is_done = False
         answers: Sequence[bytes] = ()

@@ -51,6 +51,7 @@ class ProgressReporter:
             refs.rebalancer,
             refs.hint_queue,
             refs.anti_entropy,
+            refs.ordered,
             refs.resp,
         ):
             if ref is not None:

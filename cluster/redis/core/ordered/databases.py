@@ -147,6 +147,11 @@ class OrderedDatabases:
         elif sender := self.used.get(part.database):
             sender.heard(node, is_long=True)
 
+    def on_progress(self, node: NodeId) -> None:
+        """Note that a large message to or from a node makes progress."""
+        for sender in self.used.values():
+            sender.on_progress(node)
+
     def _route(self, node: NodeId, database: int, message: OrderedMessage) -> None:
         """Handle a message for this node, or relay it. A probe that cannot be relayed fails."""
         if not isinstance(message, Relayed):

@@ -11,6 +11,7 @@ from typing import Any, Final
 
 from cluster.core.key_limits import ROUND_KEYS_MAX
 from cluster.core.messages.operations import Atomic, AtomicKind, FailureCode, Read, Refused, Write
+from cluster.core.progress import transfer_time_s
 from cluster.core.reserved_keys import DATABASES, PREFIX, ROOM_PREFIX
 from cluster.core.storage import record as rec
 from cluster.core.values import CoreError, Level, Stamp
@@ -215,6 +216,8 @@ class DatabaseStore:
 
     def _read_at(self, level: Level, keys: list[bytes]) -> Flow[Any]:
         request_id, deadline = self._scheduler.new_request()
+        large_parts = sum(self.least_bytes(self.page_of(key)) > 0 for key in keys)
+        deadline += transfer_time_s(large_parts * _part_bytes(self._host))
         return _checked_read((yield Read(request_id, level, deadline, keys)))
 
     def _has_all_values(self, reply: Any) -> bool:
@@ -264,9 +267,13 @@ class DatabaseStore:
 
     def _write(self, values: Mapping[bytes, bytes | memoryview], ttl_ms: int) -> Flow[None]:
         bytes_max = min(max(self._value_max, REQUEST_BYTES_MIN), REQUEST_BYTES_MAX)
+        sent_bytes = 0
         for keys in _in_requests(values, bytes_max):
             request_id, deadline = self._scheduler.new_request()
             bodies = [_BYTES + values[key] for key in keys]
+            # On a link outside the quorum, all earlier parts may still be queued before this one.
+            sent_bytes += sum(map(len, bodies))
+            deadline += transfer_time_s(sent_bytes)
             _checked((yield Write(request_id, Level.QUORUM, deadline, keys, bodies, ttl_ms)))
 
     def _value_in(self, record: bytes | None) -> bytes | None:

@@ -7,6 +7,7 @@ import attrs
 import pytest
 
 from cluster.redis.core.ordered.answers.ahead import _receipt_text
+from cluster.redis.core.ordered.leading.group_commit import MISSES_MAX, RETRY_EVERY, GroupCommit
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -248,3 +249,40 @@ def test_each_copy_of_a_large_batch_gets_more_time(scheduler, host, size_bytes, 
         deadlines.note_sent()
         waits_s.append(deadlines.resend_at - RESEND_S)
     assert waits_s == expected_s
+
+
+def test_a_busy_leader_gets_more_time_for_the_first_copy_only(node, scheduler, host):
+    deadlines = BatchDeadlines(scheduler, host)
+    deadlines.note_under_way()
+    for now, waits_s in (1.0, [0.75, 0.25]), (4.0, [0.25, 0.25]):
+        node.set_time(now, 0)
+        deadlines.begin_batch(0)
+        for wait_s in waits_s:
+            deadlines.note_sent()
+            assert deadlines.resend_at == now + wait_s
+
+
+def test_endless_progress_does_not_hide_a_lost_batch(node, scheduler, host):
+    deadlines = BatchDeadlines(scheduler, host)
+    deadlines.begin_batch(1_000_000)
+    deadlines.note_sent()
+    for second in range(10):
+        node.set_time(second, 0)
+        assert deadlines.note_progress() == (second <= 3)
+    assert deadlines.resend_at == 4
+
+
+@pytest.mark.parametrize(
+    ("calls", "returns_s", "waits"), [(2, 0.04, RETRY_EVERY), (2, 0.06, MISSES_MAX), (1, 0.04, 0)]
+)
+def test_a_commit_waits_only_for_busy_and_punctual_nodes(node, scheduler, calls, returns_s, waits):
+    group, waited = GroupCommit(scheduler), 0
+    batch = TransactionBatch(1, [Transaction([[b"incr", b"n"]])] * calls)
+    for second in range(1, RETRY_EVERY + 1):
+        node.set_time(second, 0)
+        flow = group.wait_for_batches({"n2": batch}, commit_s=0.1)
+        waited += next(flow, None) == second + 0.05
+        node.set_time(second + returns_s, 0)
+        group.note_batch("n2")
+        assert next(flow, None) is None
+    assert waited == waits

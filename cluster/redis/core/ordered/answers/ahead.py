@@ -15,6 +15,7 @@ from typing import Final
 
 import attrs
 
+from cluster.core.progress import STALL_S, transfer_time_s
 from cluster.core.values import NodeId
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -29,7 +30,8 @@ from cluster.redis.core.ordered.transactions import (
 WAIT_S: Final = 0.01
 WAIT_BYTES_S: Final = 4 << 20
 """The leader waits for that time, and a second more for so many bytes. Then it stores the answers,
-since all clients of the database wait with it."""
+since all clients of the database wait with it. But it keeps waiting while a slow link makes
+progress: storing would send the same bytes to the owners, and to the node once more."""
 TERMS_MAX: Final = 3
 """A node holds the answers of so many terms for one batch."""
 
@@ -48,6 +50,7 @@ class _SentAhead:
 
     node: NodeId
     acknowledgement: AnswersHeld
+    wait_until: float
     delivery: _Delivery = _Delivery.UNDER_WAY
 
 
@@ -80,15 +83,16 @@ class AheadSender:
         self, node: NodeId, number: int, large: Mapping[int, TransactionOutcome]
     ) -> Flow[dict[int, TransactionOutcome]]:
         """Send outcomes ahead. Returns their receipts; none if the node does not hold them."""
-        sent = _SentAhead(node, AnswersHeld(number, self._term))
+        size_bytes = sum(each.size_bytes for each in large.values())
+        # The execution may have taken long, and `now` is still the time at which it began.
+        until = self._host.clock() + WAIT_S + size_bytes / WAIT_BYTES_S
+        latest = until + transfer_time_s(size_bytes)  # the progress may be that of other messages
+        sent = _SentAhead(node, AnswersHeld(number, self._term), until)
         self._sent = sent
         self._host.outbox.send(node, self._database, AnswersAhead(number, self._term, large))
-        wait_s = WAIT_S + sum(each.size_bytes for each in large.values()) / WAIT_BYTES_S
-        # The execution may have taken long, and `now` is still the time at which it began.
-        wait_s += self._scheduler.busy_s
-        yield from self._scheduler.wait_for(
-            lambda: sent.delivery is not _Delivery.UNDER_WAY, wait_s
-        )
+        while sent.delivery is _Delivery.UNDER_WAY and self._scheduler.now < until:
+            yield until
+            until = min(sent.wait_until, latest)
         self._sent = None
         if sent.delivery is not _Delivery.HELD:
             self._host.counts.answers_stored += len(large)
@@ -101,6 +105,12 @@ class AheadSender:
         sent = self._sent
         if sent is not None and sent.node == node and sent.acknowledgement == held:
             sent.delivery = _Delivery.HELD
+            self._scheduler.nudge()
+
+    def on_progress(self, node: NodeId) -> None:
+        """Keep waiting for a node whose link makes progress."""
+        if self._sent is not None and self._sent.node == node:
+            self._sent.wait_until = max(self._sent.wait_until, self._scheduler.now + STALL_S)
             self._scheduler.nudge()
 
     def forget(self, node: NodeId) -> None:

@@ -26,6 +26,7 @@ from cluster.redis.core.ordered.head import NODE_BYTES, Head
 from cluster.redis.core.ordered.leading import redelivery
 from cluster.redis.core.ordered.leading.checkpoints import Checkpoints
 from cluster.redis.core.ordered.leading.execution import SHARE_BYTES, SHARE_ROWS, SHARE_S, Executor
+from cluster.redis.core.ordered.leading.group_commit import SLOW_COMMIT_S, GroupCommit
 from cluster.redis.core.ordered.leading.queues import DatabaseQueues, QueueWatch
 from cluster.redis.core.ordered.leading.shared import SharedLeaderState
 from cluster.redis.core.ordered.leading.slices import in_slices
@@ -89,6 +90,8 @@ a further one: their clients learn nothing by that. A worker's pop has to fail s
 majority, or its client would time out first."""
 LONG_S: Final = 1.0
 """A commit of this age is long, if no request has failed since it began."""
+REPORT_S: Final = 0.2
+"""How often a node is told that its large batch is under way; less than its time to resend."""
 STALL_S: Final = 2.5
 """After so long a commit, the renewals of pops that have waited behind it come before upkeep."""
 
@@ -125,6 +128,7 @@ class DatabaseLeader:
         self._waiting: dict[NodeId, TransactionBatch] = {}
         self._under_way: dict[NodeId, TransactionBatch] = {}
         self._scripts: Final = KeptScripts(host)
+        self._group: Final = GroupCommit(scheduler)
         self._term: _Term | None = None
         self.has_ended = False
         self.failure = ""
@@ -156,11 +160,26 @@ class DatabaseLeader:
                 self._host.outbox.send(node, self._database, ScriptsMissing(batch.number))
                 return
             self._waiting[node], self._taken_at[node] = whole, self._host.clock()
+            self._group.note_batch(node)
+            if node != self._host.node and _is_large(whole):
+                self._scheduler.start(self._report_under_way(node, batch.number))
             self._scheduler.nudge()
         elif known.number == batch.number:
             self._host.outbox.send(
                 node, self._database, BatchUnderWay(batch.number, self._is_long())
             )
+
+    def _report_under_way(self, node: NodeId, number: int) -> Flow[None]:
+        """Keep a node informed about its batch. It could only ask by sending all of it again."""
+
+        def is_over() -> bool:
+            known = self._waiting.get(node) or self._under_way.get(node)
+            return self.has_ended or known is None or known.number != number
+
+        yield from self._scheduler.wait_for(is_over, REPORT_S)
+        while not is_over():
+            self._host.outbox.send(node, self._database, BatchUnderWay(number, self._is_long()))
+            yield from self._scheduler.wait_for(is_over, REPORT_S)
 
     def _is_long(self) -> bool:
         """Whether the present commit began `LONG_S` ago, and no request has failed since."""
@@ -170,6 +189,11 @@ class DatabaseLeader:
         """Note that a node holds the answers that were sent ahead."""
         if self._term is not None:
             self._term.ahead.on_held(node, held)
+
+    def on_progress(self, node: NodeId) -> None:
+        """Note that a large message to or from a node makes progress."""
+        if self._term is not None:
+            self._term.ahead.on_progress(node)
 
     def renew(self, node: NodeId, tickets: Sequence[int]) -> None:
         """Note the pops that sleep at a node, and wake those that should not."""
@@ -264,7 +288,9 @@ class DatabaseLeader:
                 self._host.emit_commit(trace, began)
         for node, batch in self._under_way.items():
             self._host.outbox.send(node, self._database, term.answer(node, batch, outcomes[node]))
-        self._under_way = {}
+        answered, self._under_way = self._under_way, {}
+        if (took_s := self._scheduler.now - began) >= SLOW_COMMIT_S:
+            yield from self._group.wait_for_batches(answered, took_s)
 
     def _needs_check(
         self, term: "_Term", outcomes: Mapping[NodeId, Sequence[TransactionOutcome]]
@@ -413,8 +439,7 @@ class _Term:
             return (yield from self._repeat(node, batch))
         if batch.number <= self._head.last_of(node):
             return [_ANSWERS_GONE] * len(batch.transactions)
-        # A batch takes no further transaction after a large one.
-        if batch.transactions and batch.transactions[-1].size_bytes >= LARGE_WORK_BYTES:
+        if _is_large(batch):
             yield from self._prepare_large(batch.transactions[-1])
         self._must_commit |= not batch.is_alone
         self._unsaved.discard(node)
@@ -644,6 +669,11 @@ class _Term:
             self._suspected_damage = str(error)
         else:
             self._host.outbox.log("warning", f"{what}: {error}")
+
+
+def _is_large(batch: TransactionBatch) -> bool:
+    """Whether a batch has a large transaction, which is always its last."""
+    return bool(batch.transactions) and batch.transactions[-1].size_bytes >= LARGE_WORK_BYTES
 
 
 def _only_waits(batch: TransactionBatch, outcomes: Sequence[TransactionOutcome]) -> bool:

@@ -3,6 +3,7 @@
 from math import inf
 from typing import Final
 
+from cluster.core.progress import STALL_S, transfer_time_s
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -12,7 +13,11 @@ RESEND_BYTES_S: Final = 4 << 20
 """A batch is sent again after that time, and a second more for so many of its bytes."""
 BACKOFF_MAX: Final = 8
 """Each further copy of a large batch gets twice the time to arrive, up to so many times the first.
-Otherwise copies would pile up before a link that is slower than that."""
+Otherwise copies would pile up before a link that is slower than that and reports no progress."""
+BUSY_RESEND_S: Final = 0.75
+BUSY_S: Final = 3.0
+"""For `BUSY_S` after the leader has reported a batch as under way, the first copy of each batch
+gets `BUSY_RESEND_S`. That leader is slow, and needless copies would slow it further."""
 LONG_MAX_S: Final = 600.0
 """The most by which long work extends the deadline of a transaction."""
 USUAL_CLIENT_S: Final = 1.0
@@ -38,6 +43,10 @@ class BatchDeadlines:
         """Until then the leader counts as busy, and nothing is given up. It outlives the batch."""
         self._takeover_until = -inf
         """Until then a long command of a patient client may wait for another leader."""
+        self._busy_until = -inf
+        self._wait_s = RESEND_S
+        """How long the leader gets to answer the next copy."""
+        self._size_bytes = 0
         self.resend_at = 0.0
 
     @property
@@ -55,6 +64,8 @@ class BatchDeadlines:
     def begin_batch(self, size_bytes: int) -> None:
         """Note that a batch begins. However large it is, there is time to send it twice."""
         self._began_at = self._scheduler.now
+        self._size_bytes = size_bytes
+        self._wait_s = BUSY_RESEND_S if self._began_at < self._busy_until else RESEND_S
         self._travel_s = self._next_travel_s = size_bytes / RESEND_BYTES_S
         self._travel_max_s = self._travel_s * (BACKOFF_MAX if size_bytes >= LARGE_WORK_BYTES else 1)
         self._works_until = max(self._works_until, self._began_at + 2 * self._travel_s)
@@ -64,7 +75,24 @@ class BatchDeadlines:
         """Note that a copy of the batch has left."""
         self._travel_s = self._next_travel_s
         self._next_travel_s = min(2 * self._travel_s, self._travel_max_s)
-        self.resend_at = self._scheduler.now + RESEND_S + self._travel_s
+        self.resend_at = self._scheduler.now + self._wait_s + self._travel_s
+        self._wait_s = RESEND_S
+
+    def note_under_way(self) -> None:
+        """Note that the leader has the batch, but no answer yet."""
+        self._busy_until = self._scheduler.now + BUSY_S
+
+    def note_progress(self) -> bool:
+        """Put the next copy off while the link makes progress; returns whether that still counts.
+
+        Other transfers must not hide a lost batch for ever. So progress counts for the time that
+        the batch and one value of the largest size need on the slowest link.
+        """
+        slowest_s = STALL_S + transfer_time_s(self._size_bytes + self._host.limits.value_max)
+        if self._scheduler.now > self._began_at + slowest_s:
+            return False
+        self.resend_at = max(self.resend_at, self._scheduler.now + STALL_S)
+        return True
 
     def note_heard(self) -> None:
         """Put the next copy off, since it would make the leader send its whole answer again."""
@@ -79,6 +107,6 @@ class BatchDeadlines:
         give_up_s = self._host.limits.give_up_s
         # That sign answers the next copy, which both leaves and arrives later if it is large.
         next_sign_s = RESEND_S + self._travel_s + self._next_travel_s
-        self._works_until = self._host.clock() + (next_sign_s + give_up_s / 2)
+        self._works_until = max(self._works_until, self._host.clock() + next_sign_s + give_up_s / 2)
         if self._works_until > first_deadline + USUAL_CLIENT_S:
             self._takeover_until = self._works_until + give_up_s

@@ -189,6 +189,7 @@ class DatabaseSender:
     def _on_news_of_batch(self, node: NodeId, news: BatchCommitted | BatchUnderWay) -> None:
         if isinstance(news, BatchUnderWay):
             self.heard(node, is_long=news.is_long)
+            self._deadlines.note_under_way()
             return
         self.heard(node, is_long=False)
         if self._batch.accept(node, news):
@@ -214,6 +215,13 @@ class DatabaseSender:
         self._deadlines.note_heard()
         if is_long:
             self._deadlines.note_long_work(self._batch.first_deadline)
+
+    def on_progress(self, node: NodeId) -> None:
+        """Note a slow transfer on the link to a node. It may be, or delay, a batch or an answer."""
+        if self.leader is not None:
+            self.leader.on_progress(node)
+        elif self.route.passes(node) and self._deadlines.note_progress():
+            self.heard(node, is_long=True)
 
     def _tags_being_recorded(self) -> list[int]:
         """Return the tags of the tasks whose records are queued or under way."""
@@ -435,7 +443,8 @@ class DatabaseSender:
         while self._needs_answer(message) and self.route.target == target:
             if self._deadlines.resend_at <= self._scheduler.now:
                 return
-            yield self._deadlines.resend_at
+            give_up_at = inf if message.transactions else self._deadlines.empty_batch_until
+            yield min(self._deadlines.resend_at, give_up_at)
 
     def _end_unanswered_batch(self, members: Sequence[PendingTransaction]) -> None:
         """Fail the rest of a batch that may or may not take effect, and check the leader."""
