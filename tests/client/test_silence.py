@@ -2,8 +2,8 @@
 
 import pytest
 
+from cluster.client.machine.health import CLOSE_AFTER_S, LATE_MIN_S
 from cluster.client.machine.in_flight.fail_fast import SIGN_S, SILENT_MIN_S
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.errors import Overloaded, Timeout, Unavailable
 from tests.client.kit.fakes import FakeNode, address_of

@@ -8,8 +8,8 @@ from typing import Final
 from chaos.checkers.nodes.rings import SeenRing
 from chaos.world import World
 from chaos.world.settling import NOT_LOOKED_AT
+from cluster.client.machine.health import SILENT_AFTER_S
 from cluster.client.machine.heartbeat import HEARTBEAT_S
-from cluster.client.machine.in_flight.slow_nodes import SILENT_AFTER_S
 
 ISOLATE, PAUSE, CRASH, LOSE_DISK = "isolate", "pause", "crash", "lose disk"
 KEEPS_MEMORY: Final = (ISOLATE, PAUSE)

@@ -9,7 +9,7 @@ from chaos.checkers.usefulness.served_calls import FAILED_BY_LOSS_MAX, LOSS_RATE
 from chaos.clients.hypercache import Client
 from chaos.swarm.trials.absence import TIMEOUT_S, spare_node
 from chaos.world import World
-from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S, QUIET_RATIO
+from cluster.client.machine.health import LATE_MIN_S, QUIET_RATIO
 from cluster.errors import ClusterError
 
 FRESH_CLIENTS: Final = "fresh_clients"

@@ -46,7 +46,7 @@ async def check_time(driver: "Driver", deadline: float | None = None) -> None:
 async def _ask_members(driver: "Driver", until: float) -> None:
     """Ask one member after the other, until their clocks suffice."""
     time = driver.core.time
-    members = time.whom_to_ask(driver.now())
+    members = time.whom_to_ask()
     offsets_ms: list[float] = []
     for member, is_connected in members:
         if driver.is_closed or driver.now() >= until:

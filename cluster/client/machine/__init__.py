@@ -17,4 +17,5 @@ A module imports only modules from the lines below its own:
     operation   statistics                          operations and their requests | counters
     coordinators                                    the coordinator of a key at LINEARIZABLE
     links   seen_stamps   trace_context             connections | stamps seen | the caller's span
+    health                                          the state and rank of each node
 """

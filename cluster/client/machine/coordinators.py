@@ -19,10 +19,8 @@ After a client has changed its coordinator, keys may have to be taken over from 
 For a while this does not indicate other clients. Nodes of the first release do not report takeovers
 at all. While one of them is connected, all keys go to their first owners.
 
-A node that is only late stays coordinator, since another one would compete with it. One that lags
-(`slow_nodes`) is passed over, unless most nodes lag about as much: then the cluster is overloaded,
-and the others could not take more. A client that has just started waits a moment for a node that it
-is dialling.
+A node stays coordinator unless it ranks LAST (`health`). A client that has just started waits a
+moment for a node that it is dialling.
 """
 
 from collections.abc import Iterable, Sequence
@@ -30,6 +28,7 @@ from functools import partial
 from math import inf
 from typing import Final
 
+from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.core.values import SUCCESSOR_MAX_MS, hash_of
 
@@ -50,9 +49,6 @@ TOGETHER_MAX_S: Final = 3_600.0
 """Seconds for which all keys go to their first owners: the first time, and at most. The time
 doubles each time.
 """
-
-LAG_RATIO: Final = 1.5
-"""A node is passed over if it lags by more than this many times the median of all nodes."""
 
 TRACE_S: Final = SUCCESSOR_MAX_MS / 1_000
 """Seconds for which a node may write a key without a prepare, so that another coordinator reports a
@@ -97,7 +93,7 @@ class Coordinators:
 
     def set_links(self, links: Sequence[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
-        steady = {link.node_id: link for link in _keeping_up(links, now) if link.is_steady(now)}
+        steady = {link.node_id: link for link in links if link.rank is not Rank.LAST}
         lost = self._steady.keys() - steady.keys()
         use_own_order = now >= self.together_until and all(
             link.request_tag_max >= TELLS_FROM_TAG for link in links
@@ -174,10 +170,3 @@ class Coordinators:
         ordered = sorted(owners, key=lambda node: hash_of(b"%d/%s" % (self._order, node.encode())))
         self._orders[owners] = ordered
         return ordered
-
-
-def _keeping_up(links: Sequence[ClientLink], now: float) -> Sequence[ClientLink]:
-    """Return the nodes that do not lag much more than most; they are always a majority."""
-    lags_s = sorted(link.lag_at(now) for link in links)
-    median_s = lags_s[len(lags_s) // 2] if lags_s else 0.0
-    return [link for link in links if link.lag_at(now) <= LAG_RATIO * median_s]

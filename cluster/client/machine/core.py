@@ -20,11 +20,11 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.machine.call_log import CallLog
 from cluster.client.machine.connector import Connector
+from cluster.client.machine.health import Health, Rank, ResponseTimes, rank_nodes
 from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey
-from cluster.client.machine.in_flight.slow_nodes import SlowNodes, refusing_until
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.node_time import NodeTime
 from cluster.client.machine.operation import BatchOperation
@@ -117,9 +117,9 @@ class ClientCore:
             order=rng.getrandbits(HASH_BITS),
             has_near_cache=lambda: self.feed is not None,
         )
-        self._slow_nodes: Final = SlowNodes()
+        self._times: Final = ResponseTimes()
         self._silence: Final = SilenceJudge(
-            self._links, self._slow_nodes, self.actions, rng, self._connector.close
+            self._links, self._times, self.actions, rng, self._connector.close
         )
         self._routes_until = inf
         """When routes change next, because a node is no longer avoided or expected to connect."""
@@ -127,7 +127,7 @@ class ClientCore:
         # These parts send requests to coordinators, and take their answers.
         self._operations = OperationsInFlight(
             self.session,
-            self._router, self._links, self._slow_nodes, rng, now, self.actions, in_flight_max,
+            self._router, self._links, self._times, rng, now, self.actions, in_flight_max,
             session_id,
         )  # fmt: skip
         self._requests: Final = self._operations.requests
@@ -272,7 +272,7 @@ class ClientCore:
             self.session,
             self._router,
             self._operations,
-            self._slow_nodes,
+            self._times,
             self._handle_refusals,
             always=always,
         )
@@ -375,7 +375,7 @@ class ClientCore:
         link = self._links.by_address[address]
         link.gathering = False
         link.writing = False
-        is_quiet = link.heard_at + self._slow_nodes.quiet_after_s <= now
+        is_quiet = link.heard_at + self._times.quiet_after_s <= now
         is_held = is_quiet and link.is_up and self._check_quiet(link, now)
         if link.state is not LinkState.UP:
             return None
@@ -500,7 +500,7 @@ class ClientCore:
             direct.clock.hear(reading, now)
         link.heard_at = now
         link.heard_count += len(messages)
-        if health_flags or link.is_degraded:
+        if health_flags or link.flags:
             self._handle_health_flags(link, health_flags, now)
         for message in messages:
             if direct is not None and direct.take(link, message, now):
@@ -527,7 +527,7 @@ class ClientCore:
         """Route around a newly degraded node, also with the writes that were held for it."""
         if self._links.note_health_flags(link, health_flags, now):
             self._reroute(now)
-            if link.is_shunned:
+            if link.rank is Rank.LAST:
                 self._operations.move_unsent(link)
 
     def _handle_notice(self, link: ClientLink, message: Any, now: float) -> None:
@@ -564,9 +564,11 @@ class ClientCore:
 
     def _handle_refusals(self, link: ClientLink, refusals: list[RefusedKey], now: float) -> None:
         """Avoid a node for a while if its refusals show that it cannot serve requests."""
-        avoided_until = link.avoided_until
-        link.refusing_until = refusing_until(link, refusals, now)
-        if link.avoided_until != avoided_until:
+        before = link.refusing_until
+        for refusal in refusals:
+            if not refusal.left_out:
+                link.note_refusal(refusal.code, refusal.retry_after_s, now)
+        if link.refusing_until != before:
             self._reroute(now)
 
     def _handle_contention(self, keys: Sequence[bytes], now: float) -> None:
@@ -592,8 +594,8 @@ class ClientCore:
                 self._avoid_late_owners(late, now)
             self.actions.wake_by(self._direct.wake_at)
         operations_at = self._operations.tick(now)
-        if self._operations.awaits_signs:
-            self._operations.awaits_signs = False
+        if self._operations.fail_fast.awaits_signs:
+            self._operations.fail_fast.awaits_signs = False
             self._silence.ask_for_signs(now)
         if now >= self._links.dial_at:
             self._connector.dial(now)
@@ -603,16 +605,17 @@ class ClientCore:
 
     def _act_on_silence(self, now: float, planned_at: float) -> None:
         """Route around the nodes that are judged late in the tick that was planned for a time."""
-        verdict = self._silence.judge(now, planned_at)
-        if verdict.must_reroute:
+        troubled = self._silence.judge(now, planned_at)
+        if troubled:
             self._reroute(now)
-        if verdict.late:
-            self._hedge(verdict.late, now)
-            self._silence.probe_others(now)
-        for link in verdict.transferring:
-            self._operations.bypass(link, now)
-        for link in verdict.lagging:
-            self._operations.move_unsent(link)
+        for link, before in troubled.items():
+            if link.health is Health.TRANSFERRING:
+                self._operations.bypass(link, now)
+            elif link.health is Health.STALLED and before is Health.LATE:  # already hedged
+                self._operations.move_unsent(link)
+            elif link.is_up:
+                self._operations.hedge(link, now)
+                self._silence.probe_others(now)
 
     def _avoid_late_owners(self, late: Sequence[ClientLink], now: float) -> None:
         """Route around the nodes that have kept a round of the direct path waiting."""
@@ -653,14 +656,14 @@ class ClientCore:
     def _reroute(self, now: float) -> None:
         """Update the routes after a change of the ring, the connected nodes or their health."""
         members = self._connector.close_strays()
-        self._operations.silent_since = self._links.note_silence()
-        self._operations.has_late = bool(self._silence.awaited())
+        self._operations.fail_fast.silent_since = self._links.note_silence()
+        self._operations.fail_fast.has_late = bool(self._silence.awaited())
         absent = self._operations.absent
         expected, expected_until = self._links.expected(now)
         expected -= absent
-        self._links.shun_degraded(now)
         usable = [link for link in members if link.node_id not in absent]
-        has_good_node = bool(self._links.members) and not all(link.is_shunned for link in usable)
+        ranks_until = rank_nodes(usable, len(self._links.members), self._links.busy_until, now)
+        has_good_node = self._links.members and any(x.rank is not Rank.LAST for x in usable)
         if expected and not has_good_node:
             usable = []  # Requests wait a moment for a better node.
         self._route_to(usable, now)
@@ -669,7 +672,7 @@ class ClientCore:
         was_expecting = bool(coordinators.expected)
         coordinators.expected = expected
 
-        self._routes_until = min(expected_until, self._links.next_rested(now))
+        self._routes_until = min(expected_until, ranks_until)
         if coordinators.together_until > now:
             self._routes_until = min(self._routes_until, coordinators.together_until)
         self.actions.wake_by(self._routes_until)
@@ -682,6 +685,6 @@ class ClientCore:
         """Tell the router, the direct path and the near cache which nodes can be asked."""
         self._router.set_links(links, now)
         if self._direct is not None:
-            self._direct.set_links(links, now)
+            self._direct.set_links(links)
         if self.feed is not None and self.feed.is_followed and self.view is not None:
-            self.feed.met({link.node_id for link in links if link.is_healthy(now)}, self.view)
+            self.feed.met({link.node_id for link in links if link.rank is Rank.FIRST}, self.view)

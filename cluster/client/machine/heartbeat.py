@@ -70,5 +70,5 @@ def is_forgotten(link: ClientLink, now: float) -> bool:
 
 
 def _is_quiet(link: ClientLink) -> bool:
-    """Whether no answer is pending; otherwise `SlowNodes` decides whether the node is late."""
+    """Whether no answer is pending; otherwise `ResponseTimes` decides whether the node is late."""
     return link.unanswered_since == inf

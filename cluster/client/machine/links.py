@@ -23,12 +23,12 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.client.machine.health import NodeHealth
 from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
-from cluster.core.progress import STALL_S
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.values import Level
-from cluster.wire.client_messages import BUSY, DEGRADED
+from cluster.wire.client_messages import BUSY
 from cluster.wire.handshake import Welcome
 
 DIAL_BACKOFF_FIRST_S: Final = 0.1
@@ -85,7 +85,7 @@ class LinkState(enum.Enum):
 
 
 @attrs.define(eq=False)
-class ClientLink:
+class ClientLink(NodeHealth):
     """One connection to an address, from before it is dialled until it ends."""
 
     address: str
@@ -112,14 +112,6 @@ class ClientLink:
     cluster: str = ""
     node_id: str = ""
     boot: int = 0
-    refusing_until: float = -inf
-    """Until when other nodes are asked first, because this one drains, is overloaded or cannot
-    reach other owners.
-    """
-    heard_at: float = -inf
-    """When the last frame of the node arrived."""
-    progress_at: float = -inf
-    """When a large frame to or from the node last made progress; see `core.progress`."""
     heard_count: int = 0
     """How many messages have arrived."""
     reading: int = 0
@@ -140,29 +132,6 @@ class ClientLink:
     """The members that the last request for the ring has named; see `Links.unreached`."""
     failed_at: float = -inf
     """When a request last timed out at the node, or the node reached too few owners for one."""
-    busy_until: float = -inf
-    """Until when the word of the node holds that it is busy."""
-    is_degraded: bool = False
-    """Whether the node has said in its last frame that most peers answer it late."""
-    is_shunned: bool = False
-    """Whether other nodes are asked first for that reason."""
-    unanswered_since: float = inf
-    """Since when a request is unanswered without any other answer; inf: no answer is pending."""
-    silent: bool = False
-    """Whether the node has not answered for so long that others are asked first."""
-    is_overdue: bool = False
-    """Whether it would have been closed as silent, had this client not been too busy to read it."""
-    is_late: bool = False
-    """Whether the node has not answered for so long that other nodes got its reads, too."""
-    late_at: float = -inf
-    """When the node last became late."""
-    late_until: float = -inf
-    """Until when other nodes are asked first, because this one was late."""
-    lagging_until: float = -inf
-    lag_s: float = 0.0
-    """The node's longest time without an answer while it lags, up to `lagging_until`."""
-    times_late: int = 0
-    """How often the node was late since it last answered in time."""
 
     bundle_bytes_max: int = 0
     """Most bytes of keys and values in a bundle; 0: requests are not bundled."""
@@ -186,28 +155,6 @@ class ClientLink:
         """Whether requests can be sent."""
         return self.state is LinkState.UP
 
-    @property
-    def is_awaited(self) -> bool:
-        """Whether the node is taking too long to answer."""
-        return self.is_late or self.silent
-
-    @property
-    def avoided_until(self) -> float:
-        """Until when other nodes are asked first, for any reason."""
-        return inf if self.is_shunned else max(self.refusing_until, self.late_until)
-
-    def is_transferring(self, now: float) -> bool:
-        """Whether a large frame has made progress since the last answer, and has not stalled."""
-        return self.heard_at < self.progress_at and now < self.progress_at + STALL_S
-
-    def is_healthy(self, now: float) -> bool:
-        """Whether the node can be asked first: it is neither silent nor avoided."""
-        return not self.silent and self.avoided_until <= now
-
-    def lag_at(self, now: float) -> float:
-        """Return by how many seconds the node lags; 0 if it does not."""
-        return self.lag_s if now < self.lagging_until else 0.0
-
     def is_unheard(self, late: Iterable["ClientLink"]) -> bool:
         """Whether the node was not asked, and was silent, since the late ones were asked."""
         since = min(link.unanswered_since for link in late)
@@ -217,16 +164,6 @@ class ClientLink:
         """Whether messages were lost, if the node has sent so many; 0: it does not tell."""
         has_told_count = sent_count > 0
         return has_told_count and sent_count != self.heard_count
-
-    def is_steady(self, now: float) -> bool:
-        """Whether the node is not silent, and avoided at most because it was late."""
-        return not self.silent and self.avoided_until <= max(now, self.late_until)
-
-    def excuse_lateness(self) -> None:
-        """Forget that the node was late. It stays avoided for as long as its refusals demand."""
-        self.late_at = -inf
-        self.late_until = -inf
-        self.times_late = 0
 
 
 class Links:
@@ -271,13 +208,6 @@ class Links:
         up = self.up.values()
         return next((link for link in up if wanted in (link.node_id, link.address)), None)
 
-    def next_rested(self, now: float) -> float:
-        """Return when the next avoided node can be asked again; inf: no node is avoided."""
-        until = [link.avoided_until for link in self.up.values()]
-        until += [link.lagging_until for link in self.up.values()]
-        until += [self.busy_until for link in self.up.values() if link.is_degraded]
-        return min((each for each in until if each > now), default=inf)
-
     def note_silence(self) -> float:
         """Update and return since when all nodes have been silent; inf: a node answers.
 
@@ -293,24 +223,18 @@ class Links:
 
     def note_health_flags(self, link: ClientLink, health_flags: int, now: float) -> bool:
         """Take what a node says about itself; returns whether the routes have to be renewed."""
-        was_degraded = link.is_degraded
-        link.is_degraded = bool(health_flags & DEGRADED)
+        has_changed = bool((link.flags ^ health_flags) & ~BUSY)
+        link.flags = health_flags
         if health_flags & BUSY:
+            has_changed |= now >= self.busy_until
             link.busy_until = now + BUSY_S
             self.busy_until = link.busy_until
-        return link.is_degraded != was_degraded or (link.is_shunned and now < self.busy_until)
+        return has_changed
 
     def are_most_busy(self, now: float) -> bool:
-        """Whether a node has said that it is busy, and most connected ones have said so or lag."""
-        busy = sum(now < max(link.busy_until, link.lagging_until) for link in self.up.values())
+        """Whether a node is busy, and most connected ones are busy or have stalled."""
+        busy = sum(now < link.busy_until or link.has_stalled(now) for link in self.up.values())
         return now < self.busy_until and 2 * busy > len(self.up)
-
-    def shun_degraded(self, now: float) -> None:
-        """Avoid the degraded nodes, unless they are most, or load may be the cause."""
-        degraded = sum(link.is_degraded for link in self.up.values())
-        can_spare = 2 * degraded < len(self.members) and now >= self.busy_until
-        for link in self.up.values():
-            link.is_shunned = link.is_degraded and can_spare
 
     def lacking_since(self, owners: Sequence[str], level: Level) -> float:
         """Return since when fewer of these owners answer than a level needs; inf: enough do."""
@@ -424,7 +348,6 @@ class Links:
             failed_dial_at=link.dialled_at if was_dialled else -inf,
             reason=reason,
             is_away=was_dialled or link.silent,
-            times_late=link.times_late,
         )
         if not self.up:
             links = self._sought()

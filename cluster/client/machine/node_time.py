@@ -20,7 +20,8 @@ from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 from cluster.core.values import COUNTER_BITS, MS_PER_S, NodeId
 
 if TYPE_CHECKING:  # links are loaded only when a client connects
-    from cluster.client.machine.links import ClientLink, Links
+    from cluster.client.machine.health import Rank
+from cluster.client.machine.links import ClientLink, Links
 
 AGREE_MS: Final = OFFSET_MAX_MS_DEFAULT
 """Clocks that differ by no more than this agree."""
@@ -77,13 +78,13 @@ class NodeTime:
         told_ms = max(link.heard_at for link in links) * MS_PER_S + self._offset_ms
         return abs(self._reading_ms() - told_ms) > AGREE_MS
 
-    def whom_to_ask(self, now: float) -> list[tuple[NodeId, bool]]:
+    def whom_to_ask(self) -> list[tuple[NodeId, bool]]:
         """Return ring members, each with whether it is connected; healthy ones come first."""
         up = self._links.up.copy()
 
         def rank(member: NodeId) -> tuple[bool, float]:
             link = up.get(member)
-            is_unhealthy = link is None or not link.is_healthy(now)
+            is_unhealthy = link is None or link.rank is not Rank.FIRST
             heard_at = -inf if link is None else link.heard_at
             return is_unhealthy, -heard_at
 

@@ -30,6 +30,7 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.client.machine.coordinators import Coordinators
+from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX, ROUND_KEYS_MAX
@@ -155,7 +156,7 @@ class Router:
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
         links = sorted(links, key=lambda link: link.node_id)
-        healthy = [link for link in links if link.is_healthy(now)]
+        healthy = [link for link in links if link.rank is Rank.FIRST]
         healthy = healthy or [link for link in links if not link.is_awaited]
         self.coordinators.set_links(links, now)
         if (links, healthy) != (self._links, self._healthy):

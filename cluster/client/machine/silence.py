@@ -1,11 +1,8 @@
-"""Judges nodes that send nothing: it times their silence, probes them, and gives them up.
+"""Runs the timers of the health model (`health`): it checks nodes, probes them, and gives them up.
 
-    the node owes an answer   late      its reads go to other nodes, too       see `slow_nodes`
-                              silent    it is asked last until it answers      `SILENT_AFTER_S`
-                              given up  its connection is closed               `CLOSE_AFTER_S`
-    the node owes none        quiet     it is probed before it gets a write    `QUIET_RATIO`
-                              idle      it is probed, and then owes an answer  `HEARTBEAT_S`
-                              forgotten its connection is replaced unprobed    `ASLEEP_S`
+A node that owes no answer reveals nothing about its health. The longer it has been idle, the less
+the client relies on it: it is probed before a write (`QUIET_RATIO`), then probed anyway
+(`HEARTBEAT_S`), and after a pause of the whole process its connection is replaced (`ASLEEP_S`).
 
 A *probe* is a request for the ring, which a node answers at once. It names the members that do
 not answer this client, for the node's story. This module moves no requests and changes no routes:
@@ -22,15 +19,15 @@ said that it is busy, all nodes are spared most probes for a while.
 import random
 from collections.abc import Callable, Iterable, Sequence
 from math import inf
-from typing import Final, NamedTuple
+from typing import Final
 
-from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
-from cluster.client.machine.in_flight.slow_nodes import (
+from cluster.client.machine.health import (
     CLOSE_AFTER_S,
-    LAGS_AFTER_S,
-    SlowNodes,
-    WaitDecision,
+    STALLED_AFTER_S,
+    Health,
+    ResponseTimes,
 )
+from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.output import Actions
 
@@ -41,31 +38,12 @@ ten requests, so it would never catch up with hundreds of clients that dial agai
 FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stalled"
 
 
-class SilenceVerdict(NamedTuple):
-    """The result of judging the nodes that owe an answer.
-
-    Attributes:
-        must_reroute: whether the health of any node has changed.
-        late: the nodes that have just become late or silent; other nodes should get their requests.
-        lagging: the late nodes that have just begun to lag; they lose the writes that are held.
-        transferring: the nodes whose connection is occupied by a large frame.
-    """
-
-    must_reroute: bool
-    late: Sequence[ClientLink]
-    lagging: Sequence[ClientLink] = ()
-    transferring: Sequence[ClientLink] = ()
-
-
-_UNCHANGED: Final = SilenceVerdict(must_reroute=False, late=())
-
-
 class SilenceJudge:
     """Decides what the silence of each connected node means, and when to check it again.
 
     Args:
         links: the connections.
-        slow_nodes: knows how long answers usually take.
+        times: knows how long answers usually take.
         actions: get the connections that have a probe to send, and the time of the next check.
         rng: randomness for the jitter of probes.
         close: closes a connection, with a reason.
@@ -74,18 +52,19 @@ class SilenceJudge:
     def __init__(
         self,
         links: Links,
-        slow_nodes: SlowNodes,
+        times: ResponseTimes,
         actions: Actions,
         rng: random.Random,
         close: Callable[[ClientLink, str], None],
     ) -> None:
         self._links: Final = links
-        self._slow_nodes: Final = slow_nodes
+        self._times: Final = times
         self._actions: Final = actions
         self._close: Final = close
         self._heartbeat: Final = Heartbeat(rng)
         self._judge_at = inf
         """When to judge the nodes that owe an answer."""
+        self._judged_at = -inf
 
     @property
     def due_at(self) -> float:
@@ -100,69 +79,56 @@ class SilenceJudge:
 
     def sent(self, link: ClientLink) -> None:
         """Note a frame to a node, so that the node is judged as soon as it can be late."""
-        late_at = link.unanswered_since + self._slow_nodes.late_after_s
+        late_at = link.unanswered_since + self._times.late_after_s
         if late_at < self._judge_at:
             self._judge_at = late_at
             self._actions.wake_by(late_at)
 
     def heard(self, link: ClientLink, now: float) -> bool:
-        """End the silence of a node after its frame; returns whether it was late or silent."""
-        was_awaited = link.silent
-        took_s = now - link.unanswered_since  # below 0: the node owed no answer
-        if took_s > self._slow_nodes.quick_s or (link.times_late and took_s >= 0):
-            was_awaited = link.is_awaited
-            self._slow_nodes.answered(link, now)
-        link.silent = False
+        """End the silence of a node after its frame; returns whether its state has changed."""
+        has_changed = link.health is not Health.RESPONSIVE
+        if has_changed or now - link.unanswered_since > self._times.quick_s:
+            self._times.answered(link, now)
         link.unanswered_since = now if link.outstanding else inf
-        if was_awaited:
-            self._slow_nodes.notice_slowdown(self._links.up.values(), now)
-        return was_awaited
+        return has_changed
 
-    def judge(self, now: float, planned_at: float) -> SilenceVerdict:
-        """Judge the nodes that owe an answer, if that is due, and close those that are given up.
+    def judge(self, now: float, planned_at: float) -> dict[ClientLink, Health]:
+        """Check the nodes that owe an answer; returns troubled ones, with their previous state.
 
         Args:
             now: seconds on the client's clock.
             planned_at: when this tick should have run. If that is long ago, the client itself was
-                busy, and answers may lie unread in its sockets.
+                busy, and answers may lie unread in its sockets. Silence then counts only up to the
+                previous check.
         """
         if now < self._judge_at:
-            return _UNCHANGED
-        was_busy = now > planned_at + self._slow_nodes.late_after_s
-        owing = [link for link in self._links.up.values() if link.unanswered_since < inf]
+            return {}
+        was_busy = now > planned_at + self._times.late_after_s
+        read_until = self._judged_at if was_busy else now
+        self._judged_at = now
         self._judge_at = inf
-        late = []
-        lagging = []
-        transferring = []
-        must_reroute = False
-        for link in owing:
-            decision, again_at = self._slow_nodes.judge(link, now, was_busy=was_busy)
-            if decision is WaitDecision.CLOSE and now < self._spared_until(link):
-                decision = WaitDecision.WAIT
-                again_at = self._spared_until(link)
-            self._judge_at = min(self._judge_at, again_at)
-            if decision is WaitDecision.CLOSE:
+        troubled = {}
+        for link in [each for each in self._links.up.values() if each.unanswered_since < inf]:
+            before = link.health
+            again_at = min(self._times.advance(link, read_until), self._close_at(link))
+            if again_at <= read_until:
                 self._close(link, f"no answer for {CLOSE_AFTER_S:.0f} s")
-            elif decision is WaitDecision.PASS_OVER:
-                lagging.append(link)
-            elif decision is WaitDecision.BYPASS:
-                transferring.append(link)
-            elif decision is WaitDecision.HEDGE:
-                assert link.is_awaited, "only a late or silent node loses its requests"
-                late.append(link)
-            must_reroute |= decision is not WaitDecision.WAIT
-        return SilenceVerdict(must_reroute, late, lagging, transferring)
+            else:
+                again_at = now + self._times.late_after_s if was_busy else again_at
+                self._judge_at = min(self._judge_at, again_at)
+            if link.health is not before or before is Health.TRANSFERRING or not link.is_up:
+                troubled[link] = before
+        return troubled
 
-    def _spared_until(self, link: ClientLink) -> float:
-        """Return until when a silent node keeps its connection, because nodes are busy."""
-        if not link.silent:  # Requests would still go there.
-            return -inf
-        return min(self._links.busy_until, link.unanswered_since + BUSY_CLOSE_AFTER_S)
+    def _close_at(self, link: ClientLink) -> float:
+        """Return when a silent node loses its connection; later while nodes are busy."""
+        spared_until = min(self._links.busy_until, link.unanswered_since + BUSY_CLOSE_AFTER_S)
+        return max(link.silent_since + CLOSE_AFTER_S, spared_until)
 
     def mark_late(self, links: Sequence[ClientLink], now: float) -> None:
         """Count nodes as late that a round of the direct path has waited for, and probe them."""
         for link in links:
-            self._slow_nodes.mark_late(link, now)
+            link.worsen(Health.LATE, self._times.late_after_s, now)
         self.probe(links)
 
     # ---------------------------------------------------------------- idle connections
@@ -243,10 +209,10 @@ class SilenceJudge:
         # With one node, writes cannot move elsewhere. A node without a ring answers no probe.
         if len(self._links.up) == 1 or not link.tells_ring:
             return False
-        others_lag = any(x.lag_at(now) for x in self._links.up.values() if x is not link)
-        if others_lag or now < self._links.busy_until:
+        others_stall = any(x.has_stalled(now) for x in self._links.up.values() if x is not link)
+        if others_stall or now < self._links.busy_until:
             return False
-        if link.probed_at + LAGS_AFTER_S <= now:  # An earlier one may be lost.
+        if link.probed_at + STALLED_AFTER_S <= now:  # An earlier one may be lost.
             link.is_to_tell = True
         return True
 

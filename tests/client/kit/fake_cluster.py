@@ -10,7 +10,7 @@ import trio
 
 from actors.testing import run_virtual
 from cluster.client import connect
-from cluster.client.machine.in_flight import slow_nodes
+from cluster.client.machine import silence
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
 from cluster.environment import RealEnvironment, SimulatedEnvironment
@@ -104,7 +104,7 @@ class Town:
 async def town_of(kind: str, count: int = NODES, certificates=None, **options):
     with ExitStack() as ports, pytest.MonkeyPatch.context() as patched:
         if kind != "memory":  # else a busy machine could end connections that are well
-            patched.setattr(slow_nodes, "CLOSE_AFTER_S", TEST_TIMEOUT_S)
+            patched.setattr(silence, "CLOSE_AFTER_S", TEST_TIMEOUT_S)
         async with trio.open_nursery() as nursery:
             yield await Town(kind, nursery, ports, certificates).build(count, **options)
             nursery.cancel_scope.cancel()

@@ -6,6 +6,7 @@ the stamp is empty if the condition has failed.
 
 import pytest
 
+from cluster.client.machine.health import Rank
 from cluster.core.messages.operations import (
     Atomic,
     AtomicKind,
@@ -73,8 +74,8 @@ def test_a_late_node_goes_on_coordinating():
     unsent = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
     world.advance(0.25)
     link = world.core._links.up["n2"]
-    assert link.is_late
-    assert not link.is_healthy(world.now)
+    assert link.is_awaited
+    assert link.rank is Rank.COORDINATOR
     world.hold_replies = world.hold_writes = set()
     world.release()
     third = world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)

@@ -10,8 +10,8 @@ import attrs
 import pytest
 
 from cluster.client.machine import routing
+from cluster.client.machine.health import CLOSE_AFTER_S, MEMORY_MAX_S, SILENT_AFTER_S
 from cluster.client.machine.heartbeat import HEARTBEAT_S
-from cluster.client.machine.in_flight.slow_nodes import AVOID, CLOSE_AFTER_S, SILENT_AFTER_S
 from cluster.client.machine.links import DIAL_BACKOFF_MAX_S
 from cluster.core.messages.operations import Read, ReadReply, Write
 from cluster.core.ring.decisions import begin, finish
@@ -298,7 +298,7 @@ def test_a_silent_node_is_asked_last_and_its_reads_are_asked_of_others():
     assert write.done
     late = world.core.statistics().late_replies
     assert late == len(answered)
-    world.advance(AVOID.first_s)
+    world.advance(MEMORY_MAX_S)
     for number in range(30):
         world.get(b"key%d" % number)
     assert len(nodes[0].requests) > before, "it has spoken: it is asked again"

@@ -17,6 +17,7 @@ from cluster.client.machine.coordinators import (
     TRACE_S,
     Coordinators,
 )
+from cluster.client.machine.health import Rank, rank_nodes
 from cluster.core.messages.operations import Atomic, AtomicKind, Read, Write, WriteReply
 from cluster.core.values import SUCCESSOR_MAX_MS, Level
 from tests.client.kit.fakes import address_of, ring_of
@@ -47,6 +48,7 @@ class Client:
         self.set_links(0.0)
 
     def set_links(self, now, *away):
+        rank_nodes(self.links, len(self.links), 0.0, now)
         self.coordinators.set_links([each for each in self.links if each.node_id not in away], now)
 
     def asks(self, key):
@@ -314,8 +316,8 @@ def test_a_node_is_passed_over_while_it_lags_much_more_than_most(lags_s, chosen)
     client = Client(0)
     client.coordinators.share([b"key"])
     for link, lag_s in zip(client.links, lags_s, strict=True):
-        link.lag_s = lag_s
-        link.lagging_until = 10.0
+        link.delay_s = lag_s
+        link.delay_until = 10.0
     client.set_links(9.0)
     assert client.coordinators.of(b"key", THREE).node_id == chosen
     client.set_links(10.0)
@@ -325,5 +327,5 @@ def test_a_node_is_passed_over_while_it_lags_much_more_than_most(lags_s, chosen)
 def test_keys_keep_their_coordinators_if_all_nodes_are_overloaded():
     coordinators = Coordinators()
     coordinators.share([b"key"])
-    coordinators.set_links(links_of(THREE, refusing_until=1.0), 0.0)
+    coordinators.set_links(links_of(THREE, rank=Rank.LAST), 0.0)
     assert coordinators.of(b"key", ("n3", "n1", "n2")).node_id == "n3"

@@ -2,8 +2,8 @@
 
 import pytest
 
+from cluster.client.machine.health import CLOSE_AFTER_S
 from cluster.client.machine.heartbeat import HEARTBEAT_S
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
 from cluster.client.machine.links import BUSY_S, EXPECTED_S
 from cluster.client.machine.silence import BUSY_CLOSE_AFTER_S
 from cluster.core.messages.operations import AtomicKind, FailureCode, Refused

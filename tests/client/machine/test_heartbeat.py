@@ -3,8 +3,8 @@
 import attrs
 import pytest
 
+from cluster.client.machine.health import CLOSE_AFTER_S
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S, SEEK_MAX_S
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
 from cluster.client.machine.links import DIAL_BACKOFF_MAX_S, SECOND_WAY_S
 from cluster.core.ring.ring import RingView
 from cluster.wire.client_messages import RingRequest

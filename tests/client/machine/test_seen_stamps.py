@@ -5,8 +5,8 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
+from cluster.client.machine.health import LATE_MIN_S
 from cluster.client.machine.in_flight.budget import RETRIES_AT_START
-from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S
 from cluster.client.machine.operation import ExpireOperation, TouchOperation
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import Expire, FailureCode, Read, ReadReply, Refused, Touch

@@ -5,11 +5,11 @@ from math import inf
 
 import pytest
 
+from cluster.client.machine.health import CLOSE_AFTER_S, LATE_MIN_S, Health, ResponseTimes
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, LATE_MIN_S, SlowNodes
 from cluster.client.machine.links import Links
 from cluster.client.machine.output import Actions
-from cluster.client.machine.silence import FORGOTTEN, SilenceJudge, SilenceVerdict
+from cluster.client.machine.silence import FORGOTTEN, SilenceJudge
 from tests.client.kit.fakes import address_of
 from tests.client.kit.world import cluster
 
@@ -26,7 +26,7 @@ class Judged:
         self.first, self.second = self.links.up.values()
         self.actions = Actions()
         self.closed = {}
-        self.silence = SilenceJudge(self.links, SlowNodes(), self.actions, rng, self._close)
+        self.silence = SilenceJudge(self.links, ResponseTimes(), self.actions, rng, self._close)
 
     def _close(self, link, reason):
         self.links.withdraw(link)
@@ -49,9 +49,7 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
     judged.ask_first()
     assert judged.actions.wake_at == silence.due_at == LATE_MIN_S
     verdict = silence.judge(LATE_MIN_S, planned_at=LATE_MIN_S)
-    assert verdict == SilenceVerdict(
-        must_reroute=True, late=[judged.first], lagging=[], transferring=[]
-    )
+    assert list(verdict) == silence.awaited() == [judged.first]
     silence.probe_others(LATE_MIN_S)
     assert judged.actions.flushes == [judged.second.address]
     assert silence.heard(judged.first, 0.1), "it was late"
@@ -62,12 +60,12 @@ def test_a_node_is_late_until_it_is_heard_and_the_others_are_probed(judged):
 def test_a_busy_client_does_not_blame_the_node(judged):
     judged.ask_first()
     verdict = judged.silence.judge(0.5, planned_at=LATE_MIN_S)
-    assert verdict == SilenceVerdict(must_reroute=False, late=[], lagging=[], transferring=[])
+    assert verdict == {}
 
 
 def test_only_a_node_that_owes_an_answer_is_given_up(judged):
     judged.ask_first()
-    assert judged.silence.judge(CLOSE_AFTER_S, CLOSE_AFTER_S).must_reroute
+    assert judged.silence.judge(CLOSE_AFTER_S, CLOSE_AFTER_S) == {judged.first: Health.RESPONSIVE}
     assert judged.closed == {"n1": "no answer for 5 s"}
 
 
@@ -92,7 +90,7 @@ def test_silence_is_measured_from_the_last_progress(judged):
     for now in range(1, 20):
         judged.first.progress_at = now - 0.5
         verdict = judged.silence.judge(now, planned_at=now)
-        assert (verdict.late, verdict.transferring) == ([], [judged.first])
+        assert (list(verdict), judged.first.health) == ([judged.first], Health.TRANSFERRING)
     while not judged.closed:
         now = judged.silence.due_at
         judged.silence.judge(now, planned_at=now)

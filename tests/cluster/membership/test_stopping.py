@@ -6,7 +6,7 @@ import trio
 from actors._messaging.ref import Recipient
 from actors.testing import virtual
 from cluster.assembly.node import DRAIN_TIMEOUT_S
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S
+from cluster.client.machine.health import CLOSE_AFTER_S
 from cluster.core.messages.operations import Write
 from cluster.core.values import Level
 from cluster.errors import Unavailable

@@ -16,6 +16,7 @@ from cluster.client.machine.direct.rounds import (
     RoundTraits,
     Way,
 )
+from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
     DIRECT_TAG,
@@ -51,14 +52,14 @@ class OwnerChoice:
         self._plans: dict[tuple[Way, Level], _RoundPlan] = {}
         self._turn = 0
 
-    def set_links(self, links: Iterable[ClientLink], now: float) -> None:
+    def set_links(self, links: Iterable[ClientLink]) -> None:
         """Set the nodes that can be asked."""
         self._ways.clear()
         self._plans.clear()
         self._usable = {
             link.node_id: link
             for link in links
-            if link.is_healthy(now) and link.request_tag_max >= DIRECT_TAG
+            if link.rank is Rank.FIRST and link.request_tag_max >= DIRECT_TAG
         }
 
     def forget_ways(self) -> None:

@@ -42,10 +42,10 @@ from cluster.client.machine.direct.rounds import (
     Way,
 )
 from cluster.client.machine.direct.unsent import UnsentRounds
+from cluster.client.machine.health import ResponseTimes
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.in_flight.refusals import RefusedKey, refusal_of
 from cluster.client.machine.in_flight.requests import Piece
-from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
     BatchOperation,
@@ -95,7 +95,7 @@ class DirectQuorums:
         session: the stamps that it has seen.
         router: knows the owners.
         operations: sends to coordinators what the client cannot do itself.
-        slow_nodes: knows how long answers usually take.
+        times: knows how long answers usually take.
         on_refusal: lets an overloaded node be asked last, so that it gets no hand-overs.
     """
 
@@ -105,7 +105,7 @@ class DirectQuorums:
         session: SeenStamps,
         router: Router,
         operations: OperationsInFlight,
-        slow_nodes: SlowNodes,
+        times: ResponseTimes,
         on_refusal: Callable[[ClientLink, list[RefusedKey], float], None],
         *,
         always: bool,
@@ -116,7 +116,7 @@ class DirectQuorums:
         """Operations that were started on the direct path."""
         self.clock: Final = ClusterClock()
         self._operations: Final = operations
-        self._slow_nodes: Final = slow_nodes
+        self._times: Final = times
         self._on_refusal: Final = on_refusal
         self._stamps: Final = SessionStamps(self.clock, session, session_id)
         self._choice: Final = PathChoice(router, always=always)
@@ -216,7 +216,7 @@ class DirectQuorums:
             round_.separate_at = min(now + TOGETHER_S, round_.half_time_at)
             self._wake_by(round_.separate_at)
         self._sent[round_.request_id] = round_
-        round_.overdue_at = now + self._slow_nodes.late_after_s
+        round_.overdue_at = now + self._times.late_after_s
         self._wake_by(round_.overdue_at)
 
     def unsendable(self, request_id: int) -> bool:
@@ -438,7 +438,7 @@ class DirectQuorums:
 
     def _handle_overdue(self, round_: DirectRound, now: float) -> list[ClientLink]:
         """End a late round or give it more time; returns the owners that missed a done write."""
-        late_after_s = self._slow_nodes.late_after_s
+        late_after_s = self._times.late_after_s
         if now - round_.overdue_at > late_after_s and not round_.was_late:
             # The tick itself is late, so this client was busy and may have unread answers.
             round_.was_late = True
@@ -470,9 +470,9 @@ class DirectQuorums:
 
     # ---------------------------------------------------------------- nodes and ring
 
-    def set_links(self, links: Iterable[ClientLink], now: float) -> None:
+    def set_links(self, links: Iterable[ClientLink]) -> None:
         """Set the nodes that new rounds can ask."""
-        self._owners.set_links(links, now)
+        self._owners.set_links(links)
 
     def lost(self, link: ClientLink, now: float) -> None:
         """Handle the end of a connection: the node will not answer any more."""
@@ -491,10 +491,10 @@ class DirectQuorums:
 
     def unheard(self, now: float) -> list[ClientLink]:
         """Return the owners that rounds wait for, and that have sent nothing of late."""
-        since = now - self._slow_nodes.late_after_s
+        since = now - self._times.late_after_s
         rounds = self._sent.values()
         asked = dict.fromkeys(link for each in rounds for link in each.waits_for.values())
-        return [link for link in asked if link.heard_at < since and not link.is_late]
+        return [link for link in asked if link.heard_at < since and not link.is_awaited]
 
     def restart(self) -> None:
         """Handle a change of the ring: answers given by the old one do not count any more."""

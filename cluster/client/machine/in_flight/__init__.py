@@ -8,6 +8,6 @@ A module imports only modules from the lines below its own:
     retries   resends   fail_fast     refused keys | lost requests | silent nodes
     placement                         sends keys to nodes, or lets them wait for one
     open_operations                   admits and completes operations
-    requests   explain   slow_nodes   requests by id | texts of errors | late nodes
+    requests   explain                requests by id | texts of errors
     refusals   bundles   budget       the steps after a refusal | bundles | the retry budget
 """

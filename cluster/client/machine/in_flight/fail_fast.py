@@ -9,8 +9,8 @@ from collections.abc import Sequence
 from math import inf
 from typing import Final
 
+from cluster.client.machine.health import ResponseTimes
 from cluster.client.machine.in_flight.explain import too_silent
-from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import Links
 from cluster.client.machine.operation import BatchOperation, ControlOperation, NodePart
 from cluster.client.machine.routing import Router
@@ -31,7 +31,7 @@ SIGN_S: Final = 0.005
 class FailFast:
     """The evidence that calls would wait in vain. Times are seconds on the client's clock."""
 
-    def __init__(self, router: Router, links: Links, slow_nodes: SlowNodes) -> None:
+    def __init__(self, router: Router, links: Links, times: ResponseTimes) -> None:
         self.silent_since = inf
         """Since when no node has answered, although each was asked; inf: a node has answered."""
         self.has_late = False
@@ -40,7 +40,7 @@ class FailFast:
         """Whether late nodes should be asked for a sign of life, as calls are about to fail."""
         self._router: Final = router
         self._links: Final = links
-        self._slow_nodes: Final = slow_nodes
+        self._times: Final = times
         self._next_signs_at = -inf
         """When late nodes may be asked for a sign of life again."""
         self._signs_due_at = -inf
@@ -63,7 +63,7 @@ class FailFast:
         if now >= self._next_signs_at:
             self.awaits_signs = True
             self._next_signs_at = now + SIGNS_EVERY_S
-            self._signs_due_at = now + self._slow_nodes.late_after_s
+            self._signs_due_at = now + self._times.late_after_s
         return max(now + SIGN_S, self._signs_due_at)
 
     def error(self, operation: BatchOperation, hopeless: Sequence[int], now: float) -> ClusterError:

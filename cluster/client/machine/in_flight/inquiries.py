@@ -17,10 +17,10 @@ connection would carry that value again.
 from math import inf
 from typing import Final, NamedTuple
 
+from cluster.client.machine.health import CLOSE_AFTER_S, SILENT_AFTER_S, ResponseTimes
 from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.requests import Requests
 from cluster.client.machine.in_flight.resends import WriteResends
-from cluster.client.machine.in_flight.slow_nodes import CLOSE_AFTER_S, SILENT_AFTER_S, SlowNodes
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import ControlOperation, NodePart
 from cluster.core.messages.operations import INQUIRY_IDS_MAX, Inquiry, InquiryReply
@@ -59,7 +59,7 @@ class Inquiries:
         links: knows whether an overload explains the waits.
         requests: the requests in flight.
         resends: sends requests again under their ids.
-        slow_nodes: knows how long answers usually take.
+        times: knows how long answers usually take.
         retry_budget: counts the successes, with which the budget of inquiries grows, too.
         now: seconds on the client's clock.
     """
@@ -69,7 +69,7 @@ class Inquiries:
         links: Links,
         requests: Requests,
         resends: WriteResends,
-        slow_nodes: SlowNodes,
+        times: ResponseTimes,
         retry_budget: RetryBudget,
         now: float,
     ) -> None:
@@ -81,7 +81,7 @@ class Inquiries:
         self._links: Final = links
         self._requests: Final = requests
         self._resends: Final = resends
-        self._slow_nodes: Final = slow_nodes
+        self._times: Final = times
         self._retry_budget: Final = retry_budget
         self._checked_at = now
         self._waits: dict[int, _Wait] = {}
@@ -130,7 +130,7 @@ class Inquiries:
             if lost := [part for part in parts if part.on_wire and part.link is link]:
                 self.lost += 1
                 self.budget.fill()
-                self._slow_nodes.note_loss(link, now)
+                self._times.note_loss(link, now)
                 self._waits.pop(request_id, None)
                 self._resends.resend_lost(lost)
 
@@ -141,7 +141,7 @@ class Inquiries:
 
     def _is_last_chance(self, part: NodePart, now: float) -> bool:
         """Whether half of the silence has just passed that would cut a request's connection."""
-        since = max(part.link.unanswered_since, part.link.progress_at)
+        since = part.link.silent_since
         is_half_time = self._checked_at < since + CLOSE_AFTER_S / 2 <= now
         return is_half_time and part.operation.deadline > since + CLOSE_AFTER_S
 
@@ -155,7 +155,7 @@ class Inquiries:
         if not self.lost:
             return _Wait(now + min(SILENT_AFTER_S, left_s / 2), CHECK_EVERY_S / 2)
         share_s = left_s * FIRST_PAUSE_SHARE
-        pause_s = max(CHECK_EVERY_S, min(self._slow_nodes.late_after_s, share_s))
+        pause_s = max(CHECK_EVERY_S, min(self._times.late_after_s, share_s))
         return _Wait(now + pause_s, pause_s)
 
     def _inquire(self, link: ClientLink, request_ids: list[int], now: float) -> None:

@@ -18,6 +18,7 @@ import random
 from collections.abc import Iterator, Sequence
 from typing import Final
 
+from cluster.client.machine.health import ResponseTimes
 from cluster.client.machine.in_flight.budget import RetryBudget
 from cluster.client.machine.in_flight.explain import (
     all_outdated,
@@ -34,7 +35,6 @@ from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.in_flight.requests import Delayed, DelayedRetries, Requests
 from cluster.client.machine.in_flight.resends import WriteResends
 from cluster.client.machine.in_flight.retries import KeyRetries, OverloadPause
-from cluster.client.machine.in_flight.slow_nodes import SlowNodes
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import OPEN, BatchOperation, ControlOperation, NodePart
 from cluster.client.machine.output import AT_ONCE, Actions
@@ -57,7 +57,7 @@ class OperationsInFlight:
         session: the stamps that this session has seen.
         router: decides which node to ask.
         links: knows which nodes are connected.
-        slow_nodes: knows how long answers usually take.
+        times: knows how long answers usually take.
         rng: randomness for the jitter of retries.
         now: seconds on the client's clock.
         actions: get completed operations, and the time of the next `tick`.
@@ -70,7 +70,7 @@ class OperationsInFlight:
         session: SeenStamps,
         router: Router,
         links: Links,
-        slow_nodes: SlowNodes,
+        times: ResponseTimes,
         rng: random.Random,
         now: float,
         actions: Actions,
@@ -87,10 +87,10 @@ class OperationsInFlight:
         self.requests: Final = Requests(actions, session_id)
         self.open: Final = OpenOperations(session, self.requests, actions, in_flight_max)
         self.placement: Final = KeyPlacement(router, links, self.requests, self.open)
-        self.fail_fast: Final = FailFast(router, links, slow_nodes)
+        self.fail_fast: Final = FailFast(router, links, times)
         self.resends: Final = WriteResends(self.open, self.requests, self._delayed)
         self.inquiries: Final = Inquiries(
-            links, self.requests, self.resends, slow_nodes, self.budget, now
+            links, self.requests, self.resends, times, self.budget, now
         )
         self.pause: Final = OverloadPause(links, self.open, rng)
         self.retries: Final = KeyRetries(
@@ -380,33 +380,6 @@ class OperationsInFlight:
     @absent.setter
     def absent(self, value: frozenset[str]) -> None:
         self.placement.absent = value
-
-    @property
-    def silent_since(self) -> float:
-        """Since when no node has answered; inf: a node has answered."""
-        return self.fail_fast.silent_since
-
-    @silent_since.setter
-    def silent_since(self, value: float) -> None:
-        self.fail_fast.silent_since = value
-
-    @property
-    def has_late(self) -> bool:
-        """Whether a node takes long to answer."""
-        return self.fail_fast.has_late
-
-    @has_late.setter
-    def has_late(self, value: bool) -> None:
-        self.fail_fast.has_late = value
-
-    @property
-    def awaits_signs(self) -> bool:
-        """Whether late nodes should be asked for a sign of life."""
-        return self.fail_fast.awaits_signs
-
-    @awaits_signs.setter
-    def awaits_signs(self, value: bool) -> None:
-        self.fail_fast.awaits_signs = value
 
     def forget(self, operation: BatchOperation) -> None:
         """Drop an operation whose caller has left."""

@@ -66,10 +66,6 @@ class Percentile:
             value_s *= 1.0 - (1.0 - QUANTILE) * STEP
         self.value_s = min(max(value_s, self._min_s), self._max_s)
 
-    def raise_to(self, least_s: float) -> None:
-        """Raise the estimate in one step, since answers are known to take at least this long."""
-        self.value_s = min(max(self.value_s, least_s), self._max_s)
-
 
 class Hedging:
     """When a hedge is due, and whether the budget allows it.

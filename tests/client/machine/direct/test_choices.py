@@ -33,7 +33,7 @@ def owners_with(connected):
         for node in connected
     ]
     owners = OwnerChoice(router)
-    owners.set_links(links, 0.0)
+    owners.set_links(links)
     return owners
 
 

@@ -248,7 +248,7 @@ def test_connections_to_nodes_that_have_moved_are_forgotten():
     caller = Caller()
     caller.set(KEY)
     caller.play("wait 1000")
-    caller.direct.set_links([], caller.now)
+    caller.direct.set_links([])
     found = caller.direct._owners._plans, caller.direct._owners._ways
     assert found == ({}, {})
 

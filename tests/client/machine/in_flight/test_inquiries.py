@@ -2,12 +2,12 @@
 
 import pytest
 
+from cluster.client.machine.health import SILENT_AFTER_S
 from cluster.client.machine.in_flight.inquiries import (
     INQUIRIES_PER_S,
     INQUIRIES_SAVED_MAX,
     INQUIRY_TAG,
 )
-from cluster.client.machine.in_flight.slow_nodes import SILENT_AFTER_S
 from cluster.core.messages.operations import AtomicKind, FailureCode, InquiryReply, Refused
 from cluster.errors import Timeout
 from tests.client.kit.fakes import address_of

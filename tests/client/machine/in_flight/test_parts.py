@@ -5,13 +5,13 @@ from itertools import product
 
 import pytest
 
+from cluster.client.machine.health import LATE_MIN_S, ResponseTimes
 from cluster.client.machine.in_flight.fail_fast import SIGN_S, SIGNS_EVERY_S, FailFast
 from cluster.client.machine.in_flight.open_operations import OpenOperations
 from cluster.client.machine.in_flight.placement import KeyPlacement
 from cluster.client.machine.in_flight.refusals import NextStep, RefusedKey, next_steps
 from cluster.client.machine.in_flight.requests import DelayedRetries, Requests
 from cluster.client.machine.in_flight.resends import RESEND_WITHIN_S, WriteResends
-from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S, SlowNodes
 from cluster.client.machine.links import ClientLink, Links, LinkState
 from cluster.client.machine.operation import DeleteOperation, ReadOperation
 from cluster.client.machine.output import Actions
@@ -111,14 +111,14 @@ def test_a_write_is_resent_only_while_its_node_remembers_it(boot, now, is_resent
 
 
 def test_a_key_is_hopeless_once_the_silence_is_as_long_as_its_caller_would_wait():
-    fail_fast = FailFast(Router(), Parts().links, SlowNodes())
+    fail_fast = FailFast(Router(), Parts().links, ResponseTimes())
     fail_fast.silent_since = 0.0
     assert fail_fast.hopeless_keys(read(deadline=4.0), [0], 2.0) == [0]
     assert fail_fast.hopeless_keys(read(deadline=5.0), [0], 2.0) == []
 
 
 def test_only_the_first_hopeless_calls_of_a_period_wait_for_signs_of_life():
-    fail_fast = FailFast(Router(), Parts().links, SlowNodes())
+    fail_fast = FailFast(Router(), Parts().links, ResponseTimes())
     assert fail_fast.begin_last_chance(0.0) == LATE_MIN_S
     assert fail_fast.begin_last_chance(0.5) == 0.5 + SIGN_S
     assert fail_fast.begin_last_chance(SIGNS_EVERY_S) == SIGNS_EVERY_S + LATE_MIN_S

@@ -2,7 +2,7 @@
 
 import pytest
 
-from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S, QUIET_RATIO
+from cluster.client.machine.health import LATE_MIN_S, QUIET_RATIO
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.values import Level
 from cluster.errors import Unavailable

@@ -1,17 +1,20 @@
 """Late nodes: another node gets the read, and the late one is the last choice for a while."""
 
+import random
 from math import inf
 
 import pytest
 
-from cluster.client.machine.in_flight.slow_nodes import (
-    AVOID,
+from cluster.client.machine.health import (
     CLOSE_AFTER_S,
     LATE_MAX_S,
     LATE_MIN_S,
-    LATE_RATIO,
-    SLOWDOWN_WITHIN_S,
-    SlowNodes,
+    MEMORY_MAX_S,
+    Health,
+    NodeHealth,
+    Rank,
+    ResponseTimes,
+    rank_nodes,
 )
 from cluster.client.machine.links import ClientLink
 from cluster.core.backoff import RetryDelays
@@ -53,23 +56,20 @@ def test_a_write_is_never_asked_of_another():
     assert write.done
 
 
-def test_a_late_node_is_asked_last_for_a_while_and_twice_as_long_if_it_is_late_again():
+@pytest.mark.parametrize(("took_s", "avoided_s"), [(0.06, 1.2), (0.2, 4.0), (3.0, 10.0)])
+def test_a_late_node_is_avoided_in_proportion_to_its_delay(took_s, avoided_s):
     world, key = late_world()
-    for avoided_s in (1.0, 2.0, 4.0, 8.0, 8.0):
-        began_at = world.now
-        assert not world.get(key).done
-        before = requests_at_late_node(world)
-        world.advance(0.1)
-        world.release()
-        world.advance(began_at + avoided_s - world.now)
-        assert world.get(key).done
-        assert requests_at_late_node(world) == before, f"avoided for {avoided_s} s"
-        world.advance(0.1)
+    assert not world.get(key).done
+    world.advance(took_s)
     world.hold_replies = set()
+    world.release()
     before = requests_at_late_node(world)
+    world.advance(avoided_s - 0.01)
+    assert world.get(key).done
+    assert requests_at_late_node(world) == before
+    world.advance(0.02)
     assert world.get(key).done
     assert requests_at_late_node(world) == before + 1
-    assert world.core._links.up["n1"].times_late == 0, "it has answered in time"
 
 
 def test_where_all_are_late_they_are_asked_all_the_same():
@@ -107,7 +107,7 @@ def test_a_client_that_was_busy_itself_takes_nobody_for_late():
     read = world.get(key)
     world.now += 0.5  # its loop stalled: the answer waits to be read
     world.core.tick(world.now)
-    assert not world.core._links.up["n1"].is_late
+    assert not world.core._links.up["n1"].is_awaited
     world.release()
     assert read.done
     assert world.core.statistics().moved_keys == 0
@@ -150,87 +150,55 @@ def link_since(since):
 
 @pytest.mark.parametrize(("took_s", "late_s"), [(0.001, 0.05), (0.1, 0.4), (3.0, 1.0)])
 def test_late_is_who_takes_several_times_as_long_as_is_usual(took_s, late_s):
-    slow_nodes = SlowNodes()
+    times = ResponseTimes()
     for _ in range(500):
-        slow_nodes.answered(link_since(0.0), took_s)
-    assert slow_nodes.late_after_s == pytest.approx(late_s, rel=0.1)
-    assert LATE_MIN_S <= slow_nodes.late_after_s <= LATE_MAX_S
+        times.answered(link_since(0.0), took_s)
+    assert times.late_after_s == pytest.approx(late_s, rel=0.1)
+    assert LATE_MIN_S <= times.late_after_s <= LATE_MAX_S
 
 
 def test_one_slow_node_does_not_make_its_delay_the_usual_time():
-    slow_nodes, slow, quick = SlowNodes(), link_since(0.0), link_since(0.0)
+    times, slow, quick = ResponseTimes(), link_since(0.0), link_since(0.0)
     for _ in range(500):
-        slow_nodes.answered(slow, 0.2)
-        slow_nodes.answered(quick, 0.001)
-    assert slow_nodes.late_after_s == LATE_MIN_S
+        times.answered(slow, 0.2)
+        times.answered(quick, 0.001)
+    assert times.late_after_s == LATE_MIN_S
 
 
-def test_how_long_a_node_is_avoided_is_bounded():
-    slow_nodes, link = SlowNodes(), link_since(0.0)
-    for _ in range(20):
-        slow_nodes.mark_late(link, 100.0)
-    assert link.avoided_until == 100.0 + AVOID.max_s
-    slow_nodes.answered(link, 0.01)
-    slow_nodes.mark_late(link, 200.0)
-    assert link.avoided_until == 200.0 + AVOID.first_s
-
-
-def late_links(slow_nodes, *late_at):
-    """Return a link for each time at which its node became late; None: it never did."""
-    links = [link_since(0.0) for _ in late_at]
-    for link, at in zip(links, late_at, strict=True):
-        if at is not None:
-            slow_nodes.mark_late(link, at)
-    return links
-
-
-def answer_late(slow_nodes, link, links, now):
-    link.unanswered_since = now - LATE_MAX_S
-    slow_nodes.answered(link, now)
-    slow_nodes.notice_slowdown(links, now)
-
-
-def test_nodes_that_became_late_together_are_asked_again_once_most_have_answered():
-    slow_nodes = SlowNodes()
-    links = late_links(slow_nodes, 10.0, 10.0, 10.1)
-    for link, healthy in zip(links, (0, 2, 3), strict=True):
-        answer_late(slow_nodes, link, links, 10.2)
-        assert [each for each in links if each.is_healthy(10.2)] == links[:healthy]
-    assert [link.times_late for link in links] == [0, 0, 0]
-
-
-@pytest.mark.parametrize("nodes", [3, 24])
-def test_a_slowdown_raises_the_usual_time_once_however_many_nodes_answer(nodes):
-    slow_nodes = SlowNodes()
-    links = late_links(slow_nodes, *[10.0] * nodes)
+@pytest.mark.parametrize("seed", range(20))
+def test_past_delays_demote_fewer_than_half_of_the_nodes_and_expire(seed):
+    rng = random.Random(seed)
+    links = [link_since(0.0) for _ in range(rng.randint(1, 9))]
+    times = ResponseTimes()
     for link in links:
-        link.is_late = False
-        slow_nodes.notice_slowdown(links, 10.2)
-    assert slow_nodes.late_after_s == pytest.approx(LATE_RATIO * LATE_MIN_S)
+        link.unanswered_since = -(10 ** rng.uniform(-2, 1))
+        times.advance(link, 0.0)
+        times.answered(link, 0.0)
+    now = 0.0
+    while now < inf:
+        assert now <= MEMORY_MAX_S
+        now = rank_nodes(links, len(links), -inf, now)
+        assert 2 * sum(link.rank is not Rank.FIRST for link in links) < len(links)
+    assert {link.rank for link in links} == {Rank.FIRST}
 
 
-@pytest.mark.parametrize(
-    "late_at",
-    [(10.0, None, None), (10.0, 10.0, None, None), (10.0, 10.0 - SLOWDOWN_WITHIN_S, None)],
-    ids=["one of three", "half", "not together"],
-)
-def test_late_nodes_stay_avoided_unless_most_became_late_together(late_at):
-    slow_nodes = SlowNodes()
-    links = late_links(slow_nodes, *late_at)
-    for link in [each for each in links if each.is_late]:
-        answer_late(slow_nodes, link, links, 10.2)
-    assert not links[0].is_healthy(10.2)
-    assert slow_nodes.late_after_s < 2 * LATE_MIN_S
+def test_silence_leads_through_each_state_and_a_frame_ends_it():
+    times, link = ResponseTimes(), link_since(0.0)
+    entered, now = {}, 0.0
+    while now < inf:
+        next_at = times.advance(link, now)
+        entered[link.health.name], now = now, next_at
+    assert entered == {"RESPONSIVE": 0.0, "LATE": 0.05, "STALLED": 0.3, "SILENT": 1.0}
+    times.answered(link, 2.0)
+    assert (link.health, link.delay_at(2.0)) == (Health.RESPONSIVE, 2.0)
 
 
 @pytest.mark.parametrize("until", [10.5, inf], ids=["overloaded", "draining"])
 def test_a_slowdown_does_not_excuse_a_node_that_refuses(until):
-    slow_nodes = SlowNodes()
-    links = late_links(slow_nodes, 10.0, 10.0, 10.0)
+    links = [NodeHealth(delay_s=1.0, delay_until=20.0) for _ in range(3)]
     links[0].refusing_until = until
-    for link in links:
-        answer_late(slow_nodes, link, links, 10.2)
-    assert [link.is_healthy(10.2) for link in links] == [False, True, True]
+    rank_nodes(links, 3, -inf, 10.2)
+    assert [link.rank for link in links] == [Rank.LAST, Rank.FIRST, Rank.FIRST]
 
 
 def test_after_a_slowdown_of_all_nodes_reads_go_to_their_first_owner_again():
@@ -240,7 +208,7 @@ def test_after_a_slowdown_of_all_nodes_reads_go_to_their_first_owner_again():
     world.advance(0.2)  # by now all have been asked for it
     world.hold_replies = set()
     world.release()
-    assert all(link.is_healthy(world.now) for link in world.core._links.up.values())
+    assert all(link.rank is Rank.FIRST for link in world.core._links.up.values())
     before = requests_at_late_node(world)
     assert world.get(key).done
     assert requests_at_late_node(world) == before + 1

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 
-from cluster.client.machine.in_flight.slow_nodes import LATE_MIN_S
+from cluster.client.machine.health import LATE_MIN_S
 from cluster.core.owners.peer_latency import (
     FORGOTTEN_S,
     SLOW_FROM_S,

@@ -1,0 +1,241 @@
+"""The client's health model: one state machine and one delay estimate per connected node.
+
+The state depends only on how long the node has owed an answer without sending anything:
+
+    RESPONSIVE -> LATE -> STALLED -> SILENT -> the connection is closed
+
+Any frame returns it to RESPONSIVE. Byte progress restarts the clock, and makes it TRANSFERRING.
+
+The estimate remembers the longest recent silence. `rank_nodes` combines both with what nodes report
+about themselves, and routing uses only the resulting `Rank`.
+
+Invariant: past delays and reported degradation each demote fewer than half of the nodes. If most
+nodes are slow, the cluster is overloaded, and moving requests would only make that worse.
+
+For example, n1 answers after 0.4 s while n2 and n3 answer at once. After 50 ms it is LATE, and its
+reads are hedged. After 0.3 s it is STALLED, and other nodes coordinate its registers. Its answer
+makes it RESPONSIVE, but it ranks LAST for another 8 s. Had n2 been as slow, both would rank FIRST.
+"""
+
+import enum
+from collections.abc import Collection
+from math import inf
+from typing import Final
+
+import attrs
+
+from cluster.core.messages.operations import FailureCode
+from cluster.core.progress import STALL_S
+from cluster.core.replicator.replication.hedging import Percentile
+from cluster.wire.client_messages import DEGRADED
+
+STALLED_AFTER_S: Final = 0.3
+SILENT_AFTER_S: Final = 1.0
+CLOSE_AFTER_S: Final = 5.0
+"""Seconds of silence until a node is STALLED, is SILENT, and loses its connection."""
+
+LATE_RATIO: Final = 4.0
+LATE_MIN_S: Final = 0.05
+LATE_MAX_S: Final = 1.0
+"""A node is LATE after `LATE_RATIO` times the usual response time, within these limits."""
+
+USUAL_MIN_S: Final = LATE_MIN_S / LATE_RATIO
+USUAL_MAX_S: Final = LATE_MAX_S / LATE_RATIO
+
+QUIET_RATIO: Final = 10.0
+"""An idle node is probed before a write after this many times the limit for LATE. This keeps probes
+rare for a caller that calls all the time, however slow the cluster is."""
+
+MEMORY_RATIO: Final = 20.0
+MEMORY_MAX_S: Final = 10.0
+"""A delay is remembered for this many times its length, so that retrying a slow node costs callers
+about 5 % of their time."""
+
+OUTLIER_RATIO: Final = 1.5
+"""A node is demoted if its delay exceeds the median of all nodes by this factor."""
+
+AVOID_UNAVAILABLE_S: Final = 1.0
+AVOID_OVERLOADED_S: Final = 0.1
+"""Seconds for which a node ranks LAST after these refusals. An overloaded one may ask for more."""
+
+
+class Health(enum.IntEnum):
+    """How a node is responding, from best to worst."""
+
+    RESPONSIVE = 0
+    """No answer is overdue."""
+    TRANSFERRING = 1
+    """An answer is overdue, but a large frame is moving. New requests would queue behind it."""
+    LATE = 2
+    """Its reads are sent to other nodes as well."""
+    STALLED = 3
+    """A request of several rounds could hardly finish there in time."""
+    SILENT = 4
+    """The client reports it as unreachable."""
+
+
+class Rank(enum.Enum):
+    """Which new requests a node gets."""
+
+    FIRST = enum.auto()
+    """All."""
+    COORDINATOR = enum.auto()
+    """Only those at LINEARIZABLE, where a second coordinator would compete with it."""
+    LAST = enum.auto()
+    """Only those for which there is no better node."""
+
+
+@attrs.define(eq=False, kw_only=True)
+class NodeHealth:
+    """What a client has observed on one connection. Times are seconds on the client's clock."""
+
+    health: Health = Health.RESPONSIVE
+    rank: Rank = Rank.FIRST
+    """Set only by `rank_nodes`."""
+    heard_at: float = -inf
+    """When the last frame of the node arrived."""
+    progress_at: float = -inf
+    """When a large frame to or from the node last made progress; see `core.progress`."""
+    unanswered_since: float = inf
+    """Since when a request is unanswered without any other answer; inf: no answer is pending."""
+    delay_s: float = 0.0
+    delay_until: float = -inf
+    """The longest recent silence, and when it is forgotten."""
+    refusing_until: float = -inf
+    """Until when the node is expected to refuse requests."""
+    busy_until: float = -inf
+    """When the node's last report that it is busy expires."""
+    flags: int = 0
+    """The health flags in its last frame."""
+
+    @property
+    def is_awaited(self) -> bool:
+        """Whether the node is LATE or worse."""
+        return self.health >= Health.LATE
+
+    @property
+    def silent(self) -> bool:
+        """Whether the node is SILENT."""
+        return self.health is Health.SILENT
+
+    @property
+    def silent_since(self) -> float:
+        """When the current silence began; inf: no answer is pending."""
+        return max(self.unanswered_since, self.progress_at)
+
+    def is_transferring(self, now: float) -> bool:
+        """Whether a large frame has made progress since the last answer, and has not stalled."""
+        return self.heard_at < self.progress_at and now < self.progress_at + STALL_S
+
+    def delay_at(self, now: float) -> float:
+        """Return the longest recent silence; 0 if the node has not been late recently."""
+        return self.delay_s if now < self.delay_until else 0.0
+
+    def has_stalled(self, now: float) -> bool:
+        """Whether the node has been STALLED recently."""
+        return self.delay_at(now) >= STALLED_AFTER_S
+
+    def worsen(self, health: Health, silence_s: float, now: float) -> None:
+        """Record a silence, and the state that it implies unless the node is in a worse one."""
+        assert health >= Health.LATE, "a transfer is not a delay"
+        self.health = max(self.health, health)
+        self.delay_s = max(self.delay_at(now), silence_s)
+        self.delay_until = max(self.delay_until, now + min(MEMORY_RATIO * silence_s, MEMORY_MAX_S))
+
+    def note_refusal(self, code: FailureCode | None, retry_after_s: float, now: float) -> None:
+        """Expect further refusals if the node drains, is overloaded, or is cut off from others."""
+        if code is FailureCode.DRAINING:
+            self.refusing_until = inf
+        elif code is FailureCode.UNAVAILABLE:
+            self.refusing_until = max(self.refusing_until, now + AVOID_UNAVAILABLE_S)
+        elif code is FailureCode.OVERLOADED:
+            pause_s = max(AVOID_OVERLOADED_S, retry_after_s)
+            self.refusing_until = max(self.refusing_until, now + pause_s)
+
+
+class ResponseTimes:
+    """Learns the usual response time of the cluster, and moves nodes between states by it.
+
+    The usual time is the 90th percentile over all nodes. No node raises it twice in a row, so a
+    single slow node cannot make its own delay the usual one.
+    """
+
+    def __init__(self) -> None:
+        self._usual = Percentile(USUAL_MIN_S, USUAL_MIN_S, USUAL_MAX_S)
+        self._raised_by: NodeHealth | None = None
+        self.quick_s = USUAL_MIN_S
+        """Answers of a RESPONSIVE node within this time need not be reported to `answered`."""
+        self.late_after_s = LATE_MIN_S
+        self.quiet_after_s = QUIET_RATIO * LATE_MIN_S
+
+    def answered(self, node: NodeHealth, now: float) -> None:
+        """Make a node RESPONSIVE after a frame, and learn from the silence before it."""
+        silence_s = now - node.silent_since
+        if node.is_awaited:
+            node.worsen(node.health, silence_s, now)
+        node.health = Health.RESPONSIVE
+        if silence_s <= self.quick_s:
+            return
+        if silence_s > self._usual.value_s:
+            if node is self._raised_by:
+                return
+            self._raised_by = node
+        self._usual.observe(silence_s)
+        self._derive_limits()
+
+    def note_loss(self, node: NodeHealth, now: float) -> None:
+        """Learn the usual time anew after a lost frame, since losses were mistaken for delays."""
+        node.unanswered_since = now
+        self._usual.value_s = USUAL_MIN_S
+        self._derive_limits()
+
+    def advance(self, node: NodeHealth, now: float) -> float:
+        """Update the state of a node that owes an answer; returns when it can change next."""
+        late_s = self.late_after_s
+        if node.is_transferring(now):
+            if now < node.unanswered_since + late_s:
+                return node.unanswered_since + late_s
+            node.health = Health.TRANSFERRING
+            return now + late_s
+        for health, after_s in (
+            (Health.LATE, late_s),
+            (Health.STALLED, max(late_s, STALLED_AFTER_S)),
+            (Health.SILENT, SILENT_AFTER_S),
+        ):
+            if node.health < health:
+                if now < node.silent_since + after_s:
+                    return node.silent_since + after_s
+                node.worsen(health, after_s, now)
+        return inf
+
+    def _derive_limits(self) -> None:
+        usual_s = self._usual.value_s
+        self.late_after_s = LATE_RATIO * usual_s
+        self.quiet_after_s = QUIET_RATIO * self.late_after_s
+        self.quick_s = USUAL_MIN_S if usual_s <= USUAL_MIN_S else 0.0  # it gets no lower
+
+
+def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, now: float) -> float:
+    """Set the rank of each connected node; returns when ranks can change without an event.
+
+    Args:
+        nodes: the connected nodes.
+        members: the size of the ring.
+        busy_until: until when load may be the reason that nodes report themselves as degraded.
+        now: seconds on the client's clock.
+    """
+    delays_s = sorted(node.delay_at(now) for node in nodes)
+    degraded = [node for node in nodes if node.flags & DEGRADED]
+    can_spare_degraded = 2 * len(degraded) < members and now >= busy_until
+    expiries = [busy_until] if degraded else []
+    for node in nodes:
+        is_outlier = node.delay_at(now) > OUTLIER_RATIO * delays_s[len(delays_s) // 2]
+        is_unfit = now < node.refusing_until or (can_spare_degraded and node in degraded)
+        if is_unfit or node.silent or (is_outlier and node.has_stalled(now)):
+            node.rank = Rank.LAST
+        elif is_outlier or node.health is not Health.RESPONSIVE:
+            node.rank = Rank.COORDINATOR
+        else:
+            node.rank = Rank.FIRST
+        expiries += (node.delay_until, node.refusing_until)
+    return min((each for each in expiries if each > now), default=inf)
