@@ -10,6 +10,7 @@ import trio
 
 from chaos.runner.scenario import Scenario
 from cluster.errors import ClusterError
+from tests.hosts.regions import one_distant_node, three_regions
 
 MIB = 1 << 20
 MBIT = 125_000
@@ -259,6 +260,8 @@ CASES = dict(
         _case("partition_of_all", partition, hosts="*", length_s=30),
         _case("brief_partition", partition, hosts="n*", length_s=7),
         _case("firewall", firewall, sources="*", targets="*"),
+        _case("three_regions", three_regions),
+        _case("one_distant_node", one_distant_node),
         _case("lossy_wan", lossy_wan),
         _case("read_1_mib", slow_read, size=MIB, rate=20 * MBIT),
         _case("read_15_mib", slow_read, **_SLOWEST),

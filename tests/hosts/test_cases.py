@@ -19,6 +19,8 @@ SIMULATED_IN_CI = (
     "write_15_mib",
     "hint",
     "rebalancing",
+    "three_regions",
+    "one_distant_node",
 )
 
 

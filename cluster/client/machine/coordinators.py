@@ -19,8 +19,10 @@ After a client has changed its coordinator, keys may have to be taken over from 
 For a while this does not indicate other clients. Nodes of the first release do not report takeovers
 at all. While one of them is connected, all keys go to their first owners.
 
-A node stays coordinator unless it ranks LAST (`health`). A client that has just started waits a
-moment for a node that it is dialling.
+A node stays coordinator unless it ranks LAST (`health`), or reports that it is far from the other
+nodes while most do not. All clients get that report, so they still agree on the common coordinator.
+A client's own distances affect only its own order. A client that has just started waits a moment
+for a node that it is dialling.
 """
 
 from collections.abc import Iterable, Sequence
@@ -30,7 +32,9 @@ from typing import Final
 
 from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
+from cluster.core.distance import nearest
 from cluster.core.values import SUCCESSOR_MAX_MS, hash_of
+from cluster.wire.client_messages import DISTANT
 
 TELLS_FROM_TAG: Final = 7
 """Nodes that know requests up to this tag report the keys that they had to take over."""
@@ -74,6 +78,7 @@ class Coordinators:
         """For each tuple of owners the same owners in the order of this client."""
         self._links: Sequence[ClientLink] = ()
         self._steady: dict[str, ClientLink] = {}
+        self._far: set[str] = set()
         self._gone: set[str] = set()
         """Nodes that could be asked before, but cannot now."""
         self._uses_own_order = False
@@ -93,13 +98,22 @@ class Coordinators:
 
     def set_links(self, links: Sequence[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
-        steady = {link.node_id: link for link in links if link.rank is not Rank.LAST}
+        fit = [link for link in links if link.rank is not Rank.LAST]
+        central = [link for link in fit if not link.flags & DISTANT]
+        is_loaded = any(now < link.busy_until for link in links)  # load can look like distance
+        if 2 * len(central) > len(links) and not is_loaded:
+            fit = central
+        steady = {link.node_id: link for link in fit}
+        far = steady.keys() - {link.node_id for link in nearest(fit)}
+        if has_new_order := far != self._far:
+            self._far = far
+            self._orders.clear()
         lost = self._steady.keys() - steady.keys()
         use_own_order = now >= self.together_until and all(
             link.request_tag_max >= TELLS_FROM_TAG for link in links
         )
         has_any_returned = not self._gone.isdisjoint(steady)
-        begins_own_order = use_own_order and not self._uses_own_order
+        begins_own_order = use_own_order and (has_new_order or not self._uses_own_order)
         if lost or has_any_returned or begins_own_order:  # keys get other coordinators
             self._ignores_takeovers_until = now + TRACE_S if self._asked else now
         self._gone = (self._gone | lost) - steady.keys()
@@ -168,5 +182,6 @@ class Coordinators:
         if len(self._orders) >= KEYS_REMEMBERED:  # the ring has changed many times
             self._orders.clear()
         ordered = sorted(owners, key=lambda node: hash_of(b"%d/%s" % (self._order, node.encode())))
+        ordered.sort(key=self._far.__contains__)
         self._orders[owners] = ordered
         return ordered

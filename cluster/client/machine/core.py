@@ -337,6 +337,7 @@ class ClientCore:
             return
         link.heard_at = now
         self._links.note_health_flags(link, welcome.health_flags, now)
+        self._silence.connected(link, now)
         self.time.welcomed(welcome.wall_ms, now)
         self._adopt_limits(link, welcome)
         # The ring of the only node holds even if it seems older: a cluster that was lost completely
@@ -524,10 +525,10 @@ class ClientCore:
         self._links.by_address[address].progress_at = now
 
     def _handle_health_flags(self, link: ClientLink, health_flags: int, now: float) -> None:
-        """Route around a newly degraded node, also with the writes that were held for it."""
+        """Route around a newly degraded or distant node, also with the writes held for it."""
         if self._links.note_health_flags(link, health_flags, now):
             self._reroute(now)
-            if link.rank is Rank.LAST:
+            if not self._router.coordinators.is_steady(link):
                 self._operations.move_unsent(link)
 
     def _handle_notice(self, link: ClientLink, message: Any, now: float) -> None:
@@ -546,6 +547,7 @@ class ClientCore:
 
     def _handle_ring(self, link: ClientLink, message: RingState, now: float) -> None:
         """Adopt the ring that a node has sent, unless it is outdated or of another cluster."""
+        self._silence.probe_answered(link, now)
         ring = self._connector.read_ring(link, message)
         if ring is not None and self._connector.check_ring(link, ring, self._router.ring):
             self._adopt_ring(link.cluster, message.roots, ring, now)
@@ -662,6 +664,7 @@ class ClientCore:
         expected, expected_until = self._links.expected(now)
         expected -= absent
         usable = [link for link in members if link.node_id not in absent]
+        self._times.allow_for_distance(usable)
         ranks_until = rank_nodes(usable, len(self._links.members), self._links.busy_until, now)
         has_good_node = self._links.members and any(x.rank is not Rank.LAST for x in usable)
         if expected and not has_good_node:

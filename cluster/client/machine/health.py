@@ -18,16 +18,17 @@ makes it RESPONSIVE, but it ranks LAST for another 8 s. Had n2 been as slow, bot
 """
 
 import enum
-from collections.abc import Collection
+from collections.abc import Collection, Iterable
 from math import inf
 from typing import Final
 
 import attrs
 
+from cluster.core.distance import RoundTrips
 from cluster.core.messages.operations import FailureCode
 from cluster.core.progress import STALL_S
 from cluster.core.replicator.replication.hedging import Percentile
-from cluster.wire.client_messages import DEGRADED
+from cluster.wire.client_messages import DEGRADED, DISTANT
 
 STALLED_AFTER_S: Final = 0.3
 SILENT_AFTER_S: Final = 1.0
@@ -107,6 +108,14 @@ class NodeHealth:
     """When the node's last report that it is busy expires."""
     flags: int = 0
     """The health flags in its last frame."""
+    distance_s: float = 0.0
+    """The round trip without queueing; 0 for a near node. See `core.distance`."""
+    round_trips: RoundTrips = attrs.field(factory=RoundTrips)
+
+    @property
+    def travel_s(self) -> float:
+        """How much of a silence the node's distance excuses."""
+        return min(self.distance_s, USUAL_MAX_S)
 
     @property
     def is_awaited(self) -> bool:
@@ -157,11 +166,13 @@ class ResponseTimes:
     """Learns the usual response time of the cluster, and moves nodes between states by it.
 
     The usual time is the 90th percentile over all nodes. No node raises it twice in a row, so a
-    single slow node cannot make its own delay the usual one.
+    single slow node cannot make its own delay the usual one. It is at least the round trip to the
+    nearest majority, which even a local coordinator has to wait for.
     """
 
     def __init__(self) -> None:
         self._usual = Percentile(USUAL_MIN_S, USUAL_MIN_S, USUAL_MAX_S)
+        self._majority_s = 0.0
         self._raised_by: NodeHealth | None = None
         self.quick_s = USUAL_MIN_S
         """Answers of a RESPONSIVE node within this time need not be reported to `answered`."""
@@ -174,6 +185,7 @@ class ResponseTimes:
         if node.is_awaited:
             node.worsen(node.health, silence_s, now)
         node.health = Health.RESPONSIVE
+        silence_s -= node.travel_s
         if silence_s <= self.quick_s:
             return
         if silence_s > self._usual.value_s:
@@ -189,9 +201,19 @@ class ResponseTimes:
         self._usual.value_s = USUAL_MIN_S
         self._derive_limits()
 
+    def allow_for_distance(self, nodes: Collection[NodeHealth]) -> None:
+        """Adjust the limits to the distances of the connected nodes."""
+        majority_s = _median(node.travel_s for node in nodes)
+        is_farther = majority_s > self._majority_s
+        self._majority_s = majority_s
+        self._derive_limits()
+        for node in nodes:
+            if is_farther and node.delay_s < self.late_after_s:  # it was not late after all
+                node.delay_until = -inf
+
     def advance(self, node: NodeHealth, now: float) -> float:
         """Update the state of a node that owes an answer; returns when it can change next."""
-        late_s = self.late_after_s
+        late_s = min(self.late_after_s + node.travel_s, LATE_MAX_S)
         if node.is_transferring(now):
             if now < node.unanswered_since + late_s:
                 return node.unanswered_since + late_s
@@ -210,7 +232,7 @@ class ResponseTimes:
 
     def _derive_limits(self) -> None:
         usual_s = self._usual.value_s
-        self.late_after_s = LATE_RATIO * usual_s
+        self.late_after_s = LATE_RATIO * max(usual_s, self._majority_s)
         self.quiet_after_s = QUIET_RATIO * self.late_after_s
         self.quick_s = USUAL_MIN_S if usual_s <= USUAL_MIN_S else 0.0  # it gets no lower
 
@@ -224,12 +246,12 @@ def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, n
         busy_until: until when load may be the reason that nodes report themselves as degraded.
         now: seconds on the client's clock.
     """
-    delays_s = sorted(node.delay_at(now) for node in nodes)
+    median_s = _median(node.delay_at(now) for node in nodes)
     degraded = [node for node in nodes if node.flags & DEGRADED]
     can_spare_degraded = 2 * len(degraded) < members and now >= busy_until
-    expiries = [busy_until] if degraded else []
+    expiries = [busy_until] if any(node.flags & (DEGRADED | DISTANT) for node in nodes) else []
     for node in nodes:
-        is_outlier = node.delay_at(now) > OUTLIER_RATIO * delays_s[len(delays_s) // 2]
+        is_outlier = node.delay_at(now) > OUTLIER_RATIO * median_s
         is_unfit = now < node.refusing_until or (can_spare_degraded and node in degraded)
         if is_unfit or node.silent or (is_outlier and node.has_stalled(now)):
             node.rank = Rank.LAST
@@ -239,3 +261,9 @@ def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, n
             node.rank = Rank.FIRST
         expiries += (node.delay_until, node.refusing_until)
     return min((each for each in expiries if each > now), default=inf)
+
+
+def _median(values: Iterable[float]) -> float:
+    """Return the lowest value that a majority does not exceed; 0 if there are none."""
+    ordered = sorted(values)
+    return ordered[len(ordered) // 2] if ordered else 0.0

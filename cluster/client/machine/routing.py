@@ -1,7 +1,7 @@
 """Decides which node to ask for which key.
 
-Requests for a key go to one of its owners, since these coordinate it without a detour: the first
-owner that is healthy, or any node if no owner is connected. Among equally good owners the client
+Requests for a key go to one of its owners, since these coordinate it without a detour: the
+nearest healthy owner, or any node if no owner is connected. Among equally good owners the client
 prefers one to which a frame is about to be sent: on both sides a further frame costs a hundred
 times as much as a further message in a frame.
 
@@ -33,6 +33,7 @@ from cluster.client.machine.coordinators import Coordinators
 from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
+from cluster.core.distance import nearest
 from cluster.core.key_limits import CLIENT_REQUEST_KEYS_MAX, ROUND_KEYS_MAX
 from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import HASH_BITS, Level, hash_of, partition_shift
@@ -95,6 +96,9 @@ class Router:
         self._routes: list[tuple[ClientLink, ...] | None] = [None]
         self._shift = HASH_BITS  # without a ring there is one partition without owners
         self._turn = 0
+        self.has_distant = False
+        """Whether any node is far enough away to affect routes."""
+        self._distances: list[float] = []
         self._making: Steps[RingView] | None = None
         """Computes the owners in `ring`, while requests are routed by the previous ring."""
         self._behind_until = 0.0
@@ -159,8 +163,10 @@ class Router:
         healthy = [link for link in links if link.rank is Rank.FIRST]
         healthy = healthy or [link for link in links if not link.is_awaited]
         self.coordinators.set_links(links, now)
-        if (links, healthy) != (self._links, self._healthy):
-            self._links, self._healthy = links, healthy
+        distances = [link.distance_s for link in links]
+        if (links, healthy, distances) != (self._links, self._healthy, self._distances):
+            self._links, self._healthy, self._distances = links, healthy, distances
+            self.has_distant = any(distances)
             self._routes = [None] * len(self._routes)
 
     def one(self, key: bytes, level: Level = Level.QUORUM) -> ClientLink | None:
@@ -229,7 +235,7 @@ class Router:
             owners = self.table.rows[partition]
             route = tuple(healthy[node_id] for node_id in owners if node_id in healthy)
             if route:
-                return route
+                return tuple(nearest(route)) if self.has_distant else route
         links = self._healthy or self._links
         start = partition % len(links) if links else 0
         return (*links[start:], *links[:start])
@@ -262,10 +268,13 @@ class Router:
             return [(indices, rotated)]
         rows, shift = table.rows, self._shift
         if len(table.group_sets) == 1:
-            return [(indices, [link for link in rotated if link.node_id in rows[0]] or rotated)]
+            return [(indices, nearest([x for x in rotated if x.node_id in rows[0]] or rotated))]
         needs_owners = level is Level.ONE or self._has_near_cache()
         needs_owners = needs_owners or not all(link.takes_any_keys for link in links)
         left = {index: rows[hash_of(keys[index]) >> shift] for index in indices}
+        if self.has_distant:
+            near = {row: _nearest_owners(row, links) for row in set(left.values())}
+            left = {index: near[row] for index, row in left.items()}
         bundles: list[tuple[Sequence[int], list[ClientLink]]] = []
         while left:
             owned = Counter(chain.from_iterable(left.values()))
@@ -279,6 +288,10 @@ class Router:
             for index in taken:
                 del left[index]
         return bundles
+
+
+def _nearest_owners(owners: Sequence[str], links: Sequence[ClientLink]) -> tuple[str, ...]:
+    return tuple(link.node_id for link in nearest([x for x in links if x.node_id in owners]))
 
 
 def _stayers_first(view: "RingView") -> "Table":

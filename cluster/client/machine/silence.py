@@ -27,13 +27,17 @@ from cluster.client.machine.health import (
     Health,
     ResponseTimes,
 )
-from cluster.client.machine.heartbeat import ASLEEP_S, Heartbeat, is_forgotten
+from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S, Heartbeat, is_forgotten
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.output import Actions
+from cluster.core.distance import NEAR_S, SIMILAR_RATIO, RoundTrips
 
 BUSY_CLOSE_AFTER_S: Final = 20.0
 """Takes the place of `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as
 ten requests, so it would never catch up with hundreds of clients that dial again and again."""
+
+HANDSHAKE_TRIPS_MIN: Final = 2
+"""Opening a connection takes at least this many round trips."""
 
 FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stalled"
 
@@ -87,8 +91,12 @@ class SilenceJudge:
     def heard(self, link: ClientLink, now: float) -> bool:
         """End the silence of a node after its frame; returns whether its state has changed."""
         has_changed = link.health is not Health.RESPONSIVE
-        if has_changed or now - link.unanswered_since > self._times.quick_s:
+        took_s = now - link.unanswered_since
+        if has_changed or took_s > self._times.quick_s or link.distance_s:
             self._times.answered(link, now)
+            may_be_far = link.distance_s or took_s >= NEAR_S
+            if may_be_far and now >= max(link.probed_at + HEARTBEAT_S, self._links.busy_until):
+                self.probe([link])
         link.unanswered_since = now if link.outstanding else inf
         return has_changed
 
@@ -162,6 +170,25 @@ class SilenceJudge:
             link.was_forgotten = True  # so it is dialled again without a pause
             self._close(link, FORGOTTEN)
 
+    # ---------------------------------------------------------------- distance
+
+    def connected(self, link: ClientLink, now: float) -> None:
+        """Estimate a node's distance from its handshake, and check it if the node seems far."""
+        at_most_s = (now - link.dialled_at) / HANDSHAKE_TRIPS_MIN
+        if at_most_s >= NEAR_S and link.tells_ring and now >= self._links.busy_until:
+            link.distance_s = at_most_s
+            link.round_trips = RoundTrips(at_most_s)
+            self.probe([link])
+
+    def probe_answered(self, link: ClientLink, now: float) -> None:
+        """Take a sample of a node's distance, and another one at once if it suggests a rise."""
+        took_s = now - link.probed_at
+        if link.is_timed and (now >= self._links.busy_until or took_s < link.distance_s):
+            link.distance_s = link.round_trips.observe(took_s)
+            if took_s >= SIMILAR_RATIO * link.distance_s + NEAR_S:
+                self.probe([link])
+        link.is_timed = False
+
     # ---------------------------------------------------------------- probes
 
     def probe(self, links: Iterable[ClientLink]) -> None:
@@ -234,6 +261,7 @@ class SilenceJudge:
         assert link.is_to_tell, "only a planned probe is sent"
         link.is_to_tell = False
         link.probed_at = now
+        link.is_timed = link.tells_ring
         if link.tells_ring:
             link.unanswered_since = min(link.unanswered_since, now)
             self.sent(link)

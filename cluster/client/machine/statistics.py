@@ -21,6 +21,7 @@ class LinkStatistics:
         outstanding: requests that were sent, but not answered yet.
         silent: whether the node has not answered for a while, so that others are asked first.
         away: whether the last attempt to connect has failed.
+        distance_s: the round-trip time that routing assumes; 0 if it is below 10 ms.
     """
 
     address: str
@@ -31,6 +32,7 @@ class LinkStatistics:
     outstanding: int
     silent: bool
     away: bool = False
+    distance_s: float = 0.0
 
 
 @attrs.define(kw_only=True)
@@ -152,4 +154,5 @@ def of_link(link: "ClientLink") -> LinkStatistics:
         outstanding=link.outstanding,
         silent=link.silent,
         away=link.is_away,
+        distance_s=link.distance_s,
     )

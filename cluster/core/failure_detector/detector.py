@@ -81,6 +81,7 @@ class SwimOutput:
         queued: members whose probe has waited behind a large message.
         overdue: connected members that have just missed the timeout of a probe.
         is_degraded: see `Prober.degraded_until`.
+        is_distant: see `Prober.is_distant`.
         has_left: whether all members have acknowledged that this node leaves, or did not answer.
         wake_at: when to call `wake`, on the clock whose time is passed in.
     """
@@ -92,6 +93,7 @@ class SwimOutput:
     queued: Sequence[NodeId]
     overdue: Sequence[NodeId]
     is_degraded: bool
+    is_distant: bool
     has_left: bool
     wake_at: float
 
@@ -374,9 +376,10 @@ class Swim:
         overdue, self._prober.overdue = self._prober.overdue, []
         has_left = self._farewells is not None and not self._farewells
         is_degraded = own_now < self._prober.degraded_until
+        is_distant = self._prober.is_distant
         sends = self._sender.take()
         return SwimOutput(
-            sends, verdicts, times, late, queued, overdue, is_degraded, has_left, wake_at
+            sends, verdicts, times, late, queued, overdue, is_degraded, is_distant, has_left, wake_at
         )
 
 

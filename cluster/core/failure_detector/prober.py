@@ -9,6 +9,7 @@ import random
 from math import inf
 from typing import Final
 
+from cluster.core.distance import RoundTrips
 from cluster.core.failure_detector.members import KnownMember, Members, SwimSettings
 from cluster.core.failure_detector.probes import MemberProbe, Probes
 from cluster.core.failure_detector.sending import Sender
@@ -60,6 +61,13 @@ class Prober:
         """Until when this node is *degraded*: most members answer it late, so the fault is its
         own."""
         self._late_at: dict[NodeId, float] = {}
+        self._round_trips: dict[NodeId, RoundTrips] = {}
+        self._far: set[NodeId] = set()
+
+    @property
+    def is_distant(self) -> bool:
+        """Whether this node and the members near it are no majority."""
+        return 2 * len(self._far.difference(self._members.gone)) >= self._members.count
 
     @property
     def wake_at(self) -> float | None:
@@ -136,6 +144,8 @@ class Prober:
         self._answered_at.pop(node_id, None)
         self._answered_in.pop(node_id, None)
         self._late_at.pop(node_id, None)
+        self._round_trips.pop(node_id, None)
+        self._far.discard(node_id)
         under_way = self._probes.of(node_id)
         if under_way is not None:
             self._probes.end(under_way)
@@ -233,6 +243,11 @@ class Prober:
             return
         self._probes.end(probe)
         self._answered_at[member.node_id] = own_now
+        trips = self._round_trips.setdefault(member.node_id, RoundTrips())
+        if trips.observe(own_now - probe.began):
+            self._far.add(member.node_id)
+        else:
+            self._far.discard(member.node_id)
         self.times_s.append((member.node_id, own_now - probe.began))
         if probe.was_repeated_by(own_now):
             if probe.is_behind_transfer:

@@ -341,6 +341,9 @@ class DirectRead:
     """The stamps of values that the answer may leave out; see `Read`."""
     is_at_one: bool = False
     """Whether no other owner is asked; for statistics."""
+    readers: list[bytes] = attrs.field(factory=list)
+    """For each key, the id of the owner that sends its value. Other owners leave out large values,
+    except up to release 0.6.0."""
 
 
 @attrs.define

@@ -33,10 +33,12 @@ SHARE_OF_SLOW: Final = 1 / 2
 
 SLOW_FROM_S: Final = 0.01
 SLOW_RATIO: Final = 3.0
-"""A peer becomes slow when its round trip is above both 10 ms and 3 times the quickest."""
+SLOW_MARGIN_S: Final = 0.02
+"""A peer becomes slow when its round trip is above 10 ms, and either 3 times the quickest or 20 ms
+more. The margin separates distant regions."""
 
 QUICK_BELOW: Final = 0.5
-"""A slow peer is quick again below this share of that limit, so that it does not change with every
+"""A slow peer is quick again below this share of both limits, so that it does not change with every
 answer."""
 
 MISSED_S: Final = 0.05
@@ -195,8 +197,9 @@ class PeerLatency:
         """Mark a peer as slow, or as quick again, by comparing it with the quickest."""
         quickest_s = min(each.round_trip_s for each in self._peers.values())
         limit_s = max(SLOW_FROM_S, SLOW_RATIO * quickest_s)
+        excess_s = peer.round_trip_s - quickest_s
         if node not in self._slow:
-            if peer.round_trip_s > limit_s:
+            if peer.round_trip_s > limit_s or excess_s > SLOW_MARGIN_S:
                 self._slow[node] = peer
-        elif peer.round_trip_s < limit_s * QUICK_BELOW:
+        elif peer.round_trip_s < limit_s * QUICK_BELOW and excess_s < SLOW_MARGIN_S * QUICK_BELOW:
             del self._slow[node]

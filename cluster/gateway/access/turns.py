@@ -24,7 +24,7 @@ from cluster.core.telemetry.metrics import Registry
 from cluster.errors import Overloaded
 from cluster.net.throttled_log import ThrottledLog
 from cluster.services.node_clock import NodeClock
-from cluster.wire.client_messages import BUSY, DEGRADED
+from cluster.wire.client_messages import BUSY, DEGRADED, DISTANT
 
 WAIT_SECONDS: Final = "hypercache_dist_request_wait_seconds"
 SHED_TOTAL: Final = "hypercache_dist_requests_shed_total"
@@ -98,7 +98,7 @@ class ClientTurns:
         self._busiest: Final = busiest
         self._has_timekeeper = False
         """Whether a waiter is `KEEPING_TIME`; one is whenever any is `WAITING`."""
-        self._degraded_bit = 0
+        self._peer_flags = 0
         self._busy_until: float | None = None
         self._unsampled = 0
         """Requests since the last sample."""
@@ -177,17 +177,17 @@ class ClientTurns:
         if line:
             line.first.wake(_State.KEEPING_TIME)
 
-    def set_degraded(self, *, is_degraded: bool) -> None:
-        """Note whether most peers answer this node late."""
-        self._degraded_bit = DEGRADED if is_degraded else 0
+    def set_health(self, *, is_degraded: bool, is_distant: bool) -> None:
+        """Note what the failure detector has observed about this node."""
+        self._peer_flags = (DEGRADED if is_degraded else 0) | (DISTANT if is_distant else 0)
 
     def health_flags(self) -> int:
-        """Return what the node tells its clients about itself: the bits `BUSY` and `DEGRADED`."""
+        """Return the health flags that the node sends to its clients."""
         if self._busy_until is not None:
             if self._environment.now() < self._busy_until:
-                return BUSY | self._degraded_bit
+                return BUSY | self._peer_flags
             self._busy_until = None
-        return self._degraded_bit
+        return self._peer_flags
 
     def use(self, place: LinePlace, work: int) -> None:
         """Count the work of a turn."""

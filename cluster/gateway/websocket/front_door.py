@@ -279,7 +279,9 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case RootsChanged():
                 reader_context.cluster_ids = merged(reader_context.cluster_ids, message.cluster_ids)
             case ShakinessChanged():
-                self._options.access_control.turns.set_degraded(is_degraded=message.is_degraded)
+                self._options.access_control.turns.set_health(
+                    is_degraded=message.is_degraded, is_distant=message.is_distant
+                )
             case BootsKnown():
                 self._on_journals_known(message)
             case _Listening():

@@ -93,6 +93,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._heard_in: Final[dict[NodeId, int]] = {}
         """By member: the last boot from which a message has arrived."""
         self._is_degraded = False
+        self._is_distant = False
         """What the front door was last told."""
         self._leaving: Final[list[Reply[None]]] = []
 
@@ -189,8 +190,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._metrics.count_probes(output)
         for node in output.overdue:
             self._node.refs.peers.tell(ReplyOverdue(node))
-        if output.is_degraded != self._is_degraded:
-            self._report_shakiness(is_degraded=output.is_degraded)
+        if output.is_degraded != self._is_degraded or output.is_distant != self._is_distant:
+            self._report_health(output)
         if output.has_left:
             for reply in self._leaving:
                 reply.send(None)
@@ -219,10 +220,12 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             self._node.environment.asked(node, message.seq)
         return message
 
-    def _report_shakiness(self, *, is_degraded: bool) -> None:
-        self._is_degraded = is_degraded
-        self._node.refs.front_door.tell_control(ShakinessChanged(is_degraded))
-        self._node.log("info", _DEGRADED if is_degraded else _NOT_DEGRADED)
+    def _report_health(self, output: SwimOutput) -> None:
+        if output.is_degraded != self._is_degraded:
+            self._node.log("info", _DEGRADED if output.is_degraded else _NOT_DEGRADED)
+        self._is_degraded, self._is_distant = output.is_degraded, output.is_distant
+        news = ShakinessChanged(output.is_degraded, output.is_distant)
+        self._node.refs.front_door.tell_control(news)
 
     def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:
         """Tell `peers` the new state of a member, and write it into metrics, log and trace."""

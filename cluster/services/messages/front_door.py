@@ -49,9 +49,10 @@ class RootsChanged:
 
 @attrs.frozen
 class ShakinessChanged:
-    """Tells the front door whether most peers answer this node late, so that clients learn it."""
+    """Tells the front door which health flags to send to clients."""
 
     is_degraded: bool
+    is_distant: bool
 
 
 @attrs.frozen

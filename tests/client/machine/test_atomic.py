@@ -90,7 +90,7 @@ def test_a_node_that_lags_does_not_coordinate_for_ten_seconds_although_it_answer
     key = key_of(world.core.view, "n2")
     world.hold_replies = {address_of("n2")}
     world.decide(AtomicKind.INCREMENT, key, body=BY_ONE)
-    world.advance(0.35)
+    world.advance(0.5)
     world.hold_replies = set()
     world.release()
     for wait_s, asked in ((9.0, 1), (1.5, 2)):

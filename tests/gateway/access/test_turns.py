@@ -59,7 +59,7 @@ async def test_a_node_is_busy_for_a_while_after_a_long_wait_for_a_first_turn(cli
         for _ in range(clients):
             nursery.start_soon(flood, turns, [], "", None, 1)
     assert turns.health_flags() == health_flags
-    turns.set_degraded(is_degraded=True)
+    turns.set_health(is_degraded=True, is_distant=False)
     assert turns.health_flags() == health_flags | DEGRADED
     await trio.sleep(module.BUSY_S)
     assert turns.health_flags() == DEGRADED

@@ -2,7 +2,7 @@
 
 A key can take the direct path only if it has several owners, all of them are connected and healthy,
 and no ring change moves it. The links to these owners are its *way*. A write asks all of them.
-A read asks as many as its level needs, and the owners take turns.
+A read asks as many as its level needs, the nearest first. Equally near owners take turns.
 """
 
 from collections.abc import Iterable, Sequence
@@ -23,6 +23,7 @@ from cluster.client.machine.operation import (
     ReadOperation,
 )
 from cluster.client.machine.routing import Router
+from cluster.core.distance import nearest
 from cluster.core.key_limits import DIRECT_BATCH_KEYS_MAX, DIRECT_SHARED_KEYS_MAX
 from cluster.core.replicator.replication.shares import Owners
 from cluster.core.ring.ring import RingView
@@ -118,14 +119,15 @@ class OwnerChoice:
             # This owner coordinates the writes of the key, so it has them first.
             return DirectReads(need, owners, way, {link: None}, traits, keys_max, need)
         self._turn += 1
-        asked = readers[self._turn % len(way)].copy()
+        asked = readers[self._turn % len(readers)].copy()
         return DirectReads(need, owners, way, asked, traits, keys_max, need)
 
     def widen(self, round_: DirectRound, way: Way) -> Sequence[ClientLink]:
         """Let a round ask enough owners of a further way; returns the owners that are new to it."""
         assert round_.request_id == NOT_SENT, "the owners of a round are fixed once it is sent"
         round_.is_mixed = True
-        return round_.widen(way, self._turn)
+        near = nearest(way, round_.asked_per_key) if self._router.has_distant else way
+        return round_.widen(near, self._turn)
 
     def _plan(self, way: Way, level: Level) -> _RoundPlan:
         """Compute and remember the plan for rounds of this way and level."""
@@ -133,12 +135,13 @@ class OwnerChoice:
         need = level.needed(len(way))
         # In a larger ring each node gets only a share of a round, so more keys may join.
         keys_max = int(DIRECT_SHARED_KEYS_MAX * nodes_per_owner(self._router.ring))
-        rotations = [way[start:] + way[:start] for start in range(len(way))]
+        near = nearest(way, need)
+        turns = [(near[start:] + near[:start])[:need] for start in range(len(near))]
         plan = _RoundPlan(
             owners=tuple(link.node_id for link in way),
             need=need,
             keys_max=min(keys_max, DIRECT_BATCH_KEYS_MAX),
-            readers=[dict.fromkeys(rotation[:need]) for rotation in rotations],
+            readers=[dict.fromkeys(sorted(each, key=lambda x: x.distance_s)) for each in turns],
         )
         self._plans[way, level] = plan
         return plan

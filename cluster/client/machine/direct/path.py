@@ -116,6 +116,7 @@ class DirectQuorums:
         """Operations that were started on the direct path."""
         self.clock: Final = ClusterClock()
         self._operations: Final = operations
+        self._router: Final = router
         self._times: Final = times
         self._on_refusal: Final = on_refusal
         self._stamps: Final = SessionStamps(self.clock, session, session_id)
@@ -217,6 +218,8 @@ class DirectQuorums:
             self._wake_by(round_.separate_at)
         self._sent[round_.request_id] = round_
         round_.overdue_at = now + self._times.late_after_s
+        if self._router.has_distant:
+            round_.overdue_at += max(link.travel_s for link in round_.asked)
         self._wake_by(round_.overdue_at)
 
     def unsendable(self, request_id: int) -> bool:

@@ -428,11 +428,16 @@ class DirectWrites(DirectRound):
 
 @attrs.define(eq=False)
 class DirectReads(DirectRound):
-    """A round that reads keys from only as many owners as are needed."""
+    """A round that reads keys from only as many owners as are needed.
+
+    The nearest of them is the key's *reader*. The others confirm its version and may omit the
+    value, so a caller only ever gets the reader's record.
+    """
 
     answers: dict[NodeId, ReplicaReadReply] = attrs.field(init=False, factory=dict)
     _known: dict[bytes, Stamp] = attrs.field(init=False)
     """By key, the stamps of values that the callers have."""
+    _readers: list[bytes] = attrs.field(init=False)
     _last_message: DirectRead | None = attrs.field(init=False, default=None)
     _mixed: MixedRead | None = attrs.field(init=False, default=None)
     _is_cut_short: bool = attrs.field(init=False, default=False)
@@ -441,6 +446,7 @@ class DirectReads(DirectRound):
         """Prepare the round for sending."""
         self.request_id = request_id
         silent_node = next(iter(self.asked)).node_id
+        self._readers = [silent_node.encode()] * len(self.column)
         self._known = {}
         for operation, _ in self.pieces:
             assert isinstance(operation, ReadOperation), "a round has one kind"
@@ -452,7 +458,10 @@ class DirectReads(DirectRound):
         """Choose for each key the owners that are asked."""
         self._mixed = MixedRead(owners, self.need)
         having = [link for link in self.asked if link.node_id in self._mixed.shares.positions]
-        self._mixed.choose([link.node_id for link in having])
+        having.sort(key=lambda link: link.distance_s)
+        for node in reversed(self._mixed.choose([link.node_id for link in having])):
+            for at in self._mixed.asked[node]:
+                self._readers[at] = node.encode()
         self.asked = {link: None for link in having if link.node_id in self._mixed.asked}
 
     @property
@@ -474,12 +483,15 @@ class DirectReads(DirectRound):
         mixed = self._mixed
         if last is not None and last.heard == link.boots_heard and mixed is None:
             return last
-        keys = self.column if mixed is None else rows(self.column, mixed.asked[link.node_id])
+        keys, readers = self.column, self._readers
+        if mixed is not None:
+            share = mixed.asked[link.node_id]
+            keys, readers = rows(keys, share), rows(readers, share)
         known = [self._known.get(key, NO_STAMP) for key in keys] if self._known else []
         _, level, _ = self.traits
         is_at_one = level is Level.ONE
         self._last_message = DirectRead(
-            self.request_id, self.deadline, keys, link.boots_heard, known, is_at_one
+            self.request_id, self.deadline, keys, link.boots_heard, known, is_at_one, readers
         )
         return self._last_message
 
@@ -499,6 +511,7 @@ class DirectReads(DirectRound):
         if mixed is not None:
             return self.cut_short(clock, now)
         to_hand_over: set[int] = set()
+        reply = answers[self._readers[0].decode()]
         for each in answers.values():
             if each.records != reply.records or each.promised or each.left_out:
                 to_hand_over.update(_in_doubt(each, reply))
@@ -524,7 +537,14 @@ class DirectReads(DirectRound):
         for node, reply in self.answers.items():
             if node not in mixed.covered:
                 mixed.answer(node, reply.records, reply.promised, reply.left_out)
-        return self._findings(mixed.found, mixed.unsettled(), clock.wall_ms(now))
+        found = mixed.found
+        doubted = {
+            at
+            for node, reply in self.answers.items()
+            for at, record in zip(mixed.asked[node], reply.records, strict=True)
+            if record != found[at] and self._readers[at] == node.encode()
+        }
+        return self._findings(found, mixed.unsettled() | doubted, clock.wall_ms(now))
 
     def _findings(
         self, newest: list[bytes | None], to_hand_over: set[int], wall_ms: int
@@ -572,7 +592,7 @@ def _records_of(operation: BatchOperation, indices: Sequence[int], at: Stamp) ->
 def _in_doubt(answer: ReplicaReadReply, other: ReplicaReadReply) -> list[int]:
     """Return the positions at which an answer does not confirm another one.
 
-    Of equal records, only one may have come with its value: see `Read.known`.
+    Of equal records, only one may have come with its value.
     """
     pairs = enumerate(zip(answer.records, other.records, strict=True))
     return answer.promised + [

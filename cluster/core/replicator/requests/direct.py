@@ -28,6 +28,7 @@ from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
     FailureCode,
+    ReplicaReadReply,
     ReplicaReply,
     ReplicaWriteReply,
 )
@@ -59,6 +60,9 @@ AGE_MAX_MS: Final = 10_000
 
 _WITHOUT_EXPIRY: Final = frozenset((rec.BYTES, rec.STR, rec.MSGPACK, rec.CUSTOM, rec.TOMBSTONE))
 """Flags of records that do not expire."""
+
+SMALL_BYTES: Final = 512
+"""Every owner that is asked sends records up to this size, since cutting them saves little."""
 
 BEGUN_MAX_MS: Final = 60_000
 """Greatest age of a write that a coordinator continues: as old as a deadline may be."""
@@ -115,14 +119,30 @@ class DirectOwner:
             else:
                 counters.direct_reads += 1
             reply = replica.look_up(message.request_id, message.deadline, message.keys, refused)
-            if message.known and reply is not None:  # values that the client has are not sent
+            if reply is None:
+                return None
+            if message.known:  # values that the client has are not sent
                 reply.records = rec.without_known(reply.records, message.known)
+            if max(map(len, filter(None, reply.records)), default=0) > SMALL_BYTES:
+                self._omit_large_values(message, reply)
         if reply is not None:
             if reply.refused:
                 counters.direct_refused += 1
             # The client needs the latest boots to discard answers of owners that have restarted.
             reply.boots = self._routes.boots_unlike(message.heard, self._settings.boot)
         return reply
+
+    def _omit_large_values(self, message: DirectRead, reply: ReplicaReadReply) -> None:
+        """Cut off the large values that the client gets from another node.
+
+        If the reply lacks room for some keys, the client gets all of them from a coordinator.
+        """
+        own = self._settings.node_id.encode()
+        is_partial = reply.covered < len(message.keys)
+        for at, (record, reader) in enumerate(zip(reply.records, message.readers, strict=False)):
+            is_sent_elsewhere = is_partial or reader != own
+            if is_sent_elsewhere and record is not None and len(record) > SMALL_BYTES:
+                reply.records[at] = rec.head_of(record)
 
     def _write(
         self, session_id: int, message: DirectWrite, refused: int

@@ -5,8 +5,10 @@ from unittest.mock import patch
 
 import pytest
 
+from cluster.client.machine.direct.rounds import DirectReads
+from cluster.client.machine.operation import WriteOperation
 from cluster.core.messages.operations import DirectMissed, DirectRead, DirectWrite, Read, Write
-from cluster.core.storage.record import value_of
+from cluster.core.storage.record import value_of, version
 from cluster.core.values import Level
 from tests.client.kit.real_nodes import Caller
 
@@ -119,3 +121,21 @@ def test_only_keys_of_a_silent_owner_are_read_by_a_coordinator():
     assert [value_of(each) for each in read.outcomes] == KEYS
     [its] = [message.keys for node, message in caller.got(DirectRead) if node == "n2"]
     assert set(caller.keys_at(Read)) == set(its)
+
+
+@pytest.mark.parametrize("keys", [KEYS[:1], KEYS[:20]], ids=["one key", "mixed"])
+def test_a_confirmation_is_not_taken_for_a_value_that_the_reader_has_dropped(keys):
+    caller, value, take = OfNine(), bytes(1000), DirectReads.take
+    bodies = [b"\x01" + value] * len(keys)
+    caller.submit(WriteOperation(Level.ALL, caller.now + 2, keys, bodies, 60_000))
+    caller.play("wait 1000")
+
+    def take_expired(round_, node, reply, *rest):  # the clocks of the readers are ahead
+        reply.records = [version(x) if len(x) > len(value) else x for x in reply.records]
+        return take(round_, node, reply, *rest)
+
+    with patch.object(DirectReads, "take", take_expired):
+        read = caller.get(*keys)
+        caller.play("wait 1000")
+    assert [value_of(record) for record in read.outcomes] == [value] * len(keys)
+    assert caller.direct.handed_over == 1

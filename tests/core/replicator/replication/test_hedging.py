@@ -154,7 +154,12 @@ def test_much_slower_peers_are_asked_last_in_order_of_latency():
 
 
 def test_where_all_are_slow_nobody_is():
-    assert not timed(n1=0.2, n2=0.15, n3=0.3).any_slow
+    assert not timed(n1=0.2, n2=0.19, n3=0.205).any_slow
+
+
+def test_the_nearer_of_two_regions_is_asked_first():
+    latency = timed(n1=0.08, n2=0.15)
+    assert {latency.order(["n2", "n1"], turn)[0] for turn in range(2)} == {"n1"}
 
 
 def test_a_hanging_peer_is_asked_last_after_three_missed_rounds():
