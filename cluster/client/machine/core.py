@@ -690,4 +690,4 @@ class ClientCore:
         if self._direct is not None:
             self._direct.set_links(links)
         if self.feed is not None and self.feed.is_followed and self.view is not None:
-            self.feed.met({link.node_id for link in links if link.rank is Rank.FIRST}, self.view)
+            self.feed.met({link.node_id for link in links if link.is_healthy}, self.view)

@@ -118,6 +118,11 @@ class NodeHealth:
         return min(self.distance_s, USUAL_MAX_S)
 
     @property
+    def is_healthy(self) -> bool:
+        """Whether the node ranks FIRST."""
+        return self.rank is Rank.FIRST
+
+    @property
     def is_awaited(self) -> bool:
         """Whether the node is LATE or worse."""
         return self.health >= Health.LATE

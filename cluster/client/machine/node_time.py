@@ -20,8 +20,7 @@ from cluster.core.storage.clock import OFFSET_MAX_MS_DEFAULT
 from cluster.core.values import COUNTER_BITS, MS_PER_S, NodeId
 
 if TYPE_CHECKING:  # links are loaded only when a client connects
-    from cluster.client.machine.health import Rank
-from cluster.client.machine.links import ClientLink, Links
+    from cluster.client.machine.links import ClientLink, Links
 
 AGREE_MS: Final = OFFSET_MAX_MS_DEFAULT
 """Clocks that differ by no more than this agree."""
@@ -84,7 +83,7 @@ class NodeTime:
 
         def rank(member: NodeId) -> tuple[bool, float]:
             link = up.get(member)
-            is_unhealthy = link is None or link.rank is not Rank.FIRST
+            is_unhealthy = link is None or not link.is_healthy
             heard_at = -inf if link is None else link.heard_at
             return is_unhealthy, -heard_at
 

@@ -30,7 +30,6 @@ from typing import TYPE_CHECKING, Final
 import attrs
 
 from cluster.client.machine.coordinators import Coordinators
-from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import AtomicOperation, BatchOperation, WriteOperation
 from cluster.core.distance import nearest
@@ -160,7 +159,7 @@ class Router:
     def set_links(self, links: Iterable[ClientLink], now: float) -> None:
         """Set the nodes that can be asked."""
         links = sorted(links, key=lambda link: link.node_id)
-        healthy = [link for link in links if link.rank is Rank.FIRST]
+        healthy = [link for link in links if link.is_healthy]
         healthy = healthy or [link for link in links if not link.is_awaited]
         self.coordinators.set_links(links, now)
         distances = [link.distance_s for link in links]

@@ -61,6 +61,8 @@ def buggified(settings: Settings, environment: Environment) -> Settings:
     if environment.buggify("replicator_small_replies"):
         changes["reply_bytes_max"] = BUGGIFIED_BYTES_MAX
         changes["client_reply_bytes_max"] = BUGGIFIED_BYTES_MAX
+    if environment.buggify("replicator_small_replies", 1.0):
+        changes["small_record_bytes"] = 0
     if environment.buggify("replicator_takes_few_requests"):
         changes["requests_max"] = partial(_requests_max, settings, environment)
     if environment.buggify("replicator_hedges_at_once"):

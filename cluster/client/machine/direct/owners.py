@@ -16,7 +16,6 @@ from cluster.client.machine.direct.rounds import (
     RoundTraits,
     Way,
 )
-from cluster.client.machine.health import Rank
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
     DIRECT_TAG,
@@ -60,7 +59,7 @@ class OwnerChoice:
         self._usable = {
             link.node_id: link
             for link in links
-            if link.rank is Rank.FIRST and link.request_tag_max >= DIRECT_TAG
+            if link.is_healthy and link.request_tag_max >= DIRECT_TAG
         }
 
     def forget_ways(self) -> None:

@@ -22,6 +22,7 @@ class Settings:
         timeout_max_s: longest time until the deadline of a client's request.
         reply_bytes_max: most bytes of records in one reply to a node, at most half a frame.
         client_reply_bytes_max: the same for a client. A single record may exceed either.
+        small_record_bytes: up to this size, every owner in a direct read sends the whole record.
         memory_max: most bytes that records may take, see `MemoryLimit`; 0: there is no limit.
         evicts: whether the node evicts records when that limit is reached.
         resend_first_s: pause before the first resend.
@@ -42,6 +43,7 @@ class Settings:
     timeout_max_s: float = 60.0
     reply_bytes_max: int = 1 << 21
     client_reply_bytes_max: int = attrs.Factory(lambda self: self.reply_bytes_max, takes_self=True)
+    small_record_bytes: int = 512
     resend_first_s: float = 0.2
     hedging: bool = True
     hedge_max_s: float = 0.05

@@ -61,9 +61,6 @@ AGE_MAX_MS: Final = 10_000
 _WITHOUT_EXPIRY: Final = frozenset((rec.BYTES, rec.STR, rec.MSGPACK, rec.CUSTOM, rec.TOMBSTONE))
 """Flags of records that do not expire."""
 
-SMALL_BYTES: Final = 512
-"""Every owner that is asked sends records up to this size, since cutting them saves little."""
-
 BEGUN_MAX_MS: Final = 60_000
 """Greatest age of a write that a coordinator continues: as old as a deadline may be."""
 
@@ -90,6 +87,7 @@ class DirectOwner:
         self._output: Final = output
         self._counters: Final = counters
         self._replica: Final = replica
+        self._small_bytes: Final = settings.small_record_bytes
         self._age_max_ms: Final = min(AGE_MAX_MS, replica.age_max_ms)
 
     def serve(
@@ -123,7 +121,7 @@ class DirectOwner:
                 return None
             if message.known:  # values that the client has are not sent
                 reply.records = rec.without_known(reply.records, message.known)
-            if max(map(len, filter(None, reply.records)), default=0) > SMALL_BYTES:
+            if max(map(len, filter(None, reply.records)), default=0) > self._small_bytes:
                 self._omit_large_values(message, reply)
         if reply is not None:
             if reply.refused:
@@ -141,7 +139,7 @@ class DirectOwner:
         is_partial = reply.covered < len(message.keys)
         for at, (record, reader) in enumerate(zip(reply.records, message.readers, strict=False)):
             is_sent_elsewhere = is_partial or reader != own
-            if is_sent_elsewhere and record is not None and len(record) > SMALL_BYTES:
+            if is_sent_elsewhere and record is not None and len(record) > self._small_bytes:
                 reply.records[at] = rec.head_of(record)
 
     def _write(
