@@ -664,7 +664,7 @@ class ClientCore:
         expected, expected_until = self._links.expected(now)
         expected -= absent
         usable = [link for link in members if link.node_id not in absent]
-        self._times.allow_for_distance(usable)
+        self._times.follow_majority(usable, now)
         ranks_until = rank_nodes(usable, len(self._links.members), self._links.busy_until, now)
         has_good_node = self._links.members and any(x.rank is not Rank.LAST for x in usable)
         if expected and not has_good_node:

@@ -206,8 +206,11 @@ class ResponseTimes:
         self._usual.value_s = USUAL_MIN_S
         self._derive_limits()
 
-    def allow_for_distance(self, nodes: Collection[NodeHealth]) -> None:
-        """Adjust the limits to the distances of the connected nodes."""
+    def follow_majority(self, nodes: Collection[NodeHealth], now: float) -> None:
+        """Adjust the limits at once to the delay and the distance of most connected nodes."""
+        delay_s = _median(0.0 if node.is_awaited else node.delay_at(now) for node in nodes)
+        if delay_s < LATE_MAX_S / 2:  # a longer or unfinished silence may be an outage, not load
+            self._usual.value_s = max(self._usual.value_s, 2 * delay_s / LATE_RATIO)
         majority_s = _median(node.travel_s for node in nodes)
         is_farther = majority_s > self._majority_s
         self._majority_s = majority_s

@@ -126,8 +126,8 @@ class ClientLink(NodeHealth):
     """Whether the node should be asked for its ring."""
     probed_at: float = -inf
     """When it was last asked for that."""
-    is_timed: bool = False
-    """Whether the answer to that probe is pending, and will be a sample of the node's distance."""
+    measure_at: float = -inf
+    """When to measure its distance again, if it is far or slow; inf: a probe is pending."""
     to_inquire: list[int] = attrs.field(factory=list)
     """The ids of the requests that the node should be asked about; see `in_flight.inquiries`."""
     told_unreached: list[str] = attrs.field(factory=list)

@@ -30,7 +30,7 @@ from cluster.client.machine.health import (
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S, Heartbeat, is_forgotten
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.output import Actions
-from cluster.core.distance import NEAR_S, SIMILAR_RATIO, RoundTrips
+from cluster.core.distance import NEAR_S, RoundTrips
 
 BUSY_CLOSE_AFTER_S: Final = 20.0
 """Takes the place of `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as
@@ -38,6 +38,9 @@ ten requests, so it would never catch up with hundreds of clients that dial agai
 
 HANDSHAKE_TRIPS_MIN: Final = 2
 """Opening a connection takes at least this many round trips."""
+
+CONFIRM_AFTER_S: Final = 2.0
+"""Pause between the probes that confirm a greater distance. Only a node in use gets them."""
 
 FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stalled"
 
@@ -94,8 +97,8 @@ class SilenceJudge:
         took_s = now - link.unanswered_since
         if has_changed or took_s > self._times.quick_s or link.distance_s:
             self._times.answered(link, now)
-            may_be_far = link.distance_s or took_s >= NEAR_S
-            if may_be_far and now >= max(link.probed_at + HEARTBEAT_S, self._links.busy_until):
+            may_be_far = link.tells_ring and (link.distance_s or took_s >= NEAR_S)
+            if may_be_far and now >= max(link.measure_at, self._links.busy_until):
                 self.probe([link])
         link.unanswered_since = now if link.outstanding else inf
         return has_changed
@@ -181,13 +184,14 @@ class SilenceJudge:
             self.probe([link])
 
     def probe_answered(self, link: ClientLink, now: float) -> None:
-        """Take a sample of a node's distance, and another one at once if it suggests a rise."""
+        """Take a sample of a node's distance, and allow the next one soon if it suggests a rise."""
+        if link.measure_at < inf:  # the node has sent its ring unasked
+            return
         took_s = now - link.probed_at
-        if link.is_timed and (now >= self._links.busy_until or took_s < link.distance_s):
+        if now >= self._links.busy_until or took_s < link.distance_s:
             link.distance_s = link.round_trips.observe(took_s)
-            if took_s >= SIMILAR_RATIO * link.distance_s + NEAR_S:
-                self.probe([link])
-        link.is_timed = False
+        has_risen = took_s >= 2 * link.distance_s + NEAR_S
+        link.measure_at = now + (CONFIRM_AFTER_S if has_risen else HEARTBEAT_S)
 
     # ---------------------------------------------------------------- probes
 
@@ -261,8 +265,8 @@ class SilenceJudge:
         assert link.is_to_tell, "only a planned probe is sent"
         link.is_to_tell = False
         link.probed_at = now
-        link.is_timed = link.tells_ring
         if link.tells_ring:
+            link.measure_at = inf
             link.unanswered_since = min(link.unanswered_since, now)
             self.sent(link)
         else:  # a node without a ring does not answer, but the probe keeps firewalls open

@@ -379,7 +379,16 @@ class Swim:
         is_distant = self._prober.is_distant
         sends = self._sender.take()
         return SwimOutput(
-            sends, verdicts, times, late, queued, overdue, is_degraded, is_distant, has_left, wake_at
+            sends,
+            verdicts,
+            times,
+            late,
+            queued,
+            overdue,
+            is_degraded,
+            is_distant,
+            has_left,
+            wake_at,
         )
 
 

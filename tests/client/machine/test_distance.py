@@ -6,6 +6,7 @@ import pytest
 
 from cluster.client.machine.health import MEMORY_MAX_S, NodeHealth
 from cluster.client.machine.heartbeat import HEARTBEAT_S
+from cluster.client.machine.silence import CONFIRM_AFTER_S
 from cluster.core.distance import SAMPLES, SIMILAR_RATIO, nearest
 from cluster.core.values import Level
 from cluster.wire.client_messages import BUSY, DISTANT
@@ -26,13 +27,16 @@ def test_nearest_returns_enough_nodes_and_skips_only_farther_ones(seed):
 
 
 def answer_slowly(world, times):
-    """Let n1 take 30 ms for a read and for its next probes; returns a key that it owns first."""
+    """Let n1 take 30 ms for some reads and their probes; returns a key that it owns first."""
     key = key_of(world.core.view, "n1")
     world.hold_replies = {N1}
-    world.get(key)
     for _ in range(times):
-        world.advance(0.03)
-        world.release()
+        world.advance(CONFIRM_AFTER_S)
+        world.get(key)
+        for _ in "read", "probe":
+            world.advance(0.03)
+            world.release()
+    world.nodes[N1].requests.clear()
     world.hold_replies = set()
     world.release()
     return key
@@ -41,28 +45,28 @@ def answer_slowly(world, times):
 @pytest.mark.parametrize(("slow_probes", "is_asked"), [(SAMPLES - 1, True), (SAMPLES, False)])
 def test_a_node_is_far_only_while_all_recent_probes_agree(slow_probes, is_asked):
     world, _ = start(0, 0, 0)
-    key = answer_slowly(world, 1 + slow_probes)
+    key = answer_slowly(world, slow_probes)
     world.advance(MEMORY_MAX_S)
     world.get(key)
-    assert len(world.asked()["n1"]) == 1 + is_asked
+    assert len(world.asked()["n1"]) == is_asked
     world.advance(HEARTBEAT_S)
     world.get(key)
-    assert len(world.asked()["n1"]) == 2 + is_asked
+    assert len(world.asked()["n1"]) == 1 + is_asked
 
 
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.LINEARIZABLE])
 def test_a_batch_in_a_larger_ring_avoids_a_far_node(level):
     world = World(cluster("n1", "n2", "n3", "n4", "n5"), [N1])
-    answer_slowly(world, 1 + SAMPLES)
+    answer_slowly(world, SAMPLES)
     for batch in range(10):
         assert world.get(*(b"%d/%d" % (batch, x) for x in range(5)), level=level).done
-    assert len(world.asked()["n1"]) == 1
+    assert not world.asked()["n1"]
 
 
 def test_the_distances_of_a_client_do_not_move_a_shared_key():
     world, _ = start(0, 0, 0)
-    add(world, answer_slowly(world, 1 + SAMPLES))
-    assert len(world.asked()["n1"]) == 2
+    add(world, answer_slowly(world, SAMPLES))
+    assert len(world.asked()["n1"]) == 1
 
 
 @pytest.mark.parametrize(

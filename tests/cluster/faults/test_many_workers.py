@@ -29,16 +29,20 @@ class Workers:
         self.outcomes = Counter()
 
     async def run(self, count, seconds):
-        """Run `count` workers; return each outcome's rate in the last two thirds of the time."""
+        """Run `count` workers; return each outcome's rate in the second half of the time.
+
+        512 workers that start at once cause a backlog of about 3 s. Clients that hear from no node
+        meanwhile report `Unavailable`, and their number depends on the seed.
+        """
         until = trio.current_time() + seconds
         async with trio.open_nursery() as nursery:
             for cache in self.caches[:count]:
                 nursery.start_soon(self.work, cache, until)
-            await trio.sleep(seconds / 3)
+            await trio.sleep(seconds / 2)
             before = self.outcomes.copy()
             await trio.sleep_until(until)
             counted = self.outcomes - before
-        return Counter({name: each / (seconds * 2 / 3) for name, each in counted.items()})
+        return Counter({name: each / (seconds / 2) for name, each in counted.items()})
 
     async def work(self, cache, until):
         while trio.current_time() < until:

@@ -109,7 +109,7 @@ class Inquiries:
                 self._requests.send_now(part.link)
             elif wait.until <= now and not part.link.is_transferring(now):
                 due.setdefault(part.link, []).append(request_id)
-                wait = _Wait(now + 2 * wait.pause_s, 2 * wait.pause_s)
+                wait = self._next_wait(wait, now)
             waits[request_id] = wait
         self._waits = waits
         self._checked_at = now
@@ -156,6 +156,13 @@ class Inquiries:
             return _Wait(now + min(SILENT_AFTER_S, left_s / 2), CHECK_EVERY_S / 2)
         share_s = left_s * FIRST_PAUSE_SHARE
         pause_s = max(CHECK_EVERY_S, min(self._times.late_after_s, share_s))
+        return _Wait(now + pause_s, pause_s)
+
+    def _next_wait(self, wait: _Wait, now: float) -> _Wait:
+        """Double the pause. If all other nodes are late too, overload is likelier than a loss."""
+        links = self._links.up.values()
+        seems_overloaded = not self.lost and len(links) > 1 and all(x.is_awaited for x in links)
+        pause_s = max(2 * wait.pause_s, SILENT_AFTER_S if seems_overloaded else 0.0)
         return _Wait(now + pause_s, pause_s)
 
     def _inquire(self, link: ClientLink, request_ids: list[int], now: float) -> None:

@@ -7,10 +7,12 @@ when the property beside it has to be violated.
 import random
 from unittest.mock import patch
 
+import attrs
 import pytest
 
-from chaos.history.violation import LINEARIZABLE, LIVENESS
+from chaos.history.violation import LINEARIZABLE, LIVENESS, NO_INVENTED_VALUE
 from chaos.swarm.trials import fresh_clients
+from cluster.client.machine.direct.rounds import DirectReads
 from cluster.client.machine.in_flight.inquiries import Inquiries
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.silence import SilenceJudge
@@ -34,6 +36,12 @@ def resends_are_executed_again():
 def a_goodbye_is_always_believed():
     """A client takes a write for unread although its answer was lost, and sends it elsewhere."""
     return patch.object(ClientLink, "has_missed_messages", lambda *_: False)
+
+
+def confirmations_are_taken_for_values():
+    """A direct read returns a record whose value its owner has omitted."""
+    message = DirectReads.message
+    return patch.object(DirectReads, "message", lambda *x: attrs.evolve(message(*x), readers=[b""]))
 
 
 def clients_never_inquire():
@@ -78,4 +86,13 @@ async def test_a_node_stops_after_the_answer_to_an_increment_was_lost(world):
         async with under_way(client.incr, "n", for_s=0.02):
             await world.stop_node(coordinator)
         await client.get("n", level="LINEARIZABLE")
+    world.check_all()
+
+
+@shows({confirmations_are_taken_for_values: NO_INVENTED_VALUE})
+async def test_a_large_value_is_read_on_the_direct_path(world):
+    async with world.client(direct=True) as client:
+        for letter in "ab":
+            await client.set("k", letter * 1000, level="ALL")
+            await client.get("k")
     world.check_all()

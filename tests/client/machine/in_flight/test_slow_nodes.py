@@ -212,3 +212,11 @@ def test_after_a_slowdown_of_all_nodes_reads_go_to_their_first_owner_again():
     before = requests_at_late_node(world)
     assert world.get(key).done
     assert requests_at_late_node(world) == before + 1
+
+
+@pytest.mark.parametrize(("slow_count", "late_s"), [(1, LATE_MIN_S), (2, 0.4)])
+def test_late_answers_of_most_nodes_raise_the_limit(slow_count, late_s):
+    nodes = [NodeHealth(delay_s=0.2 * (at < slow_count), delay_until=4.0) for at in range(3)]
+    times = ResponseTimes()
+    times.follow_majority(nodes, 0.0)
+    assert times.late_after_s == late_s
