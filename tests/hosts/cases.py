@@ -97,9 +97,9 @@ async def expect_copies(world, before, value, copies):
     assert copies <= sent < copies + 0.5
 
 
-async def slow_read(world, *, size, rate):
+async def slow_read(world, *, size, rate, direct=False):
     value = random.Random(0).randbytes(size)
-    async with world.cache(direct=False, timeout=40) as cache:
+    async with world.cache(direct=direct, timeout=40) as cache:
         await cache.set("large", value, consistency="ALL")
         before = await traffic(world)
         world.slow_link("*", "*", rate)
@@ -264,6 +264,7 @@ CASES = dict(
         _case("one_distant_node", one_distant_node),
         _case("lossy_wan", lossy_wan),
         _case("read_1_mib", slow_read, size=MIB, rate=20 * MBIT),
+        _case("direct_read", slow_read, size=4 * MIB, rate=20 * MBIT, direct=True),
         _case("read_15_mib", slow_read, **_SLOWEST),
         _case("read_at_100_mbit", slow_read, size=15 * MIB, rate=100 * MBIT),
         _case("queued_reads", reads_behind_a_transfer, size=4 * MIB, rate=10 * MBIT),

@@ -28,13 +28,17 @@ from cluster.client.machine.health import (
     ResponseTimes,
 )
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S, Heartbeat, is_forgotten
-from cluster.client.machine.links import ClientLink, Links
+from cluster.client.machine.links import BUSY_S, ClientLink, Links
 from cluster.client.machine.output import Actions
 from cluster.core.distance import NEAR_S, RoundTrips
 
 BUSY_CLOSE_AFTER_S: Final = 20.0
 """Takes the place of `CLOSE_AFTER_S` while nodes are busy. A new connection costs a node as much as
 ten requests, so it would never catch up with hundreds of clients that dial again and again."""
+
+BUSY_SILENCE_S: Final = 6.5
+"""That ends if no node has reported being busy for this long: a firewall may have dropped all
+connections."""
 
 HANDSHAKE_TRIPS_MIN: Final = 2
 """Opening a connection takes at least this many round trips."""
@@ -133,7 +137,8 @@ class SilenceJudge:
 
     def _close_at(self, link: ClientLink) -> float:
         """Return when a silent node loses its connection; later while nodes are busy."""
-        spared_until = min(self._links.busy_until, link.unanswered_since + BUSY_CLOSE_AFTER_S)
+        reported_at = self._links.busy_until - BUSY_S
+        spared_until = min(reported_at + BUSY_SILENCE_S, link.unanswered_since + BUSY_CLOSE_AFTER_S)
         return max(link.silent_since + CLOSE_AFTER_S, spared_until)
 
     def mark_late(self, links: Sequence[ClientLink], now: float) -> None:

@@ -398,7 +398,7 @@ class ReplicaRecovery:
             reason=failure,
             roots=roots,
             sums=tuple(self.recovery.receiver.sums(roots)),
-            client_load=self._coordinator.time.client_load(),
+            client_load=self.recovery.giver.client_load(),
         )
         message.reply_to.tell_control(merged)
 

@@ -66,6 +66,16 @@ def test_a_silent_node_is_given_up_later_while_others_are_busy():
     assert [address for address, _ in world.closed] == [N1]
 
 
+def test_connections_are_replaced_within_7_s_if_all_busy_nodes_fall_silent():
+    world, key = start(BUSY, BUSY, BUSY)
+    world.hold_replies = set(world.nodes)
+    for step in range(14):
+        assert not world.closed or step > 12
+        world.get(key)
+        world.advance(0.5)
+    assert world.closed
+
+
 def test_nodes_that_were_busy_are_asked_for_a_sign_of_life_before_a_call_fails():
     world, key = start(BUSY, BUSY, BUSY)
     world.hold_replies = set(world.nodes)

@@ -33,10 +33,6 @@ class BatchTime:
         """Whether this node has not worked for any client for `IDLE_AFTER_S`."""
         return self.now > self.asked_at + IDLE_AFTER_S
 
-    def client_load(self) -> int:
-        """Return the current `ClientLoad.level`."""
-        return self.load.level(self.now, is_idle=self.is_idle)
-
     def wall_ms_at(self, earlier: float) -> int:
         """The wall clock at an earlier time of the node's clock."""
         return self.wall_ms - int(MS_PER_S * (self.now - earlier))

@@ -9,7 +9,7 @@ from typing import Final
 import attrs
 
 from cluster.core.messages.operations import FailureCode
-from cluster.core.messages.transfer import PAGE_BYTES_MAX, TransferRead, TransferReply
+from cluster.core.messages.transfer import HEAVY_LOAD, PAGE_BYTES_MAX, TransferRead, TransferReply
 from cluster.core.owners.voting_replicas import VotingReplicas
 from cluster.core.replicator.recovery.counters import RecoveryCounters
 from cluster.core.replicator.recovery.disk_recovery import DiskRecovery
@@ -33,6 +33,7 @@ class PageGiver:
     ) -> None:
         self._settings: Final = coordinator.settings
         self._time: Final = coordinator.time
+        self._routes: Final = coordinator.routes
         self._replicas: Final = coordinator.replicas
         self._disk: Final = disk
         self._counters: Final = counters
@@ -47,6 +48,13 @@ class PageGiver:
             bytes_max=self._settings.reply_bytes_max,
         )
 
+    def client_load(self) -> int:
+        """Return the `ClientLoad.level`. It is measured only in ring changes, which are paced."""
+        view, time = self._routes.view, self._time
+        if view is None or not view.is_changing:
+            return 0 if time.is_idle else HEAVY_LOAD
+        return time.load.level(time.now, is_idle=time.is_idle)
+
     def is_in_transit(self, request: TransferRead) -> bool:
         """Whether this request has just been answered with a large page."""
         self._large_pages = {x: at for x, at in self._large_pages.items() if at > self._time.now}
@@ -57,7 +65,7 @@ class PageGiver:
         if self._disk is not None and same_ring and request.partitions:
             reply = self._answer_with_disk(self._disk, request)
         else:
-            reply = self._source.answer(request, same_ring=same_ring, load=self._time.client_load())
+            reply = self._source.answer(request, same_ring=same_ring, load=self.client_load())
         if max(map(len, reply.records), default=0) > PAGE_BYTES_MAX:
             self._large_pages[request.request_id] = self._time.now + REPEAT_AFTER_S
         if reply.refused:
@@ -85,7 +93,7 @@ class PageGiver:
                 return self._source.withhold(request, len(held_back))
             given = list(takewhile(lambda each: not disk.is_held_back(each), asked))
             request = attrs.evolve(request, partitions=given, roots=request.roots[: len(given)])
-        page = self._source.answer(request, same_ring=True, load=self._time.client_load())
+        page = self._source.answer(request, same_ring=True, load=self.client_load())
         if page.refused:
             return page
         # The page may also hold a part of the partition after the complete ones.
