@@ -2,7 +2,7 @@
 
 from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
-from itertools import groupby
+from itertools import combinations, groupby
 from pathlib import Path
 
 import attrs
@@ -13,6 +13,7 @@ from cluster.cli.backups.ordered_keys import may_have, piece_parts
 from cluster.cli.terminal.quoting import harmless
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES, PREFIX
+from cluster.core.ring.cluster_ids import are_strangers
 from cluster.core.storage.record import is_tombstone, is_visible, value_of
 from cluster.core.values import CoreError
 from cluster.errors import ConfigError
@@ -53,6 +54,11 @@ class SetAsideRecords:
     records: dict[bytes, bytes]
     locks: int
     ordered: Sequence[ExportPart]
+
+    def missing_members(self) -> list[str]:
+        """Return the ring members of which no journal was read."""
+        members = {node for each in self.journals for node in each.members}
+        return sorted(members - {each.node for each in self.journals})
 
     def lines(self) -> Iterator[str]:
         """Yield a line for each journal, which says from when it is."""
@@ -117,6 +123,7 @@ async def read_set_aside(
     databases = [each for each in DATABASES if may_have(each, prefix)]
     outdated = list[int]()
     if snapshots:
+        _refuse_strangers(journals)
         first_ms = min((each.until_ms for each in journals if each.until_ms), default=0)
         outdated = _use_complete_commits(directories, databases, values, first_ms)
     ordered = [part for each in databases for part in _ordered_parts(each, values, prefix, wall_ms)]
@@ -125,6 +132,15 @@ async def read_set_aside(
         del newest[key]
     locks_left_out = sum(key.startswith(prefix) for key in locks)
     return SetAsideRecords(journals, "".join(clusters), prefix, newest, locks_left_out, ordered)
+
+
+def _refuse_strangers(journals: Sequence[SetAsideJournal]) -> None:
+    for one, other in combinations(journals, 2):
+        if are_strangers(one.cluster_ids, other.cluster_ids):
+            raise ConfigError(
+                f"restore: {one.file} and {other.file} belong to different clusters with the same "
+                "name: pass the snapshots of one cluster"
+            )
 
 
 def _use_complete_commits(

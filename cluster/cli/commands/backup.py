@@ -474,9 +474,15 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
             writer = ExportWriter(partial(write, file), format_of(name))
             counts = found.export(writer, wall_ms)
     counts["locks_left_out"] = found.locks
-    _print_counts(shell, counts, journals=[attrs.asdict(each) for each in found.journals])
+    shown = attrs.filters.exclude("members", "cluster_ids")
+    _print_counts(shell, counts, journals=[attrs.asdict(x, filter=shown) for x in found.journals])
+    if arguments.snapshots and counts.get("existing"):
+        shell.output.remark("the cluster was not empty: existing keys and queues were not restored")
     is_whole = all(each.is_whole for each in found.journals)
     lacking = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
+    if arguments.snapshots and (members := found.missing_members()):
+        absent = f"there is no snapshot of {', '.join(members)}, so keys may be missing or outdated"
+        lacking = f"{absent}; {lacking}" if lacking else absent
     if lacking:
         return _report_missing(shell, lacking, "restored")
     has_rejected_keys = counts.get("too_large") or counts.get("refused")

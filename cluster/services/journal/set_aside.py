@@ -14,6 +14,8 @@ import attrs
 
 from cluster.core.journal.frames import JournalFrame, frames_in
 from cluster.core.journal.replay import Moment, Replay
+from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds
+from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import ENCODING_MASK, flags_of
 from cluster.core.storage.unsaved import Portion
@@ -38,6 +40,8 @@ class SetAsideJournal:
             since a node writes to them before it learns that they are out of date. For a snapshot,
             the time of its last flush.
         is_whole: whether no part of it is damaged or missing.
+        members: the nodes of its last ring.
+        cluster_ids: these tell clusters of the same name apart; empty if it has none.
     """
 
     file: str
@@ -45,6 +49,8 @@ class SetAsideJournal:
     node: str = ""
     until_ms: int = 0
     is_whole: bool = False
+    members: tuple[str, ...] = ()
+    cluster_ids: ClusterIds = ()
 
 
 def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
@@ -107,7 +113,11 @@ async def merge_journal(
     replay.end(first)
     replay.merge()
     until_ms = replay.until_ms if isinstance(replay, _SetAsideReplay) else replay.saved_ms
-    return SetAsideJournal(str(path), head.cluster, head.node_id, until_ms, replay.is_whole)
+    members = tuple(x.id for x in RingSpec.from_wire(replay.ring).members) if replay.ring else ()
+    saved = next(map(SavedClusterIds.from_row, replay.state[2:3]), SavedClusterIds())
+    return SetAsideJournal(
+        str(path), head.cluster, head.node_id, until_ms, replay.is_whole, members, saved.cluster_ids
+    )
 
 
 class _MergingReplay(Replay):

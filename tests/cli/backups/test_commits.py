@@ -134,3 +134,17 @@ async def test_a_busy_database_is_restored_although_journals_were_compacted(tmp_
 
 async def test_a_directory_without_a_journal_is_refused(tmp_path):
     assert (await World().run("restore", "--snapshots", str(tmp_path))).code == 2
+
+
+@pytest.mark.slow
+@virtual()
+async def test_missing_and_foreign_snapshots_are_reported(tmp_path):
+    for seed in 1, 2:
+        async with memory_cluster(2, seed=seed, data_dir="disk") as cluster:
+            await trio.sleep(2)
+            for name in cluster.names:
+                await copy_disk(cluster.disks[name], tmp_path / f"{seed}{name}")
+    async with memory_cluster(1) as cluster:
+        for second, code in ("1n2", 0), ("1n1", 1), ("2n2", 2):
+            done = await run(cluster, "restore", "--snapshots", tmp_path / "1n1", tmp_path / second)
+            assert done.code == code
