@@ -194,6 +194,7 @@ class Welcome:
         roots: its cluster ids and its boot; empty up to release 0.3.0.
         ticket_before: that of the last frame of a client's session; 0: none is known.
         health_flags: as in the trailer of its frames to clients; 0 up to release 0.5.0.
+        distant: members that it knows to be far from the majority; empty up to release 0.6.0.
     """
 
     version: int
@@ -213,6 +214,7 @@ class Welcome:
     roots: list[int] = attrs.field(factory=list)
     ticket_before: int = 0
     health_flags: int = 0
+    distant: list[str] = attrs.field(factory=list)
 
 
 @attrs.frozen

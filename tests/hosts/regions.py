@@ -50,6 +50,14 @@ async def one_distant_node(world):
                 after = await _atomic_calls_ms(world, cache, name)
                 print(name, *(f"{x}: {before[x]:.1f} -> {after[x]:.1f} ms" for x in before))
                 assert all(after[each] <= 2 * before[each] for each in before)
+    calls_s = 0.0
+    for key in KEYS[:10]:
+        async with world.cache() as brief:
+            began = world.now_s()
+            await brief.incr(key)
+            calls_s += world.now_s() - began
+    print(f"first call of a client: {100 * calls_s:.1f} ms")
+    assert 100 * calls_s <= 2 * before["counter"] or not world.simulated  # real handshakes take CPU
 
 
 async def _atomic_calls_ms(world, cache, prefix):

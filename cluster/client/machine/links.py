@@ -201,6 +201,8 @@ class Links:
         until a dial fails."""
         self.busy_until = -inf
         """Until when nodes are spared all but requests, since one has said that it is busy."""
+        self._distant: Sequence[str] = ()
+        """From the last `Welcome`. No call waits for these members to connect."""
         self._lost_at = -inf
         """When the last connection was lost."""
         self._silent_since = inf
@@ -314,6 +316,7 @@ class Links:
         link.reason = ""
         link.is_away = self.all_away = False
         link.node_id = node_id = welcome.node_id
+        self._distant = welcome.distant
         link.boot = welcome.boot
         link.cluster = welcome.cluster
         link.request_tag_max = welcome.request_tag_max
@@ -395,7 +398,7 @@ class Links:
         }
         members = self.members
         names = frozenset(each for each in members if not until.keys().isdisjoint(members[each]))
-        return names, min(until.values(), default=inf)
+        return names.difference(self._distant), min(until.values(), default=inf)
 
     def outside_ring(self) -> list[ClientLink]:
         """Return the links to nodes outside the ring, once a ring member is connected."""

@@ -81,7 +81,7 @@ class SwimOutput:
         queued: members whose probe has waited behind a large message.
         overdue: connected members that have just missed the timeout of a probe.
         is_degraded: see `Prober.degraded_until`.
-        is_distant: see `Prober.is_distant`.
+        distant: see `Prober.distant`.
         has_left: whether all members have acknowledged that this node leaves, or did not answer.
         wake_at: when to call `wake`, on the clock whose time is passed in.
     """
@@ -93,7 +93,7 @@ class SwimOutput:
     queued: Sequence[NodeId]
     overdue: Sequence[NodeId]
     is_degraded: bool
-    is_distant: bool
+    distant: frozenset[NodeId]
     has_left: bool
     wake_at: float
 
@@ -376,7 +376,7 @@ class Swim:
         overdue, self._prober.overdue = self._prober.overdue, []
         has_left = self._farewells is not None and not self._farewells
         is_degraded = own_now < self._prober.degraded_until
-        is_distant = self._prober.is_distant
+        distant = self._prober.distant
         sends = self._sender.take()
         return SwimOutput(
             sends,
@@ -386,7 +386,7 @@ class Swim:
             queued,
             overdue,
             is_degraded,
-            is_distant,
+            distant,
             has_left,
             wake_at,
         )

@@ -62,12 +62,14 @@ class Prober:
         own."""
         self._late_at: dict[NodeId, float] = {}
         self._round_trips: dict[NodeId, RoundTrips] = {}
-        self._far: set[NodeId] = set()
+        self._far: frozenset[NodeId] = frozenset()
+        """The members that are not near this node; see `core.distance`."""
 
     @property
-    def is_distant(self) -> bool:
-        """Whether this node and the members near it are no majority."""
-        return 2 * len(self._far.difference(self._members.gone)) >= self._members.count
+    def distant(self) -> frozenset[NodeId]:
+        """The members far from this node if a majority is near it; otherwise only this node."""
+        is_central = 2 * len(self._far.difference(self._members.gone)) < self._members.count
+        return self._far if is_central else frozenset([self._members.node_id])
 
     @property
     def wake_at(self) -> float | None:
@@ -145,7 +147,7 @@ class Prober:
         self._answered_in.pop(node_id, None)
         self._late_at.pop(node_id, None)
         self._round_trips.pop(node_id, None)
-        self._far.discard(node_id)
+        self._far -= {node_id}
         under_way = self._probes.of(node_id)
         if under_way is not None:
             self._probes.end(under_way)
@@ -245,9 +247,9 @@ class Prober:
         self._answered_at[member.node_id] = own_now
         trips = self._round_trips.setdefault(member.node_id, RoundTrips())
         if trips.observe(own_now - probe.began):
-            self._far.add(member.node_id)
+            self._far |= {member.node_id}
         else:
-            self._far.discard(member.node_id)
+            self._far -= {member.node_id}
         self.times_s.append((member.node_id, own_now - probe.began))
         if probe.was_repeated_by(own_now):
             if probe.is_behind_transfer:

@@ -211,6 +211,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         self._node: Final = node
         self._options: Final = options
         self._local: LocalNode | None = None
+        self._distant: list[str] = []
         self._decisions: Final = DecisionSums(node.trace)
         self._ring: Final = FollowedRing()
         self._peers: Final = FollowedPeers(node.trace)
@@ -279,8 +280,10 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             case RootsChanged():
                 reader_context.cluster_ids = merged(reader_context.cluster_ids, message.cluster_ids)
             case ShakinessChanged():
+                self._distant = sorted(message.distant)
                 self._options.access_control.turns.set_health(
-                    is_degraded=message.is_degraded, is_distant=message.is_distant
+                    is_degraded=message.is_degraded,
+                    is_distant=self._node.node_id in message.distant,
                 )
             case BootsKnown():
                 self._on_journals_known(message)
@@ -443,6 +446,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
                 answer,
                 ticket_before=self._options.tickets.get(hello.boot),
                 health_flags=self._options.access_control.turns.health_flags(),
+                distant=self._distant,
             )
             return welcome if refusal is None else Reject(refusal)
         return answer

@@ -93,7 +93,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._heard_in: Final[dict[NodeId, int]] = {}
         """By member: the last boot from which a message has arrived."""
         self._is_degraded = False
-        self._is_distant = False
+        self._distant = frozenset[NodeId]()
         """What the front door was last told."""
         self._leaving: Final[list[Reply[None]]] = []
 
@@ -190,7 +190,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._metrics.count_probes(output)
         for node in output.overdue:
             self._node.refs.peers.tell(ReplyOverdue(node))
-        if output.is_degraded != self._is_degraded or output.is_distant != self._is_distant:
+        if output.is_degraded != self._is_degraded or output.distant != self._distant:
             self._report_health(output)
         if output.has_left:
             for reply in self._leaving:
@@ -223,8 +223,8 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
     def _report_health(self, output: SwimOutput) -> None:
         if output.is_degraded != self._is_degraded:
             self._node.log("info", _DEGRADED if output.is_degraded else _NOT_DEGRADED)
-        self._is_degraded, self._is_distant = output.is_degraded, output.is_distant
-        news = ShakinessChanged(output.is_degraded, output.is_distant)
+        self._is_degraded, self._distant = output.is_degraded, output.distant
+        news = ShakinessChanged(output.is_degraded, output.distant)
         self._node.refs.front_door.tell_control(news)
 
     def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:

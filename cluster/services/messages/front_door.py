@@ -52,7 +52,8 @@ class ShakinessChanged:
     """Tells the front door which health flags to send to clients."""
 
     is_degraded: bool
-    is_distant: bool
+    distant: frozenset[str]
+    """See `Prober.distant`."""
 
 
 @attrs.frozen
