@@ -2,6 +2,8 @@
 
 import subprocess
 import sys
+from contextlib import ExitStack
+from itertools import product
 from pathlib import Path
 
 import attrs
@@ -26,6 +28,8 @@ class HostsWorld(ProcessWorld):
     def __init__(self, seed, local, nursery, folder, network):
         self.network = network
         self.addresses = local.addresses
+        self._applied = {}
+        """By id of a fault's tally: that tally, which keeps the id in use, and its links."""
         super().__init__(seed, local, nursery, folder)
 
     def connect(self, _name, *, timeout_s, near_s=None, **options):
@@ -38,7 +42,14 @@ class HostsWorld(ProcessWorld):
             frozenset(name if name in self.nodes else CLIENTS for name in names)
             for names in (rule.sources, rule.targets)
         )
-        return self.network.add(attrs.evolve(rule, sources=sources, targets=targets))
+        # Each new client extends the fault, which must still apply only once to their shared host.
+        _, applied = self._applied.setdefault(id(rule.tally), (rule.tally, set()))
+        stops = ExitStack()
+        for source, target in sorted(set(product(sources, targets)) - applied):
+            applied.add((source, target))
+            one = attrs.evolve(rule, sources=frozenset([source]), targets=frozenset([target]))
+            stops.callback(self.network.add(one))
+        return stops.close
 
     async def _keep_sampling(self):
         """Take no periodic samples: they would add to the traffic that cases measure."""
