@@ -20,7 +20,7 @@ from typing import TYPE_CHECKING, Any, Final
 
 from cluster.client.machine.call_log import CallLog
 from cluster.client.machine.connector import Connector
-from cluster.client.machine.health import Health, Rank, ResponseTimes, rank_nodes
+from cluster.client.machine.health import HealthState, Rank, ResponseTimes, rank_nodes
 from cluster.client.machine.in_flight.answers import REPLY_TYPES, Answers
 from cluster.client.machine.in_flight.bundles import BYTES_MAX, FRAME_SHARE
 from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, OperationsInFlight
@@ -611,9 +611,11 @@ class ClientCore:
         if troubled:
             self._reroute(now)
         for link, before in troubled.items():
-            if link.health is Health.TRANSFERRING:
+            if link.health is HealthState.TRANSFERRING:
                 self._operations.bypass(link, now)
-            elif link.health is Health.STALLED and before is Health.LATE:  # already hedged
+            elif (
+                link.health is HealthState.STALLED and before is HealthState.LATE
+            ):  # already hedged
                 self._operations.move_unsent(link)
             elif link.is_up:
                 self._operations.hedge(link, now)

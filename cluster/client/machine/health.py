@@ -60,7 +60,7 @@ AVOID_OVERLOADED_S: Final = 0.1
 """Seconds for which a node ranks LAST after these refusals. An overloaded one may ask for more."""
 
 
-class Health(enum.IntEnum):
+class HealthState(enum.IntEnum):
     """How a node is responding, from best to worst."""
 
     RESPONSIVE = 0
@@ -90,7 +90,7 @@ class Rank(enum.Enum):
 class NodeHealth:
     """What a client has observed on one connection. Times are seconds on the client's clock."""
 
-    health: Health = Health.RESPONSIVE
+    health: HealthState = HealthState.RESPONSIVE
     rank: Rank = Rank.FIRST
     """Set only by `rank_nodes`."""
     heard_at: float = -inf
@@ -125,12 +125,12 @@ class NodeHealth:
     @property
     def is_awaited(self) -> bool:
         """Whether the node is LATE or worse."""
-        return self.health >= Health.LATE
+        return self.health >= HealthState.LATE
 
     @property
     def silent(self) -> bool:
         """Whether the node is SILENT."""
-        return self.health is Health.SILENT
+        return self.health is HealthState.SILENT
 
     @property
     def silent_since(self) -> float:
@@ -149,9 +149,9 @@ class NodeHealth:
         """Whether the node has been STALLED recently."""
         return self.delay_at(now) >= STALLED_AFTER_S
 
-    def worsen(self, health: Health, silence_s: float, now: float) -> None:
+    def worsen(self, health: HealthState, silence_s: float, now: float) -> None:
         """Record a silence, and the state that it implies unless the node is in a worse one."""
-        assert health >= Health.LATE, "a transfer is not a delay"
+        assert health >= HealthState.LATE, "a transfer is not a delay"
         self.health = max(self.health, health)
         self.delay_s = max(self.delay_at(now), silence_s)
         self.delay_until = max(self.delay_until, now + min(MEMORY_RATIO * silence_s, MEMORY_MAX_S))
@@ -189,7 +189,7 @@ class ResponseTimes:
         silence_s = now - node.silent_since
         if node.is_awaited:
             node.worsen(node.health, silence_s, now)
-        node.health = Health.RESPONSIVE
+        node.health = HealthState.RESPONSIVE
         silence_s -= node.travel_s
         if silence_s <= self.quick_s:
             return
@@ -225,12 +225,12 @@ class ResponseTimes:
         if node.is_transferring(now):
             if now < node.unanswered_since + late_s:
                 return node.unanswered_since + late_s
-            node.health = Health.TRANSFERRING
+            node.health = HealthState.TRANSFERRING
             return now + late_s
         for health, after_s in (
-            (Health.LATE, late_s),
-            (Health.STALLED, max(late_s, STALLED_AFTER_S)),
-            (Health.SILENT, SILENT_AFTER_S),
+            (HealthState.LATE, late_s),
+            (HealthState.STALLED, max(late_s, STALLED_AFTER_S)),
+            (HealthState.SILENT, SILENT_AFTER_S),
         ):
             if node.health < health:
                 if now < node.silent_since + after_s:
@@ -263,7 +263,7 @@ def rank_nodes(nodes: Collection[NodeHealth], members: int, busy_until: float, n
         is_unfit = now < node.refusing_until or (can_spare_degraded and node in degraded)
         if is_unfit or node.silent or (is_outlier and node.has_stalled(now)):
             node.rank = Rank.LAST
-        elif is_outlier or node.health is not Health.RESPONSIVE:
+        elif is_outlier or node.health is not HealthState.RESPONSIVE:
             node.rank = Rank.COORDINATOR
         else:
             node.rank = Rank.FIRST

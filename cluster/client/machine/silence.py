@@ -24,7 +24,7 @@ from typing import Final
 from cluster.client.machine.health import (
     CLOSE_AFTER_S,
     STALLED_AFTER_S,
-    Health,
+    HealthState,
     ResponseTimes,
 )
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S, Heartbeat, is_forgotten
@@ -97,7 +97,7 @@ class SilenceJudge:
 
     def heard(self, link: ClientLink, now: float) -> bool:
         """End the silence of a node after its frame; returns whether its state has changed."""
-        has_changed = link.health is not Health.RESPONSIVE
+        has_changed = link.health is not HealthState.RESPONSIVE
         took_s = now - link.unanswered_since
         if has_changed or took_s > self._times.quick_s or link.distance_s:
             self._times.answered(link, now)
@@ -107,7 +107,7 @@ class SilenceJudge:
         link.unanswered_since = now if link.outstanding else inf
         return has_changed
 
-    def judge(self, now: float, planned_at: float) -> dict[ClientLink, Health]:
+    def judge(self, now: float, planned_at: float) -> dict[ClientLink, HealthState]:
         """Check the nodes that owe an answer; returns troubled ones, with their previous state.
 
         Args:
@@ -131,7 +131,7 @@ class SilenceJudge:
             else:
                 again_at = now + self._times.late_after_s if was_busy else again_at
                 self._judge_at = min(self._judge_at, again_at)
-            if link.health is not before or before is Health.TRANSFERRING or not link.is_up:
+            if link.health is not before or before is HealthState.TRANSFERRING or not link.is_up:
                 troubled[link] = before
         return troubled
 
@@ -144,7 +144,7 @@ class SilenceJudge:
     def mark_late(self, links: Sequence[ClientLink], now: float) -> None:
         """Count nodes as late that a round of the direct path has waited for, and probe them."""
         for link in links:
-            link.worsen(Health.LATE, self._times.late_after_s, now)
+            link.worsen(HealthState.LATE, self._times.late_after_s, now)
         self.probe(links)
 
     # ---------------------------------------------------------------- idle connections

@@ -7,7 +7,7 @@ import pytest
 from hypothesis import given, settings
 from hypothesis import strategies as st
 
-from cluster.client.machine.health import Health, Rank
+from cluster.client.machine.health import HealthState, Rank
 from cluster.client.machine.links import ClientLink, LinkState
 from cluster.client.machine.routing import BEHIND_S, JOINED_MAX, Router, split
 from cluster.core.backoff import RetryDelays
@@ -35,7 +35,7 @@ def router_of(view, connected, *, healthy=None, **options):
         link = ClientLink(address_of(node_id), RetryDelays(0.1, 1.0, random.Random(1)))
         link.state, link.node_id, link.boot = LinkState.UP, node_id, 100 + number
         if healthy is not None and node_id not in healthy:
-            link.health, link.rank = Health.SILENT, Rank.LAST
+            link.health, link.rank = HealthState.SILENT, Rank.LAST
         links.append(link)
     router.set_links(links, 0.0)
     return router, links

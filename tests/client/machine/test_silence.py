@@ -5,7 +5,7 @@ from math import inf
 
 import pytest
 
-from cluster.client.machine.health import CLOSE_AFTER_S, LATE_MIN_S, Health, ResponseTimes
+from cluster.client.machine.health import CLOSE_AFTER_S, LATE_MIN_S, HealthState, ResponseTimes
 from cluster.client.machine.heartbeat import ASLEEP_S, HEARTBEAT_S
 from cluster.client.machine.links import Links
 from cluster.client.machine.output import Actions
@@ -65,7 +65,9 @@ def test_a_busy_client_does_not_blame_the_node(judged):
 
 def test_only_a_node_that_owes_an_answer_is_given_up(judged):
     judged.ask_first()
-    assert judged.silence.judge(CLOSE_AFTER_S, CLOSE_AFTER_S) == {judged.first: Health.RESPONSIVE}
+    assert judged.silence.judge(CLOSE_AFTER_S, CLOSE_AFTER_S) == {
+        judged.first: HealthState.RESPONSIVE
+    }
     assert judged.closed == {"n1": "no answer for 5 s"}
 
 
@@ -90,7 +92,7 @@ def test_silence_is_measured_from_the_last_progress(judged):
     for now in range(1, 20):
         judged.first.progress_at = now - 0.5
         verdict = judged.silence.judge(now, planned_at=now)
-        assert (list(verdict), judged.first.health) == ([judged.first], Health.TRANSFERRING)
+        assert (list(verdict), judged.first.health) == ([judged.first], HealthState.TRANSFERRING)
     while not judged.closed:
         now = judged.silence.due_at
         judged.silence.judge(now, planned_at=now)

@@ -14,7 +14,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 
 from cluster.client.machine.direct.cluster_clock import ClusterClock
-from cluster.client.machine.health import Health
+from cluster.client.machine.health import HealthState
 from cluster.client.machine.in_flight.requests import Piece
 from cluster.client.machine.links import ClientLink
 from cluster.client.machine.operation import (
@@ -207,7 +207,7 @@ class DirectRound(ABC):
         """
         for link in self.waits_for.values():
             link.outstanding -= 1
-            if not link.outstanding and link.health is Health.RESPONSIVE:
+            if not link.outstanding and link.health is HealthState.RESPONSIVE:
                 link.unanswered_since = inf
         self.waits_for.clear()
 

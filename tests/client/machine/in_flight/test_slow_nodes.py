@@ -10,7 +10,7 @@ from cluster.client.machine.health import (
     LATE_MAX_S,
     LATE_MIN_S,
     MEMORY_MAX_S,
-    Health,
+    HealthState,
     NodeHealth,
     Rank,
     ResponseTimes,
@@ -190,7 +190,7 @@ def test_silence_leads_through_each_state_and_a_frame_ends_it():
         entered[link.health.name], now = now, next_at
     assert entered == {"RESPONSIVE": 0.0, "LATE": 0.05, "STALLED": 0.3, "SILENT": 1.0}
     times.answered(link, 2.0)
-    assert (link.health, link.delay_at(2.0)) == (Health.RESPONSIVE, 2.0)
+    assert (link.health, link.delay_at(2.0)) == (HealthState.RESPONSIVE, 2.0)
 
 
 @pytest.mark.parametrize("until", [10.5, inf], ids=["overloaded", "draining"])
