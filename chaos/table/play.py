@@ -153,8 +153,7 @@ async def _demand_purges(case: Case, load: ThinLoad) -> None:
     # Few markers are no reason to make a member void. The thin load would need long for more.
     # Beside a crash loop, ordinary markers may be purged, so that only those of registers pile up.
     for add_markers in (load.delete_much, load.delete_many_registers):
-        marker_bytes = [memory_of(world.cluster, node).marker_bytes for node in holders]
-        if holders and max(marker_bytes) <= OPTIONS["tombstone_max_bytes"]:
+        if holders and _are_within_budget(case, holders):
             await add_markers("last")
             holders = await _wait_for_purge(case, keys)
     if holders:
@@ -167,14 +166,25 @@ async def _demand_purges(case: Case, load: ThinLoad) -> None:
 
 
 async def _wait_for_purge(case: Case, keys: Sequence[str]) -> list[str]:
-    """Return the healthy nodes that still hold a marker of these keys after `PURGED_S`."""
+    """Return the healthy nodes that still hold a marker of these keys after `PURGED_S`.
+
+    If the markers exceed their budget by then, that time counts from when they rose above it.
+    """
     world = case.world
-    until_s = world.now_s() + PURGED_S
-    while True:
-        holders = [node for node in case.healthy() if holds_any(world.cluster[node], keys)]
-        if not holders or world.now_s() >= until_s:
-            return holders
+    began_s = within_budget_s = world.now_s()
+    while holders := [node for node in case.healthy() if holds_any(world.cluster[node], keys)]:
+        since_s = within_budget_s
+        if _are_within_budget(case, holders):
+            since_s, within_budget_s = began_s, world.now_s()
+        if world.now_s() >= since_s + PURGED_S:
+            break
         await world.sleep(LOOK_S)
+    return holders
+
+
+def _are_within_budget(case: Case, nodes: Sequence[str]) -> bool:
+    used = (memory_of(case.world.cluster, node).marker_bytes for node in nodes)
+    return all(each <= OPTIONS["tombstone_max_bytes"] for each in used)
 
 
 def _demand_spare_memory(case: Case) -> None:
