@@ -267,7 +267,8 @@ class Prober:
             return  # The probe has waited for the end of an outage, or for new connections.
         self.late.append(member.node_id)
         self._late_at[member.node_id] = own_now
-        peers = self._members.count - 1
+        # Peers that do not answer at all are no evidence that this node is well.
+        peers = sum(each.in_touch for each in self._members.known.values())
         needed = max(WITNESSES_MIN, peers // 2 + 1)
         times = sorted(self._late_at.values())
         if len(times) >= needed:

@@ -42,3 +42,14 @@ async def test_one_bad_link_makes_no_node_degraded():
         cluster.network.faults.drop("n1", "n2", 0.5)
         await trio.sleep(NOTICED_S)
         assert not cluster.logged("most peers answer this node late")
+
+
+@pytest.mark.slow
+@virtual()
+async def test_unreachable_peers_do_not_hide_that_a_node_is_degraded():
+    async with memory_cluster(5, no_anti_entropy=True) as cluster:
+        await trio.sleep(5)
+        cluster.network.faults.partition("n1", ["n4", "n5"])
+        cluster.network.faults.delay("n1", ["n2", "n3"], 0.2, 0.2)
+        await trio.sleep(NOTICED_S)
+        assert cluster.logged("n1 info most peers answer this node late")
