@@ -84,6 +84,7 @@ class TransferReply:
             if that has no journal.
         disk: the state of its journal as one item; empty if it has none.
         client_load: unless it `is_idle`, the percentage of the full pause that its clients need.
+            Releases up to 0.6.0 omit it, which means the full pause.
     """
 
     request_id: int
@@ -106,7 +107,7 @@ class TransferReply:
     withheld: bool = False
     copies: list[ReplicaRow] = attrs.field(factory=list)
     disk: list[DiskReport] = attrs.field(factory=list)
-    client_load: int = HEAVY_LOAD
+    client_load: int = 0
 
 
 @attrs.frozen

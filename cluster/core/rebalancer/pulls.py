@@ -467,7 +467,7 @@ class Pulls:
         if not self._is_move(merging.request):
             return now
         took_s = now - merging.asked_at
-        source_load = 0 if page.is_idle else min(page.client_load, HEAVY_LOAD)
+        source_load = 0 if page.is_idle else min(page.client_load or HEAVY_LOAD, HEAVY_LOAD)
         next_at = self._pace.next_at(now, took_s, size, max(load, source_load))
         if next_at > now:
             self.counters.throttled += 1
