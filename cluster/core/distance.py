@@ -23,6 +23,11 @@ class RoundTrips:
     def __init__(self, first_s: float = 0.0) -> None:
         self._samples_s: Final = deque([first_s], maxlen=SAMPLES)
 
+    @property
+    def is_provisional(self) -> bool:
+        """Whether the node seems far by too few samples, as it may on a busy machine."""
+        return len(self._samples_s) < SAMPLES and all(self._samples_s)
+
     def observe(self, took_s: float) -> float:
         """Add a sample; returns the distance in seconds, which is 0 for a near node."""
         self._samples_s.append(took_s if took_s >= NEAR_S else 0.0)

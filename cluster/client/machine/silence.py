@@ -195,6 +195,8 @@ class SilenceJudge:
         took_s = now - link.probed_at
         if now >= self._links.busy_until or took_s < link.distance_s:
             link.distance_s = link.round_trips.observe(took_s)
+        if link.round_trips.is_provisional and now >= self._links.busy_until:
+            self.probe([link])
         has_risen = took_s >= 2 * link.distance_s + NEAR_S
         link.measure_at = now + (CONFIRM_AFTER_S if has_risen else HEARTBEAT_S)
 

@@ -103,8 +103,9 @@ class Town:
 @asynccontextmanager
 async def town_of(kind: str, count: int = NODES, certificates=None, **options):
     with ExitStack() as ports, pytest.MonkeyPatch.context() as patched:
-        if kind != "memory":  # else a busy machine could end connections that are well
+        if kind != "memory":  # else a busy machine could end connections, or make nodes seem far
             patched.setattr(silence, "CLOSE_AFTER_S", TEST_TIMEOUT_S)
+            patched.setattr(silence, "NEAR_S", TEST_TIMEOUT_S)
         async with trio.open_nursery() as nursery:
             yield await Town(kind, nursery, ports, certificates).build(count, **options)
             nursery.cancel_scope.cancel()

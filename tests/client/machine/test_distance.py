@@ -79,3 +79,17 @@ def test_a_distant_node_coordinates_only_if_most_are_distant_or_one_is_busy(
     world, key = start(*flags_of_nodes)
     assert add(world, key).done
     assert bool(world.asked()["n1"]) == is_asked
+
+
+@pytest.mark.parametrize(("slow_probes", "distance_s"), [(0, 0.0), (1, 0.0), (2, 0.03)])
+def test_a_slow_handshake_is_checked_by_two_probes(slow_probes, distance_s):
+    world = World(cluster("n1", "n2", "n3"), [N1], unanswered=[N1])
+    world.advance(0.1)
+    world.hold_replies = {N1}
+    world.unanswered.clear()
+    world.dial(N1)
+    for number in range(2):
+        world.advance(0.03 * (number < slow_probes))
+        world.release()
+    assert world.core.statistics().links[0].distance_s == pytest.approx(distance_s)
+    assert not world.held
