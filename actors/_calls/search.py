@@ -1,7 +1,12 @@
-"""Finds calls, and all records of a call.
+"""Finds calls, and all trace records that belong to a call.
 
 A call links to the requests that carried it, and these to their rounds. A link may be recorded
 after the records that it leads to, so the source is read until a pass finds no new link.
+
+A paused node cannot record its pause, so `with_silences` infers it from a gap in an unsampled
+trace. For example, between records at 1.0 s and 1.5 s it inserts a note at 1.5 s that took 0.5 s.
+The note is a plain tuple in the order of `actors._fields`: SEQ and AT come from the later record,
+KIND is "note", TYPE is "Silence", TOOK is the gap, and the other nine fields are empty.
 """
 
 import heapq

@@ -1,10 +1,22 @@
-"""The messages of a flush: the journal asks the replicator what to save, and reports what is saved.
+"""The messages of a flush, between the journal (which owns the files) and the replicator.
 
-They take the control lane, which refuses nothing and keeps their order. The replicator keeps the
-keys of a flush until it is reported as saved, so a question or an answer may be lost in a crash.
+Invariant: the replicator remembers a changed key until a flush that includes it is reported as
+saved. The next flush takes over unreported keys, so the journal actor may crash at any point.
 
-The journal asks as soon as it is ready, and the replicator keeps that question until a flush is
-wanted or due. So changes for which a reply waits reach an idle journal in one message.
+Example: a client writes one key three times between two flushes.
+
+1. The journal has sent `BeginTurn` as soon as it was ready. The replicator holds this request until
+   the flush is due, or until a reply, vote or report is waiting for the disk. Urgent changes thus
+   reach an idle journal in one message.
+2. Between two batches, the replicator collects the changed keys, the ring, the vote and the replica
+   states in one step. It answers with `ChangesToSave`, which has only the key's third record.
+3. If there were more changes, the journal would fetch them with `ContinueTurn`. It starts over if
+   replicas are dropped in the meantime.
+4. The journal appends the last frames and syncs the file in one call to a thread, and then sends
+   `ChangesSaved`. Only now are waiting replies and votes released.
+
+These messages use the control lane, which keeps their order and is not delayed by a full mailbox.
+The ring keeper sends each vote (`VoteCast`) to the replicator before the ring that it concerns.
 """
 
 import enum

@@ -1,15 +1,13 @@
-"""Shows a client that a copy of its process has used its session.
+"""Lets a client detect that a copy of its process has used its session.
 
-A snapshot of memory may hold connections that only seem open. Each copy then finds out with its
-first write, connects again, and retries that write under the same session and request id.
+Invariant: all frames that a node reads for a session come from one history of one process. Each
+frame carries a new random *ticket*, and the node keeps the last one. It stops reading a connection
+once another connection has delivered a ticket for the same session.
 
-So each frame of a client has a new random *ticket*, and a node keeps the last one of each session.
-
-1. The `Welcome` names that ticket. If the client has not drawn it, a copy has used the session, and
-   the client takes a new one.
-2. A node reads a connection only while no other one has brought a ticket of the same session.
-
-So all frames that a node has read of a session come from one history of one process.
+Example: two processes are restored from one memory snapshot, and each numbers its next write 8.
+Their connections are dead, so both reconnect and retry. The first copy recognises the ticket in
+`Welcome` and continues. The second gets a ticket that it never generated, and starts a new session.
+Without this check, the reply cache would acknowledge its write without executing it.
 """
 
 from array import array

@@ -1,12 +1,26 @@
-"""Joint quorums: the answers that are needed while the owners of a partition change.
+"""Joint quorums: the answers that an operation needs while the owners of a partition change.
 
-Between the current table and its target, an operation needs enough owners of both, as in the joint
-consensus of Raft. So a request that uses only one of the tables, a moment earlier or later, meets
-an owner that knows of the operation.
+Invariant: during a ring change, a QUORUM operation needs a majority of both the current and the
+target owners, as in Raft's joint consensus. It therefore overlaps with operations that use only one
+of the two tables, just before or after the change.
 
-An owner counts in each table that names it. An owner whose replica is being recovered, or was not
-pulled yet, is *late*: it cannot vote about earlier writes. So it counts in the target only, where
-no request relies on it before its replica is complete.
+Example: n4 replaces n3, so the current owners are n1, n2, n3 and the target owners are n1, n2, n4.
+Answers from n1 and n2 satisfy both tables. Answers from n1 and n3 do not, because a later read from
+n2 and n4 could miss the write. With n4's answer as well, they do.
+
+An owner whose replica is still being pulled is *late*: it knows nothing about earlier writes. It
+counts only in the target table, which no request relies on alone until the replica is complete.
+
+Epochs never decrease, and an owner answers only at its own epoch. So a read sees every write that
+completed before it began:
+
+1. At the same epoch, both have a majority of the current owners, and two majorities overlap.
+2. Across the start of a change, both have a majority of the old owners. If the write has the older
+   epoch, the shared owner returns it. If the read has, that owner no longer answers it.
+3. Across the end of a change, both have a majority of the target owners. These pulled the earlier
+   writes after all current owners had left the previous epoch, so none could be added later.
+4. If the epochs are further apart, the older request finds no majority. All owners left its epoch
+   before the change finished, except for members that were removed as dead.
 """
 
 from collections.abc import Collection, Sequence

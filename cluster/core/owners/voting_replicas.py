@@ -1,9 +1,14 @@
-"""Decides which replicas of this node may vote, and when a recovering replica gets its vote.
+"""Decides which of this node's replicas may vote, and when a recovering replica regains its vote.
 
-A node loses its memory when it exits. In its next boot every partition that it owns is
-*recovering*. Such a replica takes writes but has no vote, neither with its acks nor with its
-answers, until it certainly holds again everything that was acknowledged. The argument, with n
-owners, W = quorum(n) and R = n - W + 1:
+Invariant: a voting replica holds every write for which its acknowledgement was counted, or a newer
+record, unless a possible loss of data was reported.
+
+Example: n1 and n2 acknowledge a write that n3 misses, and then n1 restarts empty. If n1 voted at
+once, a read from n1 and n3 would miss the write. Its replica is therefore *recovering*: it accepts
+writes, but none of its answers count. Pulling from n3 alone would not help, so it votes only after
+pulling from both n2 and n3.
+
+The general argument, with n owners, W = quorum(n) and R = n - W + 1:
 
 * A write is done when W voting owners have acked it, none of them known to have restarted since.
   Call these owners Q. All n - W others may lack the write.

@@ -1,8 +1,12 @@
-"""Proves that a founder has bootstrapped a cluster that existed already.
+"""Proves that a founder has bootstrapped a cluster that already existed.
 
-Founders that restart empty behind a cut compute their first ring again. A later ring of the earlier
-cluster then looks like a successor of theirs. Only if that is proven are their records stray
-writes. Otherwise the founder may just have been away, and its records may be deleted by now.
+Invariant: a founder forwards the records of its dropped replicas only if the cluster is proven to
+be older than its current boot. Otherwise it may just have been away, and they may be deleted keys.
+
+Example: n1 founds a cluster in boot 7, and n2 and n3 join. During a network partition, n1 restarts
+empty in boot 9, computes the same first ring and accepts writes. When the partition heals, it
+adopts the cluster's later ring, which names boot 7 for n1. Its records must therefore be new
+writes, and it forwards them. If the ring named boot 9, n1 would merely have missed some changes.
 
 There are two proofs:
 

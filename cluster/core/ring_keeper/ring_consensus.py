@@ -1,15 +1,21 @@
-"""The consensus on the next ring: how members agree, and what a node reads when it starts.
+"""Consensus on the next ring, including how a restarted node recovers its vote.
 
-Each ring has one successor, decided by Paxos (Lamport, "Paxos Made Simple", 2001). The current
-members vote on it, also while the ring is changing. So a node that has yet to take over cannot keep
-a change from being cancelled. Votes are about the direct successor only, and start from nothing
-with each ring.
+Invariant: each ring has at most one successor, and no majority relies on a forgotten vote.
 
-A restarted node may have used a later ring in an earlier boot, and have forgotten that. Until it is
-*confirmed*, it must not count in any majority. It **reads** the votes of enough members that every
-majority contains at least one of them. It adopts what it reads as its own vote, so that its earlier
-promises are valid again. If a ring had been accepted, it may have been decided. Then the node
-proposes that ring until some ring is decided, and reads again among the members of that ring.
+Example: n1 and n2 accept a ring for epoch 5, which decides it, and then n2 restarts without a disk.
+If n2 voted at once, it could decide a different ring with n3. Instead it first reads the votes of
+both n1 and n3. It finds the accepted ring at n1, adopts that vote, and proposes the same ring.
+
+The successor is decided by Paxos (Lamport, "Paxos Made Simple", 2001), starting afresh with each
+ring. Only current members vote, so a joining node cannot block the cancellation of a change.
+
+A restarted node counts in no majority until it is *confirmed*:
+
+1. With n members, it *reads* the votes of n - floor(n / 2) others that still know their own. Every
+   majority includes one of them.
+2. It adopts the highest promise and the most recently accepted ring as its own vote.
+3. An accepted ring may have been decided. The node proposes it until some ring is decided, and then
+   starts again among the members of that ring. If no ring was accepted, the node is confirmed.
 
 The votes of a member's earlier boots no longer count as soon as its restart is known. Any node that
 reports its votes to a restarted node knows of the restart, and names it in all later answers. So a

@@ -1,14 +1,28 @@
-"""Decides when the ring goes on without the replicas of a member, and when that member returns.
+"""Decides when to exclude an absent member (make it *void*), and when that member returns.
 
-Nothing is purged unless it was compared with every owner. So when markers take too much memory
-while one member is not compared, for whatever reason, the others make it **void**: they replace it
-by a placeholder, which no process runs, in an ordinary ring change away from a dead member.
+Invariant: excluding or readmitting a member loses no write acknowledged by a quorum and resurrects
+no deleted key, even if the member is still running. Timers and sizes only decide when to ask.
 
-A void member asks for its own **return** once it could be compared again. That is one decision,
-which only puts its name back. It then recovers its replicas.
+Example: n3 is down, so n1 and n2 cannot purge tombstones. After these have exceeded their budget
+for 60 s, n1 requests a ring change that replaces n3 with the placeholder `void:n3`. n1 and n2 pull
+from each other and resume purging. When n3 starts again, it adopts that ring, drops its replicas
+and requests its return. One ring decision restores its name, and it recovers as after a restart.
 
-Times and sizes decide only when a request is made; the consensus on the ring lets one request win.
-docs/protocol/absence.md has the rules, and says why they are safe at any moment.
+docs/protocol/absence.md lists the conditions. The argument uses n owners and a majority of W.
+
+**No write is lost.** After the change, every remaining owner has all earlier writes. A placeholder
+acknowledges nothing, so each later write is at W of them. The returning member has thus missed
+writes but forgotten none. It can recover from a single voting owner, which also has everything
+written at ALL. Its empty replicas count as whole, so after a full stop they form a majority with
+the disk of one of two other owners. This holds only if it was confirmed in the ring in which it was
+void. Otherwise an earlier boot may have returned and voted, and it recovers as after a disk loss.
+
+**No deleted key returns.** The member's old replicas belong to an earlier table, so any later ring
+makes it drop them, even if it missed the ring in which it was void. However, owners that have not
+heard of its return still purge without it. A write that reached them in their ring, and is resent
+to the member in the next, could outlive its tombstone. A recovering replica therefore accepts no
+writes until n - W other owners have sent a message in its ring. They cannot all be returning too,
+so one of them has left the earlier ring, where no further purge can then be proven.
 """
 
 from collections.abc import Collection, Mapping

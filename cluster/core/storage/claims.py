@@ -1,9 +1,14 @@
-"""Claims: records that let a client store a value only if an absent key has stayed untouched.
+"""Claims let a client store a loaded value only if the absent key has not changed in the meantime.
 
-An absent key has no stamp to compare. A delete of it may write nothing, and the record of a write
-may be evicted or purged. So a client that is about to load a value first writes a claim into the
-key, and later replaces just that claim. Every write or delete in between ends the claim. So does
-the loss of the record, for whatever reason.
+Invariant: the value is stored only while the key still holds the client's claim. Every write or
+delete ends the claim, and so does losing the record for any reason.
+
+Example: client A misses `price:7`, claims the key and reads 10 from its database. Client B changes
+the price to 12 and deletes the key, which ends the claim. A's conditional replace now fails, so the
+stale 10 is not cached. An `add` would have succeeded, because the key was absent throughout.
+
+The claim is needed because an absent key has no stamp to compare: deleting it may write nothing,
+and the record of an intervening write may be evicted or purged.
 
 A claim is the expiry marker of a register, with an expiry that lies ahead. So the key stays absent
 for readers of every release, and an abandoned claim is purged like any other marker.

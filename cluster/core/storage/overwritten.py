@@ -1,15 +1,21 @@
-"""Overwritten records: which guessed stamps an owner has held, and which it may have forgotten.
+"""Remembers overwritten records, so that an owner can tell whether it ever held a guessed stamp.
 
-A record may reach an owner again after a newer one has replaced it: as a resend, or from a reader.
-The owner acknowledges it, since a client may have read it there. It refuses a record that it has
-never held. `replicator.replication.verdict` decides by these answers.
+Invariant: above the *horizon* of its partition, a replaced record has a mark if and only if this
+replica held it while voting among the current owners. Up to the horizon, the owner answers that it
+is unsure. A higher horizon is always safe, so timers affect only memory use.
 
-Records are remembered as 64-bit marks, a hash of key and stamp. The last byte of the stamp is kept
-apart, since `expire` raises it. Registers are left out: they know their ancestors.
+Example: an owner stores a key with stamp 10 and then with stamp 30, which leaves a mark for 10.
+When a resend or a write-back delivers 10 again, the owner acknowledges it, because a client may
+have read it here. A delayed write with stamp 20 has no mark and is refused. After `forget` has
+dropped the marks, the owner is unsure about both. `replicator.replication.verdict` uses these
+answers to decide whether a write may get a new stamp.
 
-Invariant: above the **horizon** of its partition, a replaced record has a mark if and only if this
-replica held it while it voted among the present owners. Up to the horizon the owner answers that it
-may have forgotten. A higher horizon is always safe, so time only decides how much memory is used.
+A mark is a 64-bit hash of the key and the stamp without its last byte, which is stored separately.
+The reason is that `expire` rewrites a value under the next higher stamp, and that copy can overtake
+the original. `_has_held` therefore treats any stamp up to `RENEWALS_MAX` above a write as the same
+value. It looks up two marks because this range may carry into the next byte.
+
+Registers need no marks, because their ancestry serves the same purpose.
 """
 
 from collections.abc import Iterable, Sequence

@@ -1,8 +1,12 @@
-"""Seals: records by which the owners of a key agree that its value has expired.
+"""Seals: records by which the owners of a register agree that its value has expired.
 
-A clock alone cannot tell that a register is absent. A single owner may have accepted a later expiry
-in time, which would win at the next prepare. And a node whose clock is behind can still prolong the
-value. So the first operation that finds a value expired gets a seal chosen before it answers.
+Invariant: above level ONE, a register is reported as expired only after a seal or another write has
+been chosen. From then on, no clock and no unfinished renewal can bring the value back.
+
+Example: a lease expires at second 10. At second 9, a renewal reaches only n3. At second 11, a read
+finds the lease expired at n1 and n2. If it simply answered "absent", the next prepare that included
+n3 would revive the lease, as could a node whose clock is behind. So the read first has n1 and n2
+accept a seal, whose ballot is higher than the renewal's.
 
 A seal is an expiry marker whose expiry is not after its ballot. The marker that an owner makes by
 itself, to free an expired value, keeps the earlier ballot of that value.

@@ -1,13 +1,24 @@
-"""The commands of a connection that has selected an ordered database.
+"""Runs the commands of a connection that has selected an ordered database.
 
-They are checked here, and executed by the leader of the database (`redis.core.ordered`), which also
-writes their answers. Messages are published here, after the commit.
+Invariant: a failure is reported as LOADING only if nothing in the pipeline can have written. Some
+clients silently resend the whole pipeline after that error, which must not repeat a write.
 
-Every transaction is an `OrderedCall`. `lone_commands` begins and answers the usual ones. If such a
-call has an unusual outcome, the task of the connection answers it (`answer_executed`).
+Example: a client sends HSET during an outage, and `_outcome_of` handles the finished call.
 
-An outage leaves the outcome of some writes unknown. An error would either end a worker, or make its
-client repeat the write unseen. So the usual writes of workers wait for their true answer.
+* If the leader executed it, the `RepeatGuard` notes the write and the outcome is returned.
+* If it certainly had no effect, the client gets LOADING, as do later writes in its pipeline.
+* If the outcome is unknown, an error could crash a worker. A blocking pop or an idempotent write
+  like this one has therefore already waited up to `OUTCOME_WAIT_S` for the real answer. It now
+  fails and counts as a possible write. A Sentinel client is disconnected after `FAILOVER_S`
+  instead, so that it changes nodes.
+
+If the failed transaction was a kombu worker's record of a popped task, the worker will drop that
+task. `_outcome_of` reports this, so that the pop is undone.
+
+Commands are validated here and executed by the leader (`redis.core.ordered`), which also encodes
+their answers. Messages are published here, after the commit. Each transaction is an `OrderedCall`.
+`lone_commands` starts and answers the common ones, and leaves unusual outcomes to the connection's
+task (`answer_executed`).
 """
 
 from collections.abc import Awaitable, Callable, Sequence

@@ -1,9 +1,22 @@
-"""The rounds of the direct path: requests to the owners of some keys, and their answers.
+"""Rounds on the direct path: one request to each owner of some keys, and the answers.
 
-A round is one request to each node, with those of its keys that the node owns. The keys belong to
-operations of one key each, or all to one operation. Answers are counted by the same rules as in a
-coordinator: `core.replicator.replication.verdict` and `core.replicator.replication.shares`. The
-module `unsent` decides which keys join a round, and `path` what happens to it.
+Invariant: the client completes a key only if a coordinator would do so with the same answers. Both
+count by `core.replicator.replication.verdict` and `core.replicator.replication.shares`.
+
+Example: a `set` at QUORUM goes to n1, n2 and n3. Each reply passes through three `take` methods:
+
+1. `DirectQuorums.take` in `path` discards replies from earlier boots and finds the round.
+2. `DirectWrites.take` validates the reply and converts it to a `QuorumAnswer`.
+3. `WriteRound.take`, which coordinators also use, counts that answer.
+
+After n1's acknowledgement, step 2 returns None. After n2's, it returns `AnswerFindings` with the
+key settled, and the caller continues while the round stays open for n3. If both had refused the
+stamp, the key would be in `to_restamp`; if one had reported a register, in `to_hand_over`.
+
+For a `get`, step 2 is `DirectReads.take`, the other implementation of `DirectRound.take`. It waits
+for all owners that were asked, settles the keys on which they agree, and hands over the rest.
+
+A round holds either several single-key operations or keys of one batch, as `unsent` decides.
 """
 
 from abc import ABC, abstractmethod

@@ -1,13 +1,19 @@
-"""Finds the requests that were lost on an open connection, or whose answers were.
+"""Detects requests and answers that were lost on an open connection.
 
-Silence does not tell a lost frame from a busy node, and a resend would add to the load of a busy
-one. So the client asks first. An `Inquiry` names the requests that have waited long. The node
-answers with those that it is not working on, behind all answers that it has sent. Only these are
-sent again (`resends`). So on a connection that loses nothing, no request is sent twice.
+Invariant: a connection that loses nothing never carries a request twice. A lost frame and a busy
+node look alike, and a resend would add to the busy node's load, so the client asks first.
 
-The pause between the inquiries about a request doubles each time. Inquiries have a budget of their
-own, which each loss that they find fills up. Those that find nothing soon become rarer than
-heartbeats. There are none while nodes say that they are busy.
+Example: requests 7 and 8 are overdue, and the client lists them in an `Inquiry`. The node is still
+working on 8, so its `InquiryReply` lists only 7; with nothing to list, it would not reply. The
+reply follows all earlier answers. If 7 is still unanswered, a frame was lost, and the client
+resends it under the same id (`resends`). The reply cache keeps a write from running twice.
+
+The first inquiry is due when the node counts as late or after a sixteenth of the request's time,
+whichever is sooner, but not before 50 ms. The pauses then double. A client that has never seen a
+loss waits 1 s or half of the request's time instead, and pauses at least 1 s if all nodes are late.
+
+Inquiries have their own budget of 10, which grows by one per ten successes and by one every 10 s.
+Finding a loss refills it and resets the response time estimate. None are sent while nodes are busy.
 
 One inquiry is exempt from these limits: the last one before a connection would be closed as silent
 while a caller still waits. The node may be replicating a large value over a slow link, and a new

@@ -1,9 +1,15 @@
-"""Carries out the steps that `refusals.next_steps` chooses for refused keys.
+"""Retries or fails the keys that a coordinator has refused.
 
-A step can be impossible at the moment, for want of a node, of time or of retry budget. Then the key
-takes its next step; the last one is always to fail. Keys that take the same step share requests.
+Invariant: each refused key takes exactly one step: the first that is possible among those listed by
+`refusals.next_steps`. A write moves to another node only if it was certainly not executed.
 
-For a busy node, a worker's next call after a refusal is a retry, too. `OverloadPause` delays it.
+Example: n1 refuses key a as NOT_OWNER and key b as UNAVAILABLE, and no other node is connected or
+being dialled. `KeyRetries.refused` goes through `NextStep` in order, so that keys which take the
+same step share a request. MOVE is impossible for both. Only a allows PUT_OFF, and it is scheduled
+for later if the deadline and the retry budget permit. No late node is still working on b, which
+therefore reaches FAIL. A key that was already hedged to another node is left to that node.
+
+To a busy node, a worker's next call after a refusal is also a retry. `OverloadPause` delays it.
 """
 
 import random

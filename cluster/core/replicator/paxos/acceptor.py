@@ -1,12 +1,14 @@
 """The acceptor: promises and accepts ballots for the registers that a node owns.
 
-Each register runs CASPaxos among the owners of its key (Rystsov, "CASPaxos: Replicated State
-Machines without logs", 2018). All operations on the key get one order, without a leader. To change
-a key, a coordinator picks a **ballot** above all that it knows of. It asks the owners to promise to
-accept nothing below that ballot, and to return the records that they hold (prepare). With a quorum
-of promises it makes the new record from the newest one returned, and asks the owners to store it
-(accept). Once a quorum has accepted the record, it is **chosen**: every later proposal is made from
-it, or from a record that descends from it.
+Invariant: an owner never accepts a ballot below one that it has promised. Once a quorum has
+accepted a record, it is *chosen*, and every later proposal builds on it or on a descendant.
+
+Example: a counter is 5. n1 prepares ballot 1000, and a quorum promises it and returns 5. Before n1
+sends its accept, n2 prepares ballot 2000 at a quorum and also gets 5. Those owners now refuse n1's
+value 6 and accept n2's. n1 prepares again with a higher ballot, finds 6 and writes 7, so both
+increments count.
+
+This is CASPaxos (Rystsov, "CASPaxos: Replicated State Machines without logs", 2018).
 
 **Ballots are stamps** of level LINEARIZABLE (`clock.ballot`). The record that an owner holds is the
 one that it has accepted, under its stamp. Repair, hints and recovery merge replicas by the greatest

@@ -1,10 +1,16 @@
-"""Ancestry: the earlier writes that a record of level LINEARIZABLE was made from.
+"""Ancestry: the earlier writes from which a register's record was derived.
 
-A proposer whose record was refused has to know whether other proposers found the record all the
-same and made theirs from it. Each record is made from one other, so its ancestors are a chain. A
-coordinator has one proposal at a time for a key, so only the latest ancestor of each boot matters:
-a later record of that boot is no ancestor. That makes one stamp for each coordinator that wrote the
-key recently, however many writes there were.
+Invariant: an operation is proposed again only if the ancestry proves that no earlier attempt took
+effect. If the ancestry cannot tell, the outcome is reported as unknown.
+
+Example: n1 increments a counter from 5 to 6, but only one owner accepts before n2 prepares a higher
+ballot. If n2 finds the 6, it writes 7 and lists n1's ballot as an ancestor. n1 sees this in its
+next prepare (`latest_of`) and answers 6 without incrementing again. If n2 built on the 5 instead,
+n1's ballot is not listed, and n1 repeats the increment.
+
+Each record is derived from one other, so its ancestors form a chain. A coordinator has one proposal
+per key at a time, so only the latest ancestor from each boot matters. An ancestry therefore needs
+one stamp per recent coordinator, however many writes there were:
 
     horizon (16 bytes) | ballots of ancestors (16 each), the latest first, one for each boot
         | ordinary stamps of ancestors, the latest first

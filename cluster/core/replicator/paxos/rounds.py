@@ -1,10 +1,18 @@
-"""The messages of level LINEARIZABLE: which owners a coordinator asks, and their answers.
+"""Sends the prepares and accepts of LINEARIZABLE operations to owners, and collects the answers.
 
-Proposals share a round if they are about to ask the same kind of question, whichever nodes own
-their keys (`replication.shares`). A round is one message to each owner, and its resends. Proposals
-leave the round one by one: an answer that arrives later does not affect a proposal that has made
-progress (`PaxosRound.current`). In a mixed round they wait for each other as long as no owner is
-late, so that their next questions share messages, too.
+Invariant: an answer affects a proposal only while the proposal still has the ballot and phase with
+which it joined the round (`PaxosRound.current`). When a round of accepts ends, each chosen record
+is queued for the owners that have not accepted it.
+
+Example: n1 increments a counter that it wrote a moment ago, so it needs no prepare. It accepts the
+new record itself and asks only n2. When n2 accepts, the record is chosen and the client gets its
+answer. `PaxosRounds.expire` ends the round, finds that n3 has not answered, and passes the record
+to `late_accepts`. It would do the same for an owner that had refused the record. Despite its name,
+`expire` ends successful rounds as well as overdue ones, and it never fails a request.
+
+Proposals in the same phase share a round, which is one message per owner plus its resends. They
+leave it individually. In a mixed round they wait for each other unless an owner is late, so that
+their next phase shares messages too (`replication.shares`).
 
 **Thrifty rounds.** A round that only looks, or asks owners to accept a few writes that needed no
 prepare, is sent to as many owners as are needed. The others are asked only if these disagree or

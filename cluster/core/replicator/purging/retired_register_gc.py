@@ -1,11 +1,15 @@
-"""Removes retired registers, once no owner holds their records or can receive them again.
+"""Removes retired registers once no owner holds their records or can receive them again.
 
-A record of level LINEARIZABLE outranks every ordinary one. Suppose that its owners removed it one
-after the other. A quorum of owners that have removed it could then accept a client's write, which
-would be lost as soon as it met the replica of an owner that has not. So on the proof of
-`tombstone_gc` an owner only retires the register: no reader sees the record any more, while its
-ballot still blocks clients' ordinary writes (`retired_registers`). The ballot is removed after
-this:
+Invariant: a deleted register's ballot blocks ordinary client writes for as long as its record
+exists at any owner or in any message.
+
+Example: a counter was deleted. Suppose that n1 and n2 simply purged its tombstone before n3 did.
+They could then acknowledge an ordinary `set`, which would lose to n3's tombstone at the next
+repair, because a register's record outranks every ordinary one. So the proof in `tombstone_gc` only
+lets them *retire* the register: they drop the record but keep its ballot (`retired_registers`).
+They refuse the `set`, and its coordinator runs it through Paxos under a higher ballot.
+
+An owner removes the ballot when both of these conditions hold:
 
 1. This node was compared with every other owner, in its present boot, after this node had retired
 the register, and their leaves were equal. So the other owner has retired it, too, or never had it.

@@ -1,8 +1,14 @@
-"""Purges tombstones and expired records, once it is proven that this is safe.
+"""Purges tombstones and expired records once that is proven to be safe.
 
-A replica that removes a tombstone too early gets the old value back from an owner that missed the
-delete. Age alone proves nothing. So a node purges a record only once it knows that no owner can
-hold an older record of the key:
+Invariant: a node purges a record only when no owner holds an older record of the key or can still
+receive one. Age alone proves nothing. One exception, with five or more owners, is described below.
+
+Example: n1 and n2 store a tombstone while n3 is unreachable and keeps the value. If they purged it
+now, repair would restore the value from n3, so they keep it. After n3 returns and is repaired, and
+the tombstone is old enough, n1 finds the key's leaf equal at both peers. At least 65 s later it
+finds the leaf equal at both again, and purges the tombstone.
+
+The proof has five conditions:
 
 1. The record is past its age limit: a tombstone is older than `tombstone_ttl`; an expired record is
 past its expiry by more than clocks may differ.

@@ -1,10 +1,26 @@
-"""Decides whether a replica may vote that was pulled from a majority of its owners, not from all.
+"""Decides whether a replica may vote after it was pulled from only a majority of its owners.
 
-Every write at `QUORUM` was acknowledged by a majority of the owners, so every majority of whole
-replicas has it, unless one of them has forgotten it in a crash. If that may be, the absent owners
-may have writes that the others go on without. They are fenced first, so that they acknowledge
-nothing more, and so that they discard these writes when they return. docs/protocol/full-stop.md has
-the steps of `decide`, and `tests/core/replicator/recovery/full_stop_model.py` plays them.
+Invariant: a replica votes only if no write acknowledged at QUORUM can be missing, or if the absent
+owners that may have such writes are fenced. A write that was lost can therefore never reappear.
+
+Example: three owners lose power, and only n1 and n2 restart. In the last second, n1 and n3 may have
+acknowledged a write that only n3 saved. `decide` first returns `MustWait` and names n3. Once both
+nodes have saved a fence for n3, it returns `MayVote` with a possible loss, and n3 will discard its
+replica when it returns. If n1 and n2 had shut down cleanly, they could vote without a fence.
+
+docs/protocol/full-stop.md defines the terms. With W as a majority of the owners, the steps are:
+
+1. W present replicas must be voting, whole, or superseded by a present replica.
+2. Count the absent owners, except those that were superseded and not seen since. Add the present
+   owners that may have forgotten writes: those that are recovering, are not superseded, and have a
+   doubt or no whole replica. If the sum is below W, nothing was lost and the replica votes.
+3. Otherwise wait, unless W present owners are recovering and none reaches an absent one. This keeps
+   a broken link, or a single restart during a network partition, from losing writes.
+4. Fence the absent owners. The replica votes when the fence is on the local disk, and it has been
+   pulled from each present owner after that owner saved a fence. It then supersedes the absent
+   owners up to the lowest of these fences.
+
+`tests/core/replicator/recovery/full_stop_model.py` models these steps.
 """
 
 from collections.abc import Collection, Mapping

@@ -1,8 +1,27 @@
-"""The verdict on the record of one key: what follows from the answers of its owners.
+"""Decides from the owners' answers whether a write is done, must wait, or needs a new stamp.
 
-Coordinators and clients decide by this function alone once an owner has refused a record. It knows
-neither the time nor which owners are reachable. docs/protocol/quorum-rules.md has the rules, and
-the argument why they hold.
+Invariant: at QUORUM, a write takes effect under only one stamp, and that stamp is *fresh*: higher
+than the records of all operations that completed before the write began.
+
+Example: n1 guesses stamp 10 from its clock and sends the record to three owners. If two answer
+HELD, the write is DONE. If two already have stamp 20 and answer REFUSED, no reader can have
+returned the guess, so the verdict is RESTAMP and n1 writes again above 20. With one HELD and one
+REFUSED it must WAIT, because a reader may have found the guess at the first and third owners.
+
+The rules in docs/protocol/quorum-rules.md give linearizability for three reasons:
+
+* A completed operation leaves its record, or a newer one, at a quorum. Recovery and ring changes
+  preserve this.
+* Only fresh stamps are acknowledged or read. A final stamp is above everything that a quorum held.
+  A guess needs half of the owners, who intersect every quorum, so one of them would have refused it
+  if a higher record had been complete.
+* A guess is read only if a majority held it, and restamped only if a majority never did. If an
+  earlier boot or owner showed it to a reader, it has since been pulled and is below the horizon. A
+  majority cannot hold it later either, because a quorum has newer records.
+
+Order the writes by stamp, and place each read after the write that it returns. No operation then
+precedes one that completed before it began. Coordinators and clients share `verdict`, which depends
+on neither time nor reachability.
 """
 
 from collections.abc import Sequence

@@ -1,4 +1,9 @@
-"""The invariants of a coordinator. They hold after each batch of mail, once it is flushed.
+"""The invariants of a coordinator, which hold after each batch of messages has been flushed.
+
+* A request counts exactly the parts that it is waiting for, and its rounds match its stage.
+* Every unanswered client request is waiting for something, and no finished request is.
+* No follow-up or gathered round is left over.
+* Reserved memory, rounds kept for stragglers and held messages belong to work in progress.
 
 Simulations and the explorer assert them. Real nodes do not: a check looks at every open request.
 """

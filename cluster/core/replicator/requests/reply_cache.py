@@ -1,10 +1,16 @@
-"""Reply caches: outcomes of a session's writes, kept so that a retry is not executed twice.
+"""Keeps the outcomes of a session's writes, so that a retry is not executed twice.
 
-A client that has sent a write and got no answer may retry it only at the same node, with the same
-request id. Here the retry is recognised, and gets the outcome of the first attempt. An outcome is
-kept until the client says that it has it (`Settled`). At most `OUTCOMES_MAX` are kept for a
-session, and for `IDLE_S` after its connection has ended. Large values are not kept
-(`without_values`).
+Invariant: while a node remembers a session, it executes each of its write requests at most once. A
+client may retry an unanswered write only at the same boot, with the same request id.
+
+Example: request 7 increments a counter to 42, and the connection breaks before the reply arrives.
+The client reconnects and resends request 7, and the node answers 42 from the cache. The client
+later sends `Settled(8)`. The node then drops the outcome, and ignores any delayed copy of request
+7.
+
+A session keeps at most `OUTCOMES_MAX` outcomes, until `IDLE_S` after its connection has ended. If
+an atomic operation left a key unchanged, a record above `KEPT_RECORD_BYTES_MAX` is not kept: a
+retry gets OVERLOADED for that key, and the client requests it again (`without_values`).
 
 Writes under way are never forgotten, since a retry would be executed a second time. So a session
 with too many writes under way is refused further ones. A late copy of a write that the client has

@@ -1,13 +1,13 @@
-"""Completes guesses that their owners cannot decide, once a later write has overtaken them.
+"""Completes a write whose guessed stamp the owners can neither confirm nor rule out.
 
-A guess is a write that was stamped without asking the owners for their stamps.
+Invariant: such a write is acknowledged only after a read has found a record above everything that
+the answering quorum held. That record cannot have been complete before the write began.
 
-One owner has held a guess, one has refused it, and the third has died. Then the guess may have been
-read, and must not be restamped. Or it may be below a complete write, and must not be acknowledged.
-
-So the coordinator reads the key. A record above all that the answering quorum had is one that no
-client saw before the write began. If the guess was never read, the write has its place just before
-that record. If it was read, it has a place already. In both cases it is done.
+Example: n1 holds a guess with stamp 10, n2 refuses it because it has 20, and n3 has crashed. A
+reader may have seen 10 at n1 and n3, so the write must not be restamped. Or 20 may have been
+complete at n2 and n3, so it must not be acknowledged either. The coordinator reads the key at each
+resend. Finding 20 proves nothing, but finding 30 completes the write: if the guess was read, it
+already has a place in the order, and otherwise it takes the place just before 30.
 """
 
 from collections.abc import Callable

@@ -1,16 +1,18 @@
-"""Watermarks: the clock readings up to which keys were evicted whose markers are no longer kept.
+"""Watermarks replace eviction markers that a full node cannot afford to keep.
 
-An eviction marker (`record.expiry_marker`) shows that every older record of its key is obsolete. An
-owner that missed the eviction, or the last value as well, may still hold an older one. But a cache
-full of small values evicts as much as is written, for as long as clients write, and the marker of a
-small value is nearly as large as the value. So a node keeps only some of the markers. For the
-others it keeps their highest clock reading, by slot: a few bits of the hash of a key select one of
-a fixed number of slots.
+Invariant: for every key that the node does not hold, the watermark of the key's hash slot acts as
+an eviction marker (`marker_for`). An older record never returns, however long its sender was away.
 
-**What a watermark means:** it stands for an eviction marker at that reading, for every key of its
-slot that this node does not hold (`marker_for`). So it adds nothing new to the protocol: the node
-acts as if it had evicted these keys and had kept their markers. An older record does not come back,
-whichever node sends it, and however long that node was unreachable.
+Example: n1 evicts a key written at clock reading 100, while n3 is unreachable and still has the
+version from 90. n1 later drops the marker and raises the slot's watermark to 100. When n3 sends its
+record as a repair or hint, it gets a marker in return. A client write stamped 95 is restamped above
+the watermark, and one stamped 110 is stored normally.
+
+Reads get the marker too. If the owners' watermarks differ, a read writes the higher one back before
+it reports a miss, because an owner that was not asked may still hold the value.
+
+A full cache evicts as much as is written, and a marker is nearly as large as a small value. Keeping
+only the highest reading for each of a fixed number of slots bounds that memory.
 
 **What it costs.** A key that this node never had is taken for evicted, too, if other owners hold a
 record of it that is older than an eviction in its slot. This node must have missed that record for

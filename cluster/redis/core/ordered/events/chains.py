@@ -1,7 +1,12 @@
-"""Tells at one node whether it has had all events of a database.
+"""Detects whether a node has missed keyspace events of a database.
 
-Each commit with events gets a random **mark**, which its head keeps until the next such commit. Its
-events travel with that mark and the one before. So they form a chain, whoever leads.
+Invariant: a commit's events count as next only if they directly follow the last known ones. Each
+commit with events stores a random *mark* in the head, and its events carry that mark and the
+previous one. A new leader finds the mark in the head, so the chain continues across leaders.
+
+Example: a node's last mark is A. Events marked (A, B) are NEXT and go to its subscribers. A second
+copy is KNOWN and is ignored. If (B, C) is lost, (C, D) arrives AFTER_GAP: the node disconnects its
+subscribers and continues from D.
 """
 
 import enum

@@ -1,13 +1,26 @@
-"""The leader of a database, from its takeover to the first commit that fails.
+"""The leader of an ordered database, from its takeover until its first failed commit (its *term*).
 
-It executes all batches that wait, replaces the register if nobody else has written it since, and
-only then answers. If they have changed nothing, it reads the register instead, and checks that
-nobody else has written it. So all that a client learns comes from an unbroken chain of commits, and
-it does no harm if several nodes believe that they lead. See also `TransactionBatch.is_alone`.
+Invariant: every result comes from an unbroken chain of commits to the database's register, and each
+batch takes effect at most once. It is therefore harmless if several nodes believe that they lead.
 
-The number of each node's last batch is committed with it, and so are the answers of its writes. So
-any later leader answers that batch again without executing it again; see `answers`. Writes that
-find nothing to change, such as polls of an empty queue, need no commit if their batch is bound.
+Example: n2 sends batch 8 with an INCR to the leader n1. n1 commits the new value together with the
+batch number and the answer 42, but crashes before replying. n3 takes over, and n2 resends the
+batch. n3 finds number 8 in the head and returns the stored 42. If n1 had instead stalled before its
+commit, n3 would execute the batch, and n1's commit would fail because the stamp has changed.
+
+`_Term.execute` compares a batch's number with the last one from the same node:
+
+* An equal number is a resend. Writes get their stored answers (`answers`), and reads run again.
+* A lower number is obsolete, and nothing is executed.
+* A higher number is new. The leader records it, applies the batch's updates about pops, runs its
+  transactions and stores the answers to its writes.
+
+If nothing changed, the leader only reads the register to check that it still leads. This saves a
+commit for each poll of an empty queue, but a delayed copy of that poll must not pop an element at
+the next leader. A node therefore *binds* its batch to the term named in the last answer, and other
+leaders ignore it. `_unsaved` lists the nodes whose bound batch has uncommitted answers. A commit is
+forced (`_must_commit`) if such a batch arrives again unbound, or if an earlier batch from the node
+could still take effect (`TransactionBatch.is_alone`).
 """
 
 from collections.abc import Mapping, Sequence
