@@ -12,6 +12,8 @@ from cluster.wire.messages import MESSAGE_TYPES, NODE_MESSAGES, ToPeer
 
 ROOT = Path(__file__).parents[2]
 INBOXES = "cluster/services/inboxes.py"
+PEER_MESSAGES = "cluster/wire/messages.py"
+PEER_READER = "cluster/gateway/websocket/readers.py"
 SIX = {
     "ring_keeper": "ToRingKeeper",
     "replicator": "ToReplicator",
@@ -68,6 +70,7 @@ def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):
     """mypy has to refuse exactly the marked lines of `SENDER`.
 
     Each inbox also gets `complex` as a further message, for which each actor must lack a handler.
+    So do the messages between nodes, for which the reader must lack a route.
     """
     sender = tmp_path / "sender.py"
     sender.write_text(SENDER)
@@ -78,9 +81,13 @@ def test_mypy_refuses_wrong_messages_and_missing_handlers(tmp_path):
         source = source.replace(begin, f"{begin} complex |")
     inboxes = tmp_path / "inboxes.py"
     inboxes.write_text(source)
-    actors = [f"cluster/services/{name}/{name}.py" for name in SIX]
+    to_peer = "ToPeer: TypeAlias = ("
+    messages = tmp_path / "peer_messages.py"
+    messages.write_text((ROOT / PEER_MESSAGES).read_text().replace(to_peer, f"{to_peer} complex |"))
+    actors = [PEER_READER, *(f"cluster/services/{name}/{name}.py" for name in SIX)]
 
     command = [sys.executable, "-m", "mypy", "--cache-dir", str(tmp_path / "cache")]
+    command += ["--shadow-file", PEER_MESSAGES, str(messages)]
     command += ["--shadow-file", INBOXES, str(inboxes), str(sender), *actors]
     output = subprocess.run(command, cwd=ROOT, capture_output=True, text=True, check=False).stdout
 

@@ -448,7 +448,7 @@ def check_many(
     return min(records), max(records)
 
 
-def check(record: bytes, value_bytes_max: int) -> bytes:  # noqa: C901 - a flat list of refusals
+def check(record: bytes, value_bytes_max: int) -> bytes:
     """Returns a record that came from another node if it is well formed and within the limit.
 
     Raises:

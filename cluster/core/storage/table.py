@@ -347,7 +347,7 @@ class RecordTable:
             return self._delete_many(keys, records[0], stale)
         return self._merge_many(keys, records, stale)
 
-    def _merge_many(  # noqa: C901, PLR0912, PLR0915 - the hottest loop: no calls for each record
+    def _merge_many(  # noqa: PLR0915 - the hottest loop: no calls for each record
         self, keys: Sequence[bytes], records: Sequence[bytes], stale: list[bool] | None
     ) -> list[tuple[int, Stamp]]:
         """Merges records of any kind, and returns those that lost.

@@ -275,7 +275,7 @@ class ClientWriter(Behaviour[ClientWriterMessage]):
         """Ids of the control requests that are being handled."""
         self._is_cut_off = False
 
-    def receive(self, ctx: _Context, message: ClientWriterMessage) -> Awaitable[None] | None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: ClientWriterMessage) -> Awaitable[None] | None:
         """Encode messages for the client."""
         match message:
             case Replies():

@@ -265,7 +265,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         if self._failure is not None:
             raise self._failure
 
-    def receive(self, ctx: _Context, message: FrontDoorMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: FrontDoorMessage) -> None:
         """Handle changes of the ring and the peers, and requests of the node's shutdown."""
         reader_context = self._reader_context
         match message:

@@ -9,7 +9,7 @@ import math
 from collections import deque
 from collections.abc import Callable, Sequence
 from functools import partial
-from typing import Any, Final, get_args
+from typing import Any, Final, assert_never, get_args
 
 import attrs
 import trio
@@ -652,19 +652,50 @@ class PeerReader:
             self._batch = ArrivedBatch(header, messages, size_bytes)
 
     def _sort(self, header: FrameHeader, messages: list[object]) -> list[PeerMessage]:
-        """Dispatch messages for other actors; returns those for the replicator."""
+        """Route messages to other actors, and return those for the replicator.
+
+        Each member of `ToPeer` needs a case here, or mypy rejects the `assert_never`. A message
+        is dropped if its actor is disabled.
+        """
+        refs, sender, boot = self._context.node.refs, self._sender, self._boot
         data: list[PeerMessage] = []
         swim: list[SwimMessage] = []
         for message in messages:
+            if not isinstance(message, ToPeer):
+                raise ProtocolError(f"a peer sends no {type(message).__name__}")
             if isinstance(message, PeerMessage):
                 data.append(message)
             elif isinstance(message, SwimMessage):
                 swim.append(message)
+            elif isinstance(message, MembersUpdate):
+                refs.peers.tell(MembersHeard(sender, header, message.members))
+            elif isinstance(message, OrderedPart):
+                self._trace_reading([message])
+                refs.ordered.hand_over(OrderedHeard(sender, message))
+            elif isinstance(message, (Published, PublishedReply)):
+                port = refs.control if refs.resp is None else refs.resp
+                peer = self._context.peers.up.get(sender)
+                link = None if peer is None else peer.link
+                port.hand_over(ChannelsHeard(sender, boot, message, link))
+            elif isinstance(message, (DigestReply, RecordsReply, Compared)):
+                if refs.anti_entropy is not None:
+                    self._trace_reading([message])
+                    refs.anti_entropy.tell(DigestHeard(sender, boot, message, self._clock))
+            elif isinstance(message, TransferReply):
+                refs.rebalancer.tell(TransferHeard(sender, message))
+            elif isinstance(message, RingState):
+                heard = RingHeard(
+                    sender, message.view, message.founding, message.driver, message.skipped_epoch
+                )
+                refs.ring_keeper.tell(heard)
+            elif isinstance(message, RingRequest):
+                refs.ring_keeper.tell(RingAsked(sender))
+            elif isinstance(message, (RingPrepare, RingPromise, RingAccept, RingAccepted)):
+                refs.ring_keeper.tell(VoteHeard(sender, boot, message))
             else:
-                self._pass_on(header, message)
-        detector = self._context.node.refs.failure_detector
-        if swim and detector is not None:
-            detector.tell(SwimHeard(self._sender, self._boot, swim))
+                assert_never(message)
+        if swim and refs.failure_detector is not None:
+            refs.failure_detector.tell(SwimHeard(sender, boot, swim))
         return data
 
     async def _submit_batch(self) -> None:
@@ -698,37 +729,6 @@ class PeerReader:
         if hops := self._trace.hops:
             took_s = self._context.node.environment.now() - self._began_at
             read_from_peer(hops, self._sender, messages, took_s)
-
-    def _pass_on(self, header: FrameHeader, message: object) -> None:
-        """Dispatch a message that is not for the replicator; drop it if its actor is off."""
-        refs = self._context.node.refs
-        if isinstance(message, MembersUpdate):
-            refs.peers.tell(MembersHeard(self._sender, header, message.members))
-        elif isinstance(message, OrderedPart):
-            self._trace_reading([message])
-            refs.ordered.hand_over(OrderedHeard(self._sender, message))
-        elif isinstance(message, (Published, PublishedReply)):
-            port = refs.control if refs.resp is None else refs.resp
-            peer = self._context.peers.up.get(self._sender)
-            link = None if peer is None else peer.link
-            port.hand_over(ChannelsHeard(self._sender, self._boot, message, link))
-        elif isinstance(message, (DigestReply, RecordsReply, Compared)):
-            if refs.anti_entropy is not None:
-                self._trace_reading([message])
-                refs.anti_entropy.tell(DigestHeard(self._sender, self._boot, message, self._clock))
-        elif isinstance(message, TransferReply):
-            refs.rebalancer.tell(TransferHeard(self._sender, message))
-        elif isinstance(message, RingState):
-            heard = RingHeard(
-                self._sender, message.view, message.founding, message.driver, message.skipped_epoch
-            )
-            refs.ring_keeper.tell(heard)
-        elif isinstance(message, RingRequest):
-            refs.ring_keeper.tell(RingAsked(self._sender))
-        elif isinstance(message, (RingPrepare, RingPromise, RingAccept, RingAccepted)):
-            refs.ring_keeper.tell(VoteHeard(self._sender, self._boot, message))
-        else:
-            raise ProtocolError(f"a peer sends no {type(message).__name__}")
 
     def _refuse(self, messages: list[PeerMessage]) -> None:
         """Refuse messages for the replicator, which is full.

@@ -308,7 +308,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
         if self._session_id:
             tell_gone(self._node.refs.replicator, self._session_id, _CONNECTION)
 
-    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: C901, PLR0912, PLR0915 - one case for each message
+    def receive(self, ctx: _Context, message: OrderedActorMessage) -> None:  # noqa: PLR0915 - one case for each message
         """Pass a message to the core; its output leaves in `settled`."""
         if self._session_id:
             self._scheduler.set_time(ctx.now(), self._node.environment.wall_ms())

@@ -178,7 +178,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         ctx.start_task(self._services.access_control.kept.watch_stalled, name="stalled")
         ctx.start_task(self._serve, name="server")
 
-    def receive(self, ctx: Context[ToRedisPort], message: ToRedisPort) -> None:  # noqa: C901 - one case for each message
+    def receive(self, ctx: Context[ToRedisPort], message: ToRedisPort) -> None:
         """Pass replies on to the connections that wait for them."""
         match message:
             case Replies():

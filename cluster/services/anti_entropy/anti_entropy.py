@@ -135,7 +135,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         if refs.hint_queue is not None:
             refs.hint_queue.tell_control(Republish(ctx.ref))
 
-    async def receive(self, ctx: _Context, message: AntiEntropyMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    async def receive(self, ctx: _Context, message: AntiEntropyMessage) -> None:
         """Pass a message to the schedule or to a session, which may have to ask the replicator."""
         match message:
             case DigestHeard():

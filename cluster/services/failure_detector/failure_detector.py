@@ -106,7 +106,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._carry_out(ctx, self._swim.begin(now))
         self.settled(ctx)
 
-    def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: FailureDetectorMessage) -> None:
         """Pass a message to the core, and carry out its output."""
         match message:
             case SwimHeard():

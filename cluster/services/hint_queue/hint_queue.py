@@ -99,7 +99,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._ring.catch_up(ctx, self._node.refs)
         self.settled(ctx)
 
-    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: HintQueueMessage) -> None:
         """Pass a message to the core; its output leaves in `settled`."""
         match message:
             case Missed():

@@ -200,7 +200,7 @@ class Link(Behaviour[LinkMessage]):
             self._tell_peers(LinkDown(self._address, "the link crashed"))
         self._dial_timer.restart(ctx, AT_ONCE_S)
 
-    def receive(self, ctx: _Context, message: LinkMessage) -> None:  # noqa: C901 - one case for each message
+    def receive(self, ctx: _Context, message: LinkMessage) -> None:
         """Encode messages that are to be sent, or follow the connection."""
         match message:
             case Outgoing():

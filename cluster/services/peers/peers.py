@@ -163,7 +163,7 @@ class Peers(Behaviour[PeersMessage]):
         self._tell_detector(PeersReset())
         self._introduce_timer.restart(ctx, INTRODUCE_INTERVAL_S)
 
-    async def receive(self, ctx: _Context, message: PeersMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    async def receive(self, ctx: _Context, message: PeersMessage) -> None:
         """Pass a message to the core, and carry out its output."""
         members = self._members
         match message:

@@ -130,7 +130,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._peers.catch_up(ctx, self._node.refs)
         self._node.refs.replicator.tell_control(SubscribeToPulls(ctx.ref))
 
-    def receive(self, ctx: _Context, message: RebalancerMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: RebalancerMessage) -> None:
         """Pass a message to the core; `settled` sends the requests that follow from it."""
         match message:
             case PullPartitions():

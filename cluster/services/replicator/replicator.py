@@ -178,7 +178,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._parts.mail.peers.catch_up(ctx, self._node.refs)
         self._parts.mail.ring.catch_up(ctx, self._node.refs)
 
-    def receive(self, ctx: _Context, message: ReplicatorMessage) -> None:  # noqa: C901, PLR0912, PLR0915 - one case for each message
+    def receive(self, ctx: _Context, message: ReplicatorMessage) -> None:  # noqa: PLR0915 - one case for each message
         """Pass a message to the part that handles it; the output leaves in `settled`."""
         if self._phase is _Phase.IDLE:
             # The clocks are read once for the whole batch.

@@ -131,7 +131,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         """Ask for the address, the ring and the peers that were published before."""
         self._ask_sources(ctx)
 
-    def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:  # noqa: C901, PLR0912 - one case for each message
+    def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:
         """Pass a message to the core, and carry out its output."""
         core = self._core
         match message:

@@ -119,7 +119,7 @@ class Replicator(Behaviour):
     def __init__(self, world):
         self.world = world
 
-    def receive(self, ctx, message):  # noqa: C901 - a flat list
+    def receive(self, ctx, message):
         table = self.world.table
         match message:
             case GetRecord():

@@ -96,7 +96,7 @@ class NextStep(enum.Enum):
     """Return the error to the caller."""
 
 
-def next_steps(  # noqa: C901 - one case for each kind of refusal
+def next_steps(
     refusal: RefusedKey, operation: BatchOperation, *, is_batch: bool, is_dialling: bool
 ) -> tuple[NextStep, ...]:
     """Decide what to do about a refused key.

@@ -532,7 +532,7 @@ class Coordinator:
             agenda.clear()
             self._carry_out(stack.pop())
 
-    def _carry_out(self, follow_up: FollowUp) -> None:  # noqa: C901, PLR0912 - one flat table
+    def _carry_out(self, follow_up: FollowUp) -> None:
         """Pass a follow-up to the part that does it."""
         parts = self._parts
         match follow_up:

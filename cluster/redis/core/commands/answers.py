@@ -264,7 +264,7 @@ def encoded(answer: Answer, protocol: int = RESP3) -> bytes:
     return b"".join(parts)
 
 
-def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:  # noqa: C901 - one branch for each type
+def _write(parts: list[bytes], answer: Answer, protocol: int) -> None:
     """Append an answer to `parts`, encoded in a version of RESP."""
     is_resp3 = protocol >= RESP3
     if type(answer) is bytes:
