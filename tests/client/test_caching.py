@@ -17,8 +17,9 @@ from cluster.client.caching import cached
 from cluster.client.methods import error_log
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import Contended, InvalidKey, InvalidValue, Unavailable, WrongContext
-from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_both, in_time, run_in, until
+from tests.client.kit.fake_cluster import NODES, PATIENCE_S, in_both, in_time, run_in
 from tests.client.kit.fakes import VALUE_MAX, WALL_MS
+from tests.kit.waiting import until
 
 
 @contextmanager

@@ -4,7 +4,8 @@ import pytest
 
 from cluster.core.messages.operations import FailureCode, Read, Refused, Write, chain_of, client_of
 from cluster.errors import WrongValue
-from tests.client.kit.fake_cluster import everywhere, until
+from tests.client.kit.fake_cluster import everywhere
+from tests.kit.waiting import until
 
 
 @everywhere()

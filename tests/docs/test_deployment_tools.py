@@ -23,9 +23,9 @@ from redis.retry import Retry
 from cluster.launch import launch_cluster
 from cluster.launch.certificate import make_certificate
 from tests.docs.test_deployment import DEPLOY
+from tests.kit.ports import free_port
 from tests.redis.applications.application import wait_for
 from tests.redis.applications.balancer import CONFIGURATION, frozen, haproxy, killed, wait_for_nodes
-from tests.redis.differential import free_port
 from tests.redis.programs.run import process_group
 from tests.redis.worst_day.run import Nodes
 

@@ -12,6 +12,7 @@ from cluster import local
 from cluster.client import asyncio as on_asyncio
 from cluster.client.blocking import connect
 from cluster.errors import ClusterError, ConfigError, Timeout, Unavailable
+from tests.kit.waiting import block_until
 from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = pytest.mark.process
@@ -46,13 +47,6 @@ def answer(link, line):
     return link.recv(4096)
 
 
-def until(is_so):
-    deadline = time.monotonic() + PATIENCE_S
-    while not is_so():
-        assert time.monotonic() < deadline
-        time.sleep(0.01)
-
-
 def test_the_work_is_done_and_its_answer_is_lost(cluster):
     with connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
         lost = cluster.drop("n*", "c*", 1, message="AtomicReply")
@@ -62,7 +56,7 @@ def test_the_work_is_done_and_its_answer_is_lost(cluster):
                 cache.incr("paid", timeout=0.3)
             return lost.frames and cache.get("paid", consistency="LINEARIZABLE")
 
-        until(is_done)
+        block_until(is_done)
         lost.stop()
         assert cache.incr("paid") >= 2
 
@@ -91,7 +85,7 @@ def test_a_connection_of_redis_ends_with_the_cut_and_nothing_follows_the_gap(clu
     with dial(cluster.nodes[0]) as link:
         with cluster.partition("n1", "c*") as cut:
             link.sendall(b"SET gap 1\r\n")
-            until(lambda: cut.frames)
+            block_until(lambda: cut.frames)
         assert link.recv(1) == b""
     with dial(cluster.nodes[0]) as link:
         assert answer(link, "EXISTS gap") == b":0\r\n"
@@ -120,7 +114,7 @@ def test_a_node_that_is_cut_off_takes_no_write_until_the_cluster_is_healed():
         for _ in range(4):  # at first it coordinates, later its inner client asks the others
             assert answer(link, "SET k 1").startswith(b"-")
         cluster.heal()
-        until(lambda: answer(link, "SET k 1") == b"+OK\r\n")
+        block_until(lambda: answer(link, "SET k 1") == b"+OK\r\n")
 
 
 @pytest.mark.nightly

@@ -11,7 +11,8 @@ from pathlib import Path
 
 import pytest
 
-from tests.local.kit.watching import has_ended, pids, until
+from tests.kit.waiting import block_until
+from tests.local.kit.watching import has_ended, pids
 from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = pytest.mark.process
@@ -131,10 +132,10 @@ def test_workers_share_a_node_that_outlasts_them_and_ends_with_the_server(name, 
         return {worker for worker, _ in seen}
 
     with serving(command, directory) as address:
-        until(lambda: len(workers()) == 2)
+        block_until(lambda: len(workers()) == 2)
         running = pids(directory)
         os.kill(seen[0][0], signal.SIGKILL)
-        until(lambda: len(workers()) == 3)
+        block_until(lambda: len(workers()) == 3)
         assert pids(directory) == running != {}
     assert sorted(count for _, count in seen) == list(range(1, len(seen) + 1))
-    until(lambda: has_ended(directory))
+    block_until(lambda: has_ended(directory))

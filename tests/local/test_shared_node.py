@@ -26,7 +26,8 @@ from cluster.local import directory as files
 from cluster.local import shared, shared_node
 from cluster.net.addresses import parse_address
 from cluster.process import starting
-from tests.local.kit.watching import has_ended, once_back, pids, until
+from tests.kit.waiting import block_until
+from tests.local.kit.watching import has_ended, once_back, pids
 from tests.process.kit.raw import PATIENCE_S
 
 
@@ -152,16 +153,16 @@ def test_a_node_comes_back_after_each_kind_of_crash(directory, monkeypatch):
         os.kill(pids(directory)["node"], signal.SIGKILL)  # its keeper starts another
         assert once_back(cache.get, "k") == "kept"
 
-        running, url = until(lambda: pids(directory)), node.url
+        running, url = block_until(lambda: pids(directory)), node.url
         cleaned = [each for each in directory.iterdir() if each.is_file() and each.suffix != ".log"]
         for each in cleaned:
             each.unlink()
-        until(lambda: all(each.exists() for each in cleaned))
+        block_until(lambda: all(each.exists() for each in cleaned))
         shared(directory, fsync_interval=0).start().close()  # this is not the last user
         assert pids(directory) == running
 
         os.kill(running["keeper"], signal.SIGKILL)  # the standby of this user starts another
-        until(lambda: pids(directory) not in ({}, running))
+        block_until(lambda: pids(directory) not in ({}, running))
         assert (once_back(cache.get, "k"), node.url) == ("kept", url)
         assert once_back(framework.get, "n") == 1
 
@@ -186,7 +187,7 @@ def test_a_call_does_not_wait_for_a_slow_start_and_its_delete_follows(directory)
         store._timeout_s = PATIENCE_S
         store._old["flask_cache_session"] += PATIENCE_S  # a busy client's clock may lag
         loaded.set()
-        until(lambda: cache.get("flask_cache_session") is None)
+        block_until(lambda: cache.get("flask_cache_session") is None)
         framework._client.close()
 
 
@@ -250,7 +251,7 @@ def test_a_node_that_cannot_start_is_one_line_and_leaves_no_process(directory):
     segment.write_bytes(later)
     assert "use the release that wrote it" in refusal(ConfigError, shared(directory))
     assert segment.read_bytes() == later
-    until(lambda: has_ended(directory))
+    block_until(lambda: has_ended(directory))
 
 
 @pytest.mark.process
@@ -263,7 +264,7 @@ def test_processes_that_are_forked_during_the_start_are_users(directory):
         with ThreadPoolExecutor(1) as thread:
             counted = thread.submit(cache.inc, "n")
             for name in (files.USERS_LOCK, files.NODE_LOCK, files.JOURNAL):
-                until((directory / name).exists)
+                block_until((directory / name).exists)
                 if not (child := os.fork()):
                     try:
                         theirs.send(b"%d" % cache.inc("n"))
@@ -284,4 +285,4 @@ def test_processes_that_are_forked_during_the_start_are_users(directory):
         for child in children:
             os.kill(child, signal.SIGKILL)
             os.waitpid(child, 0)
-    until(lambda: has_ended(directory))
+    block_until(lambda: has_ended(directory))

@@ -12,7 +12,6 @@
 
 import json
 import shutil
-import socket
 import subprocess
 import sys
 import tempfile
@@ -31,6 +30,7 @@ from cluster.errors import ClusterError
 from cluster.launch import launch_cluster
 from cluster.launch.certificate import make_certificate
 from cluster.net.tls.files import TlsFiles, dialling_context
+from tests.kit.ports import free_port
 from tests.prometheus.faults import plays
 from tests.prometheus.files import ALERTS, CONFIG, RULES, metrics_in, queries
 
@@ -58,12 +58,6 @@ def config_for(cluster, ca):
     job["static_configs"] = [{"targets": [node.http for node in cluster.nodes]}]
     job |= {"scheme": "https", "tls_config": {"ca_file": ca}}
     return yaml.safe_dump(config)
-
-
-def free_port():
-    with socket.socket() as probe:
-        probe.bind(("127.0.0.1", 0))
-        return probe.getsockname()[1]
 
 
 @asynccontextmanager

@@ -35,6 +35,7 @@ from cluster.launch import launch_cluster
 from cluster.redis.core.commands.answers import Problem
 from cluster.redis.core.commands.table import COMMANDS, Join
 from cluster.redis.core.refused_commands import refusal_of
+from tests.kit.ports import free_port
 
 Words: TypeAlias = Sequence[str]
 Reply: TypeAlias = tuple[str, Any]
@@ -450,12 +451,6 @@ def compare(real: str, nodes: Sequence[str], seeds: range, dice_of: Callable[[in
                 sys.stdout.write(f"seed {seed}\n  Redis: {first[0]}\n  nodes: {first[1]}\n")
     sys.stdout.write(f"{len(seeds)} rounds, {count} answers: {differences} rounds differ\n")
     return differences
-
-
-def free_port() -> int:
-    """A port of the loopback that is not in use."""
-    with socket.create_server(("127.0.0.1", 0)) as free:
-        return free.getsockname()[1]
 
 
 @contextmanager

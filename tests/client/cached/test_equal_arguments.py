@@ -21,8 +21,9 @@ from cluster.client.adapters.call_keys import CallKeys
 from cluster.client.caching import cached
 from cluster.core.messages.operations import Delete
 from tests.client.adapters.test_call_keys import KEYS, Celsius, Filter, Safe, is_deleted, rows
-from tests.client.kit.fake_cluster import in_time, until
+from tests.client.kit.fake_cluster import in_time
 from tests.cluster.kit.memory_cluster import memory_cluster
+from tests.kit.waiting import until
 
 State = enum.StrEnum("State", "PAID")
 Rank = enum.IntEnum("Rank", "FIRST")

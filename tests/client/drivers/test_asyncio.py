@@ -17,6 +17,7 @@ from cluster.core.messages.operations import Atomic, AtomicKind
 from cluster.errors import LockLost, Timeout, Unavailable, WrongContext
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside
+from tests.kit.waiting import until
 
 CALLERS = 50
 
@@ -41,11 +42,6 @@ def run(request):
             return runner.run(main())
 
     return run
-
-
-async def until(condition):
-    while not condition():  # noqa: ASYNC110 - what is waited for has no event
-        await asyncio.sleep(0.01)
 
 
 def test_many_tasks_share_frames(town, run):

@@ -4,7 +4,8 @@ import pytest
 import trio
 
 from cluster.errors import Unavailable
-from tests.client.kit.fake_cluster import everywhere, in_time, until
+from tests.client.kit.fake_cluster import everywhere, in_time
+from tests.kit.waiting import until
 
 
 @everywhere()

@@ -13,10 +13,10 @@ from cluster.core.messages.operations import FailureCode, Refused, Write
 from cluster.errors import ConnectionLost
 from cluster.net.tls.certificates import Certificates
 from cluster.net.websocket.transport import WebSocketTransport
-from tests.client.drivers.test_asyncio import until
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.threaded_nodes import nodes_beside
 from tests.kit.certificates import local_files
+from tests.kit.waiting import until
 from tests.net.websocket.test_transport import listening
 
 pytestmark = pytest.mark.skipif(not hasattr(select, "POLLRDHUP"), reason="waits in a Linux way")

@@ -161,10 +161,5 @@ def wall_ms_now() -> int:
     return WALL_MS + int(trio.current_time() * 1000)
 
 
-async def until(condition: Callable[[], bool]) -> None:
-    while not condition():  # noqa: ASYNC110 - what is waited for has no event
-        await trio.sleep(0.01)
-
-
 def mute(_message) -> None:
     """A script that answers nothing."""

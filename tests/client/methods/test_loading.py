@@ -7,8 +7,9 @@ import trio
 
 from cluster.core.messages.operations import Atomic, Read
 from cluster.errors import Contended, InvalidKey, InvalidValue
-from tests.client.kit.fake_cluster import LOOPS, everywhere, in_both, in_time, until
+from tests.client.kit.fake_cluster import LOOPS, everywhere, in_both, in_time
 from tests.client.kit.fakes import VALUE_MAX
+from tests.kit.waiting import until
 
 CALLERS = 20
 

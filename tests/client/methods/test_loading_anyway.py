@@ -7,7 +7,8 @@ import trio
 
 from cluster.core.messages.operations import Atomic, FailureCode, Refused
 from cluster.errors import InvalidValue, StoreFull, Unavailable, ValueTooLarge
-from tests.client.kit.fake_cluster import everywhere, in_time, until
+from tests.client.kit.fake_cluster import everywhere, in_time
+from tests.kit.waiting import until
 
 CALLERS = 20
 

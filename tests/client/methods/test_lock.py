@@ -32,15 +32,8 @@ from cluster.errors import (
     Unavailable,
     WrongContext,
 )
-from tests.client.kit.fake_cluster import (
-    NODES,
-    everywhere,
-    in_time,
-    mute,
-    run_in,
-    until,
-    wall_ms_now,
-)
+from tests.client.kit.fake_cluster import NODES, everywhere, in_time, mute, run_in, wall_ms_now
+from tests.kit.waiting import until
 
 STAMP = b"\x80" * 16
 """The stamp of every write to the fake keys in this file."""

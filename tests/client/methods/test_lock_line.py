@@ -25,10 +25,10 @@ from tests.client.kit.fake_cluster import (
     everywhere,
     in_time,
     run_in,
-    until,
     wall_ms_now,
 )
 from tests.client.kit.fakes import WALL_MS
+from tests.kit.waiting import until
 
 LOCK = b"job:lock"
 PLACE = b"job:lock:next:lock"

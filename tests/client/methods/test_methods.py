@@ -25,9 +25,10 @@ from cluster.errors import (
     Unavailable,
     ValueTooLarge,
 )
-from tests.client.kit.fake_cluster import LOOPS, NODES, in_both, mute, town_of, until
+from tests.client.kit.fake_cluster import LOOPS, NODES, in_both, mute, town_of
 from tests.client.kit.fakes import WALL_MS, stamp_at
 from tests.client.kit.remote import WORLDS
+from tests.kit.waiting import until
 
 
 @in_both(worlds=WORLDS)

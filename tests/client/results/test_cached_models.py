@@ -21,9 +21,10 @@ from cluster.client.caching import cached
 from cluster.core.messages.operations import Delete, Read
 from cluster.core.values import Level
 from cluster.errors import Unavailable
-from tests.client.kit.fake_cluster import PATIENCE_S, in_time, until
+from tests.client.kit.fake_cluster import PATIENCE_S, in_time
 from tests.client.kit.threaded_nodes import nodes_beside
 from tests.client.test_caching import logged
+from tests.kit.waiting import until
 
 if TYPE_CHECKING:
     from collections.abc import Sequence

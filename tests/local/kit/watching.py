@@ -3,20 +3,11 @@
 import fcntl
 import os
 import signal
-import time
 from contextlib import suppress
 
 from cluster.errors import Timeout, Unavailable
 from cluster.local import directory as files
-from tests.process.kit.raw import PATIENCE_S
-
-
-def until(condition):
-    deadline = time.monotonic() + PATIENCE_S
-    while not (result := condition()):
-        assert time.monotonic() < deadline, "it did not happen"
-        time.sleep(0.05)
-    return result
+from tests.kit.waiting import block_until
 
 
 def once_back(read, key):
@@ -26,7 +17,7 @@ def once_back(read, key):
         with suppress(Timeout, Unavailable):
             return [read(key)]
 
-    return until(attempt)[0]
+    return block_until(attempt)[0]
 
 
 def pids(directory):

@@ -13,10 +13,11 @@ from cluster.core.identity.usage import DEFAULT_QUOTA, Usages
 from cluster.core.telemetry.metrics import Registry
 from cluster.management.http import app
 from cluster.management.http import in_flight as module
-from tests.client.kit.fake_cluster import town_of, until
+from tests.client.kit.fake_cluster import town_of
 from tests.gateway.access.test_turns import flood, turns_of
 from tests.gateway.kit.h2_client import h2_client
 from tests.gateway.kit.identities import known
+from tests.kit.waiting import until
 from tests.management.http.test_actor import VALUE_MAX, served
 
 OTHER = "Authorization: Bearer all\r\n"

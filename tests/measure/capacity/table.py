@@ -21,6 +21,7 @@ from typing import NamedTuple
 import redis
 import trio
 
+from tests.kit.ports import free_port
 from tests.measure.capacity.loads import LOADS
 from tests.measure.capacity.picture import draw
 from tests.measure.capacity.rounds import ROUNDS, Round, at_full_speed, at_rate
@@ -30,7 +31,7 @@ from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out
 from tests.redis.applications.application import JOB_S
 from tests.redis.applications.balancer import haproxy, wait_for_nodes
 from tests.redis.applications.run import emptied
-from tests.redis.differential import free_port, redis_process
+from tests.redis.differential import redis_process
 
 NODES, REDIS, NODE_LOST = "three nodes", "Redis", "one node lost"
 TABLE_SHARE = 0.5

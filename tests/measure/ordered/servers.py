@@ -11,8 +11,9 @@ from cluster.bench.growth.redis_client import connect_redis
 from cluster.bench.nodes.statistics import FRAME_BYTES, FRAMES, HEARTBEATS, read_metrics, total_of
 from cluster.client import connect
 from cluster.launch import launch_cluster
+from tests.kit.ports import free_port
 from tests.process.cluster.test_rolling_upgrade import ROOT, python_with
-from tests.redis.differential import free_port, redis_process
+from tests.redis.differential import redis_process
 
 OPTIONS = (
     *("--resp-ordered", "127.0.0.1:0", "--resp-redeliver", "all"),

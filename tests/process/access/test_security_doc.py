@@ -23,6 +23,7 @@ from cluster.client import connect
 from cluster.errors import Forbidden, Timeout, Unauthorized
 from cluster.gateway.access.identity_rules import parse_rules
 from cluster.launch import launch_cluster
+from tests.kit.waiting import until
 from tests.process.kit.raw import PATIENCE_S, PATIENT, PATIENT_HTTP
 
 pytestmark = pytest.mark.process
@@ -61,13 +62,6 @@ async def cluster_of(folder, nodes=1):
         options = ["--auth-file", str(folder / "auth.toml"), *PATIENT_HTTP]
         async with launch_cluster(nodes, log_dir=folder, options=options) as cluster:
             yield cluster
-
-
-async def until(condition):
-    """Wait until a condition holds that depends on another process."""
-    with trio.fail_after(PATIENCE_S):
-        while not condition():  # noqa: ASYNC110
-            await trio.sleep(0.05)
 
 
 def test_the_file_of_the_page_is_one_that_nodes_take():

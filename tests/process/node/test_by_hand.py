@@ -13,6 +13,7 @@ import pytest
 
 from cluster.client.blocking import connect
 from tests.kit.certificates import Office
+from tests.kit.ports import free_ports
 from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = pytest.mark.process
@@ -49,14 +50,6 @@ def lines_until(process, part):
     pytest.fail(f"the node has ended: {lines}")
 
 
-def free_ports(count):
-    with ExitStack() as stack:
-        listeners = [
-            stack.enter_context(socket.create_server(("127.0.0.1", 0))) for _ in range(count)
-        ]
-        return [str(each.getsockname()[1]) for each in listeners]
-
-
 def test_the_example_of_the_help_keeps_three_replicas():
     lines = re.findall(
         r"^  hypercache node (.*)", hypercache("node", "--help").stdout, re.MULTILINE
@@ -64,7 +57,7 @@ def test_the_example_of_the_help_keeps_three_replicas():
     readme = (Path(__file__).parents[3] / "README.md").read_text()
     assert re.findall(r"^python -m cluster.node (.*)", readme, re.MULTILINE) == lines
     usual = ["7946", "7947", "7948", "8946", "8947", "8948"]
-    ports = dict(zip(usual, free_ports(len(usual)), strict=True))
+    ports = dict(zip(usual, map(str, free_ports(len(usual))), strict=True))
     with ExitStack() as stack, pytest.MonkeyPatch.context() as patch:
         patch.setenv("HYPERCACHE_BIND", ports["7946"])  # in place of the defaults
         patch.setenv("HYPERCACHE_HTTP", ports["8946"])

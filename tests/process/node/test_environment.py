@@ -16,6 +16,7 @@ import trio
 from cluster.client import connect
 from cluster.launch import NODE_COMMAND, launch_cluster
 from tests.kit.sockets import unix_socket_path
+from tests.kit.waiting import until
 from tests.process.kit.raw import PATIENCE_S, PATIENT_HTTP
 
 pytestmark = pytest.mark.process
@@ -33,12 +34,6 @@ def started_by(script):
 def metrics(node):
     with urllib.request.urlopen(f"http://{node.http}/metrics", timeout=PATIENCE_S) as reply:
         return reply.read().decode()
-
-
-async def until(condition):
-    """Wait until a condition holds that depends on another process."""
-    while not condition():  # noqa: ASYNC110
-        await trio.sleep(0.02)
 
 
 @pytest.fixture

@@ -9,7 +9,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from cluster.net.addresses import parse_address
-from tests.process.node.test_environment import until
+from tests.kit.waiting import until
 
 pytestmark = [
     pytest.mark.process,

@@ -12,6 +12,7 @@ from django.core.cache.backends.redis import RedisCache
 
 from cluster.launch import launch_cluster
 from cluster.net.addresses import format_address
+from tests.kit.ports import free_port
 from tests.kit.sockets import further_loopbacks
 from tests.process.kit.raw import UNHURRIED
 
@@ -34,14 +35,9 @@ def hosts(monkeypatch):
     return addresses
 
 
-def free_port():
-    with socket.create_server(("0.0.0.0", 0)) as listener:
-        return listener.getsockname()[1]
-
-
 @pytest.mark.nightly
 async def test_programs_go_on_when_their_node_is_killed(hosts, tmp_path):
-    port = free_port()
+    port = free_port("0.0.0.0")
     own = [("--resp", format_address(host, port)) for host in hosts]
     launched = launch_cluster(3, options=UNHURRIED, own_options=own, log_dir=tmp_path)
     async with launched as cluster:

@@ -14,7 +14,7 @@ from contextlib import ExitStack
 from http.client import HTTPException
 from pathlib import Path
 
-from tests.redis.differential import free_port
+from tests.kit.ports import free_port
 from tests.redis.programs.run import process_group
 
 HERE = Path(__file__).resolve().parent

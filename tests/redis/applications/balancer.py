@@ -9,8 +9,8 @@ from pathlib import Path
 import trio
 
 from cluster.parsing.values import port_of
+from tests.kit.ports import free_port
 from tests.redis.applications.application import wait_for
-from tests.redis.differential import free_port
 from tests.redis.programs.run import process_group
 
 CONFIGURATION = Path(__file__).parents[3] / "docs/deploy/haproxy/haproxy.cfg"

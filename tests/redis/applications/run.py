@@ -30,6 +30,7 @@ sys.path.insert(0, str(Path(__file__).resolve().parents[3]))
 import trio
 
 from cluster.launch import launch_cluster
+from tests.kit.ports import free_port
 from tests.redis.applications.application import BUILD, JobFailed
 from tests.redis.applications.balancer import frozen, haproxy, killed, wait_for_nodes
 from tests.redis.applications.with_gitea import Gitea
@@ -40,7 +41,7 @@ from tests.redis.applications.with_sidekiq import Sidekiq
 from tests.redis.applications.with_superset import Superset
 from tests.redis.applications.with_traefik import Traefik
 from tests.redis.applications.with_vendure import Vendure
-from tests.redis.differential import free_port, redis_process
+from tests.redis.differential import redis_process
 
 APPLICATIONS = {
     each.name: each

@@ -1,7 +1,7 @@
 """LiteLLM: two proxies share a cache of answers, and rate limits that scripts count."""
 
+from tests.kit.ports import free_port
 from tests.redis.applications.application import Application, JobFailed, Visitor
-from tests.redis.differential import free_port
 
 LIMIT = 10
 

@@ -1,7 +1,7 @@
 """Prefect: events go through streams, and background services through docket."""
 
+from tests.kit.ports import free_port
 from tests.redis.applications.application import Application, Visitor, wait_for
-from tests.redis.differential import free_port
 
 TASKS = 10
 

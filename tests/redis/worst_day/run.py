@@ -30,7 +30,8 @@ import trio  # noqa: E402
 
 from cluster.launch import launch_cluster  # noqa: E402
 from cluster.launch.certificate import make_certificate  # noqa: E402
-from tests.redis.differential import free_port, redis_process  # noqa: E402
+from tests.kit.ports import free_port  # noqa: E402
+from tests.redis.differential import redis_process  # noqa: E402
 from tests.redis.programs.run import install, running  # noqa: E402
 
 LIBRARIES = ("celery", "rq", "dramatiq", "huey")
