@@ -17,6 +17,7 @@ from cluster.cli.exits import DONE, INTERRUPTED, exit_code
 from cluster.cli.foreign_commands import command_for
 from cluster.cli.parsing import Commands, refuse_foreign_option, split_line
 from cluster.cli.shell import ClientOptions, Shell, client_options
+from cluster.cli.summaries import GROUPS
 from cluster.cli.terminal.output import write
 from cluster.errors import ClusterError, ConfigError
 from cluster.parsing.option_table import (
@@ -27,11 +28,11 @@ from cluster.parsing.option_table import (
     unknown_variables,
 )
 
-PROGRAMS: Final[Mapping[str, tuple[str, str]]] = {
-    "node": ("cluster.node", "run one node in the foreground"),
-    "chaos": ("chaos", "test a cluster, and your code, under faults"),
-    "trace": ("actors", "read trace files: why a call was slow, or failed"),
-    "bench": ("cluster.bench", "measure throughput, latency and memory"),
+PROGRAMS: Final[Mapping[str, str]] = {
+    "node": "cluster.node",
+    "chaos": "chaos",
+    "trace": "actors",
+    "bench": "cluster.bench",
 }
 """Modules with their own command line: they parse all arguments after the name."""
 
@@ -53,22 +54,6 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
     "backup": ("export", "import", "restore"),
 }
 """The modules of this package that declare commands, with their commands."""
-
-GROUPS: Final[Mapping[str, Sequence[str]]] = {
-    "Run nodes": ("dev", "node"),
-    "Read and write keys": (
-        *("get", "set", "del", "keys", "clear", "mget", "mset", "incr", "decr", "add", "replace"),
-        *("ttl", "expire", "touch", "watch"),
-    ),
-    "See how a cluster is doing": (
-        *("status", "doctor", "story"),
-        *("top", "ring", "clients", "hot-keys", "large-keys", "slow-requests"),
-    ),
-    "Break, trace and measure": ("chaos", "trace", "bench"),
-    "Change a cluster": ("plan", "cancel", "drain", "sync", "acknowledge-loss", "token"),
-    "Back up and restore": ("export", "import", "restore"),
-}
-"""All commands and programs as the help lists them: the most used ones first."""
 
 HELP_COLUMNS: Final = 100
 
@@ -183,11 +168,9 @@ def _shared_parser() -> LineParser:
 
 
 def _help() -> str:
-    texts = {name: f"{text} (python -m {module})" for name, (module, text) in PROGRAMS.items()}
-    texts |= {each.name: each.text for each in declared_commands(MODULES).values()}
     parts = [_INTRODUCTION]
-    for title, names in GROUPS.items():
-        rows = "".join(_help_row(name, texts[name]) for name in names)
+    for title, group in GROUPS.items():
+        rows = "".join(_help_row(name, text) for name, text in group.items())
         parts.append(f"{title}:\n{rows}")
     return "\n".join([*parts, _shared_parser().format_help(), _EPILOG])
 
@@ -195,6 +178,8 @@ def _help() -> str:
 def _help_row(name: str, text: str) -> str:
     import textwrap  # noqa: PLC0415 - only the help needs it
 
+    if name in PROGRAMS:
+        text += f" (python -m {PROGRAMS[name]})"
     start = f"    {name:<16} "
     indent = " " * len(start)
     return textwrap.fill(text, HELP_COLUMNS, initial_indent=start, subsequent_indent=indent) + "\n"
@@ -241,7 +226,7 @@ def _run_program(name: str, arguments: Sequence[str]) -> int:
 
     The program finds its name for help and errors in `sys.argv[0]`.
     """
-    module = PROGRAMS[name][0]
+    module = PROGRAMS[name]
     sys.argv = [f"hypercache {name}", *arguments]
     if name == "chaos":
         sys.path.append("")  # scenarios import the user's code from the working directory

@@ -16,6 +16,7 @@ import attrs
 
 from cluster.cli.foreign_commands import option_for
 from cluster.cli.shell import ClientOptions, Shell
+from cluster.cli.summaries import SUMMARIES
 from cluster.cli.terminal.output import write
 from cluster.errors import ConfigError
 from cluster.parsing.option_table import LineParser, add_options, options_of, similar
@@ -156,9 +157,9 @@ class Command:
 class Commands(dict[str, Command]):
     """The subcommands by name, in the order in which they were declared."""
 
-    def add(self, name: str, run: Run | None, text: str, *, without_level: str = "") -> Command:
+    def add(self, name: str, run: Run | None, *, without_level: str = "") -> Command:
         """Add a command, see `Command`. Add its own arguments to the returned object."""
-        self[name] = Command(name, text, run, without_level)
+        self[name] = Command(name, SUMMARIES[name], run, without_level)
         return self[name]
 
 

@@ -2,6 +2,7 @@
 
 import errno
 import socket
+import sys
 
 import pytest
 
@@ -107,7 +108,7 @@ def test_a_command_exits_3_when_the_connection_is_refused(capsys):
 def test_a_program_gets_its_name_and_the_rest_of_the_line(tmp_path, monkeypatch, capsys):
     (tmp_path / "echoing.py").write_text("import sys\nprint(__name__, sys.argv)\nsys.exit(5)\n")
     monkeypatch.syspath_prepend(tmp_path)
-    monkeypatch.setitem(cli.PROGRAMS, "echo", ("echoing", "print the command line"))
+    monkeypatch.setitem(cli.PROGRAMS, "echo", "echoing")
     monkeypatch.setattr(cli.sys, "argv", ["x"])
     with pytest.raises(SystemExit) as ended:
         cli.main(["echo", "--help", "-x"])
@@ -191,3 +192,12 @@ def test_a_tilde_is_the_home_directory_for_the_folders_of_dev(monkeypatch):
 def test_a_target_may_be_a_port_or_a_host_alone():
     options = resolve(ClientOptions, {}, {"HYPERCACHE_TARGET": "7947,localhost,[::1]"})
     assert options.targets == ("127.0.0.1:7947", "localhost:7946", "[::1]:7946")
+
+
+def test_the_help_imports_no_command(monkeypatch):
+    prefix = "cluster.cli.commands."
+    for module in cli.MODULES:
+        monkeypatch.setitem(sys.modules, prefix + module, None)  # importing it now fails
+    with pytest.raises(SystemExit) as ended:
+        parse_line(["--help"])
+    assert ended.value.code == 0

@@ -31,17 +31,13 @@ Row: TypeAlias = Mapping[str, Any]
 
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
-    commands.add("clients", _clients, "list the connected clients", without_level=EACH_BY_ITSELF)
-    for name, run, text in (
-        ("hot-keys", _hot_keys, "list the keys that clients use most, by a sample"),
-        ("large-keys", _large_keys, "list the keys whose records are largest"),
-        (
-            "slow-requests",
-            _slow_requests,
-            "list the slowest requests of the last ten minutes, with their causes",
-        ),
+    commands.add("clients", _clients, without_level=EACH_BY_ITSELF)
+    for name, run in (
+        ("hot-keys", _hot_keys),
+        ("large-keys", _large_keys),
+        ("slow-requests", _slow_requests),
     ):
-        commands.add(name, run, text, without_level=EACH_BY_ITSELF).add_argument(
+        commands.add(name, run, without_level=EACH_BY_ITSELF).add_argument(
             "--limit",
             type=checked(between(whole, "1", str(LIMIT_MAX))),
             default=LIMIT,

@@ -68,12 +68,7 @@ OFFSET_MAX: Final = 1 << 62
 
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
-    export = commands.add(
-        "export",
-        _export,
-        "write all keys of the cluster into a file",
-        without_level="it reads each key at QUORUM",
-    )
+    export = commands.add("export", _export, without_level="it reads each key at QUORUM")
     export.add_argument("file", type=checked(path), metavar="FILE", help="- is standard output")
     export.add_argument(
         "--format",
@@ -90,7 +85,6 @@ def add_commands(commands: Commands) -> None:
     load = commands.add(
         "import",
         _import,
-        "store the keys of a file or a running Redis, in place of their present values",
         without_level="it writes each key at QUORUM, with --skip-existing at LINEARIZABLE",
     )
     load.add_argument(
@@ -125,12 +119,7 @@ def add_commands(commands: Commands) -> None:
         help="continue an interrupted import at the place that it named",
     )
 
-    restore = commands.add(
-        "restore",
-        _restore,
-        "bring back missing keys from the records that nodes have set aside (.old files)",
-        without_level="it writes each key at LINEARIZABLE",
-    )
+    restore = commands.add("restore", _restore, without_level="it writes each key at LINEARIZABLE")
     restore.add_argument(
         "directories",
         type=checked(path),

@@ -43,22 +43,22 @@ _ORDERED_PREFIXES: Final = (PREFIX, *(b"redis-db%d:" % number for number in DATA
 
 def add_commands(commands: Commands) -> None:
     """Add the data commands."""
-    get = commands.add("get", _get, "print the value of a key")
+    get = commands.add("get", _get)
     get.add_argument("key", type=unquoted, metavar="KEY")
 
-    put = commands.add("set", _set, "set a key to a string, or to standard input")
+    put = commands.add("set", _set)
     _add_item(put)
 
     _add_atomic(commands)
 
-    delete = commands.add("del", _delete, "delete keys")
+    delete = commands.add("del", _delete)
     _add_keys(delete)
     delete.add_argument("--expected", metavar="STAMP", help=f"{HAS_STAMP}; for one key")
 
-    mget = commands.add("mget", _mget, "print the values of several keys")
+    mget = commands.add("mget", _mget)
     _add_keys(mget)
 
-    mset = commands.add("mset", _mset, "set several keys to strings")
+    mset = commands.add("mset", _mset)
     mset.add_argument(
         "pairs",
         metavar="KEY=VALUE",
@@ -67,15 +67,11 @@ def add_commands(commands: Commands) -> None:
     )
     _add_ttl(mset, "expire after this time (default: never)")
 
-    touch = commands.add(
-        "touch",
-        _touch,
-        "extend the time to live of a key; prints unchanged if it is long enough",
-    )
+    touch = commands.add("touch", _touch)
     touch.add_argument("key", type=unquoted, metavar="KEY")
     _add_ttl(touch, "time to live from now", required=True)
 
-    expire = commands.add("expire", _expire, "set the time to live of a key, or remove it (never)")
+    expire = commands.add("expire", _expire)
     expire.add_argument("key", type=unquoted, metavar="KEY")
     expire.add_argument(
         "--ttl",
@@ -85,18 +81,17 @@ def add_commands(commands: Commands) -> None:
         help=f"time to live from now; 250ms, 60s, 3h, seconds, or {NEVER}",
     )
 
-    ttl = commands.add("ttl", _ttl, "print the remaining time to live of a key, in seconds")
+    ttl = commands.add("ttl", _ttl)
     ttl.add_argument("key", type=unquoted, metavar="KEY")
 
-    text = "print the value of a key and then newer ones, until Ctrl-C"
-    watch = commands.add("watch", _watch, text, without_level="it always reads at QUORUM")
+    watch = commands.add("watch", _watch, without_level="it always reads at QUORUM")
     watch.add_argument("key", type=unquoted, metavar="KEY")
 
     _add_clear(commands)
 
 
 def _add_clear(commands: Commands) -> None:
-    clear = commands.add("clear", _clear, "delete all keys with a prefix, including locks")
+    clear = commands.add("clear", _clear)
     clear.instead = "write --prefix TEXT, or --all"
     clear.add_argument(
         "--prefix",
@@ -111,19 +106,18 @@ def _add_clear(commands: Commands) -> None:
 
 
 def _add_atomic(commands: Commands) -> None:
-    add = commands.add("add", _add, "set a key if it is absent", without_level=ONE_ORDER)
+    add = commands.add("add", _add, without_level=ONE_ORDER)
     _add_item(add)
 
-    replace = commands.add("replace", _replace, "set a key if it exists", without_level=ONE_ORDER)
+    replace = commands.add("replace", _replace, without_level=ONE_ORDER)
     _add_item(replace)
     replace.add_argument("--expected", metavar="STAMP", help=HAS_STAMP)
     replace.add_argument(
         "--expected-value", metavar="TEXT", help="only if its value is this string"
     )
 
-    for name, run, does in (("incr", _incr, "add to"), ("decr", _decr, "subtract from")):
-        text = f"{does} the number of a key, 0 if absent; print the result"
-        count = commands.add(name, run, text, without_level=ONE_ORDER)
+    for name, run in (("incr", _incr), ("decr", _decr)):
+        count = commands.add(name, run, without_level=ONE_ORDER)
         count.add_argument("key", type=unquoted, metavar="KEY")
         count.add_argument("amount", metavar="AMOUNT", nargs="?", type=int, default=1)
         _add_ttl(count, "expire after this time if the key was absent (default: never)")

@@ -83,7 +83,7 @@ INSTEAD: Final = {
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    dev = commands.add("dev", None, "run a local cluster of real processes until Ctrl-C")
+    dev = commands.add("dev", None)
     dev.after_dashes = "options of the nodes"
     dev.add_argument(
         "--nodes",

@@ -32,18 +32,11 @@ from cluster.management.diagnosis.host_checks import may_share_hosts
 
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
-    doctor = commands.add(
-        "doctor", _doctor, "check a cluster and say what to do", without_level=EACH_BY_ITSELF
-    )
+    doctor = commands.add("doctor", _doctor, without_level=EACH_BY_ITSELF)
     doctor.add_argument(
         "--all", action="store_true", help="in a terminal, also list the checks that have passed"
     )
-    commands.add(
-        "acknowledge-loss",
-        _acknowledge_loss,
-        "clear the doctor's finding and the alert that writes may be lost, on all members",
-        without_level=EACH_BY_ITSELF,
-    )
+    commands.add("acknowledge-loss", _acknowledge_loss, without_level=EACH_BY_ITSELF)
 
 
 async def _doctor(shell: Shell, arguments: argparse.Namespace) -> int:

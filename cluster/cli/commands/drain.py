@@ -27,12 +27,7 @@ LOOK_S: Final = 0.1
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    drain = commands.add(
-        "drain",
-        _drain,
-        "shut a member down cleanly once the others can do without it (--timeout: longest wait)",
-        without_level=EACH_BY_ITSELF,
-    )
+    drain = commands.add("drain", _drain, without_level=EACH_BY_ITSELF)
     drain.add_argument("node", metavar="NODE", help="the member to shut down")
     drain.add_argument(
         "--force",

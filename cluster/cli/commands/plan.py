@@ -27,12 +27,7 @@ NO_LEVEL: Final = "members of the ring agree on it in their own way"
 
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
-    plan = commands.add(
-        "plan",
-        _plan,
-        "show what a ring change would move, or begin it (--commit)",
-        without_level=NO_LEVEL,
-    )
+    plan = commands.add("plan", _plan, without_level=NO_LEVEL)
     plan.add_argument(
         "kind",
         metavar="CHANGE",
@@ -69,7 +64,7 @@ def add_commands(commands: Commands) -> None:
     plan.add_argument(
         "--force", action="store_true", help="accept fewer replicas, or too little memory"
     )
-    commands.add("cancel", _cancel, "cancel the current ring change", without_level=NO_LEVEL)
+    commands.add("cancel", _cancel, without_level=NO_LEVEL)
 
 
 async def _plan(shell: Shell, arguments: argparse.Namespace) -> int:

@@ -22,8 +22,7 @@ LIMIT_MAX: Final = 100_000
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    text = "tell what the nodes have decided lately, in order of time"
-    commands.add("story", _story, text, without_level=EACH_BY_ITSELF).add_argument(
+    commands.add("story", _story, without_level=EACH_BY_ITSELF).add_argument(
         "--limit",
         type=checked(between(whole, "1", str(LIMIT_MAX))),
         default=LIMIT,

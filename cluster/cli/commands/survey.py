@@ -41,14 +41,9 @@ KEYS_LIMIT_MAX: Final = 1_000_000_000
 
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
-    commands.add("status", _status, "show the status of every member", without_level=EACH_BY_ITSELF)
+    commands.add("status", _status, without_level=EACH_BY_ITSELF)
 
-    ring = commands.add(
-        "ring",
-        _ring,
-        "show how the keys are distributed over the members",
-        without_level=EACH_BY_ITSELF,
-    )
+    ring = commands.add("ring", _ring, without_level=EACH_BY_ITSELF)
     ring.add_argument(
         "key",
         type=unquoted,
@@ -57,9 +52,7 @@ def add_commands(commands: Commands) -> None:
         help="also show the owners of this key",
     )
 
-    keys = commands.add(
-        "keys", list_keys, "list the keys of the whole cluster", without_level=EACH_BY_ITSELF
-    )
+    keys = commands.add("keys", list_keys, without_level=EACH_BY_ITSELF)
     keys.instead = "for keys that are like a pattern: --match 'user:*'"
     keys.add_argument(
         "--prefix",

@@ -24,12 +24,7 @@ COMPARED: Final = frozenset(("clean", "settled", "repaired"))
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    sync = commands.add(
-        "sync",
-        _sync,
-        "compare the replicas of all members now, and repair differences",
-        without_level=EACH_BY_ITSELF,
-    )
+    sync = commands.add("sync", _sync, without_level=EACH_BY_ITSELF)
     sync.add_argument(
         "node", metavar="NODE", nargs="?", help="compare only this member with all others"
     )

@@ -62,7 +62,7 @@ def _day(text: str) -> str:
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    token = commands.add("token", None, "make a token for a client, and its entry for the nodes")
+    token = commands.add("token", None)
     token.add_argument("name", metavar="NAME", help="name of the identity, for the audit log")
     token.add_argument(
         "--scopes",

@@ -45,12 +45,7 @@ _LOCAL_MODES: Final = 3
 
 def add_commands(commands: Commands) -> None:
     """Add the command."""
-    top = commands.add(
-        "top",
-        _top,
-        "watch requests, latency, load, memory, queues, clients and hot keys",
-        without_level=EACH_BY_ITSELF,
-    )
+    top = commands.add("top", _top, without_level=EACH_BY_ITSELF)
     top.add_argument("--once", action="store_true", help="print it once and end, as in a pipe")
     top.add_argument(
         "--sort", choices=SORTS, default="node", help="what the nodes are sorted by (default: node)"
