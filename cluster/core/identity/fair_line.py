@@ -1,17 +1,28 @@
-"""The rule by which clients take turns at a node, at all of its ports.
+"""Schedules client connections fairly across all ports of a node.
 
-A node does one thing at a time. It begins the work of clients in cycles, and between two cycles it
-finishes begun work and serves its peers. So it never begins more than it can end.
+Invariant: a node starts only a bounded amount of client work per *cycle*. Between cycles it
+finishes that work and serves its peers, so new requests cannot starve those in progress.
 
-* In its turn, a connection passes on what has arrived as one batch, up to `TURN_WORK`.
-* While the cycle has room, a connection gets its first turn at once.
-* If the cycle is full, or the turn was too short, the connection waits in the fair line.
-* A connection that has waited for a second is called out of order, so that it is answered in time.
-* A node that is slow to finish a cycle makes the next one smaller.
-* A request that has waited for half of its time is refused (`FairLine.is_overdue`).
+Example: client A has sent 1,000 small requests, and client B sends one. A's *turn* starts about 20
+of them. A full turn ends the cycle, and A queues in the *fair line*. B has had less work and goes
+first, so it waits for one turn instead of 1,000 requests.
 
-The unit of work is what one more key in a batch costs: a microsecond or two. Work is counted and
-not timed, so that the rule is the same in simulation. This module reads no clock.
+Work is counted rather than timed, so that simulations behave the same. One unit is the cost of one
+more key in a batch, a microsecond or two, or of 512 bytes. A request costs 18 units, an HTTP data
+request 200, and opening a Redis connection 800.
+
+* A turn takes what has arrived, up to `TURN_WORK`. A connection's first turn is immediate while the
+  cycle has room; otherwise it queues. Each identity, or else address, gets an equal share.
+* The next cycle starts when the node is idle, or after `IDLE_WAITS`. If a cycle takes longer than
+  `FINISHING_S`, the next shrinks to what would have taken 0.2 s, but not below one turn. Otherwise
+  it grows by 100 units, up to `CYCLE_WORK`. A timer that is `SLOW_PASS_S` late ends a cycle early.
+* A request is refused after waiting half of its time (`FairLine.is_overdue`), but only if the line
+  has been busy for its whole timeout or cycles are below `SMALL_CYCLE_WORK`. A single burst is thus
+  served in full. After a cycle longer than `SLOW_CYCLE_S`, refusals start at once, and that cycle
+  counts as waiting time, up to a quarter of the timeout.
+* The short commands of all Redis connections take turns as one client, and so do the HTTP requests
+  of one identity. Each pipeline has its own turns, which are short while others wait. While the
+  line is empty, each poll of the Redis port starts a new cycle.
 """
 
 import heapq

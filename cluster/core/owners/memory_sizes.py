@@ -1,13 +1,21 @@
-"""Compares the memory of a node with that of the other owners.
+"""Decides whether a node is *undersized* compared with the other owners.
 
-An eviction removes a value at all owners, and one full owner stops an ordered database. So the
-smallest node would decide how much the whole cluster holds. That is right while the sizes are
-similar. But a node is **undersized** if far larger nodes are a majority of the owners of each of
-its partitions. They can do without it, so it only refuses what it cannot hold
-(`storage.memory.limit`). Once one of them is **gone**, that is away for longer than a restart
-takes, the node may be needed again.
+Invariant: a node is undersized only while far larger nodes form a majority in each of its
+partitions, and can therefore serve without it. It then refuses what it cannot hold
+(`storage.memory.limit`). Otherwise the smallest node would limit the whole cluster, because an
+eviction removes a value at all owners and one full owner stops an ordered database.
 
-The **size** of a node is its `--memory-max`, or else the highest one that fits its machine.
+Example: n1 and n2 have 4 GiB, and n3 is started with 400 MiB by mistake. n3 evicts nothing, even
+while n2 restarts. Once n2 has been unreachable for `GONE_S`, writes need n3, so it starts evicting
+and the cache shrinks to its size. The timer restarts whenever n3 reaches no majority of the ring.
+
+A node's *size* is its `--memory-max`, or else the highest value that fits its machine.
+
+* A peer that has not been heard from since startup counts as larger for `GONE_S`, since eviction
+  cannot be undone. Meanwhile, replicas that did not fit at loading have no vote and stay whole on
+  disk, so a restart with a higher limit can load them.
+* A peer whose limit was raised counts as larger once it has recovered its replicas.
+* A peer that runs 0.5.0 or earlier never counts as larger.
 """
 
 from collections.abc import Iterable

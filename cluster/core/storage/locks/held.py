@@ -1,8 +1,14 @@
-"""Counts the memory of a table's locks by kind (`kinds`), and says which eviction spares.
+"""Tracks the memory of locks by kind and group (`kinds`), and decides which eviction must keep.
 
-**The rule:** locks are spared in a tenth of the memory, the smallest masses first. Half of it
-goes to whole kinds, and the rest to groups of the other kinds. So neither a flood of many lengths
-nor one of the same kind displaces a few locks. What does not fit competes like any other value.
+Invariant: protected locks use at most 10 % of the memory limit. Up to half of that goes to the
+smallest kinds, and the rest to the smallest groups within the other kinds. Whatever does not fit is
+evicted by popularity, like any value.
+
+Example: a few 60 s locks have 20-byte keys and 32-byte tokens. A flood of sessions with a TTL of
+120 s is a different kind, and so are 60 s deduplication keys with the value `1`. The locks' kind
+stays small and is protected. A flood of 60 s UUIDs under 41-byte keys is of the same kind, but the
+locks are still protected as a group, because their total length differs. Only a flood that matches
+both their kind and their total length competes with them.
 """
 
 from collections.abc import Mapping

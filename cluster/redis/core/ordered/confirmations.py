@@ -1,8 +1,25 @@
-"""Decides when the clients of one node have the elements of their pops; see `redelivery`.
+"""Decides when a node's clients have received their popped elements; see `redelivery`.
 
-A worker drops a task that it cannot record, and it may have tried that at any node. So if a record
-is likely, a pop without one needs a **check**: after the client has gone on or left, every node of
-the ring has to say that it has failed no record.
+Invariant: a pop is not confirmed once its worker is known to have failed to record the task. A
+kombu worker drops such a task, and it may have tried to record it at any node.
+
+Example: a new worker gets a task by BRPOP at n1. Its attempt to record the task fails at n2, and it
+sends its next BRPOP. To n1 it looks like a worker with `no_ack`, which records nothing. So n1 first
+runs a *check*, which asks every ring member whether it has failed a record. n2 does not clear the
+check, the pop stays unconfirmed, and the leader puts the task back.
+
+Without a record, a pop is normally confirmed by the connection's next command (after RPOP, its next
+pop), or after `CONFIRM_S` in which the node neither stops nor fails a transaction. A connected
+client has at least `RECORD_S` to record a task. The first case that applies decides whether an
+unrecorded task returns:
+
+1. A record is *required* if the task has not been put back before, and the connection has recorded
+   a task from this queue since case 2 last applied. The task returns if the client leaves within
+   `REQUIRED_RECORD_S`, and otherwise as in case 2.
+2. A record is *likely* if such a connection gets a task that was put back, or if a new,
+   non-transient task is the connection's first BRPOP from this queue. The task returns unless all
+   nodes clear the check and none has crashed in the last two minutes.
+3. Otherwise the task returns if the client leaves within `WARY_S` after another node was lost.
 """
 
 from collections.abc import Container
