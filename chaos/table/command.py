@@ -1,4 +1,4 @@
-"""The command `table`: lists the table of illnesses, or plays cells of it."""
+"""The command `table`: lists the failure matrix or runs its cells."""
 
 import argparse
 import os
@@ -39,20 +39,20 @@ def add_table_parser(commands: "argparse._SubParsersAction[argparse.ArgumentPars
     """Add the command `table` and its arguments."""
     parser = commands.add_parser(
         "table",
-        help="let one node be sick for long, beside a second event",
-        description="Play cells of the table of illnesses in simulation, and judge them.",
+        help="combine a long partial node failure with a second event",
+        description="Simulate cells of the failure matrix and check the results.",
         epilog=EXIT_CODES,
     )
     parser.set_defaults(act=_act)
     add = parser.add_argument
     add(
         "names", nargs="*", metavar="CELLS",
-        help="ILLNESS, ILLNESS:EVENT, :EVENT or all; without any, the names are listed",
+        help="FAILURE, FAILURE:EVENT, :EVENT or all; omit to list the names",
     )  # fmt: skip
-    add("--seed", type=int, default=SEED_DEFAULT, help="of clusters and everything random (1)")
-    add("--jobs", type=int, metavar="N", help="processes (default: one for each core)")
-    add("--trace", type=Path, metavar="DIR", help="leave traces, log and history of one cell here")
-    add("--report", type=Path, metavar="FILE.html", help="write a report of one cell")
+    add("--seed", type=int, default=SEED_DEFAULT, help="random seed (default: 1)")
+    add("--jobs", type=int, metavar="N", help="processes (default: one per core)")
+    add("--trace", type=Path, metavar="DIR", help="save one cell's traces, log and history here")
+    add("--report", type=Path, metavar="FILE.html", help="write a report for one cell")
 
 
 def _act(arguments: argparse.Namespace) -> int:
@@ -69,7 +69,7 @@ def _act(arguments: argparse.Namespace) -> int:
         why = bad_paths(arguments)
         return _refuse(why) if why else _play_one(cells[0], arguments.trace, arguments.report)
     if arguments.trace or arguments.report:
-        return _refuse("--trace and --report are for one cell: name it as ILLNESS:EVENT")
+        return _refuse("--trace and --report are for one cell: name it as FAILURE:EVENT")
     return _play_many(cells, arguments.jobs or os.cpu_count() or 1)
 
 
@@ -85,7 +85,7 @@ def _say(line: str) -> None:
 
 def _list() -> None:
     width = max(map(len, ILLNESSES | SECOND_EVENTS))
-    for heading, table in (("illnesses", ILLNESSES), ("second events", SECOND_EVENTS)):
+    for heading, table in (("failures", ILLNESSES), ("second events", SECOND_EVENTS)):
         _say(heading)
         for name, each in table.items():
             _say(f"  {name:{width}}  {each.text}")

@@ -1,4 +1,4 @@
-"""The rows of the table: all that one node can suffer from for long."""
+"""The rows of the failure matrix: long-lasting failures of one node."""
 
 from functools import partial
 from typing import Final
@@ -16,7 +16,7 @@ SLOW_DISK_MS: Final = 2000
 LOW_LIMIT_BYTES: Final = 64 << 10
 """Less than the values of the load take."""
 AWAY_S: Final = 100.0
-"""Long enough for the markers to press, and over before the second event."""
+"""Long enough to exceed the tombstone budget, but over before the second event."""
 
 RHYTHMS_S: Final = ((5, 8), (5, 40), (20, 65), (40, 100), (150, 70))
 """How long a node in a crash loop is up and down. The others act on an absence after 10 and 60 s,
@@ -92,16 +92,16 @@ _ALL: Final = (
     Illness("dead", "the node is down", course=_die, loses=Loss.MEMORY),
     Illness(
         "dead_without_disk",
-        "the node is down, and has lost its disk",
+        "the node is down and has lost its disk",
         course=_die_with_disk,
         loses=Loss.WRITES,
         needs_disks=True,
     ),
-    Illness("frozen", "the node is frozen", course=_freeze),
+    Illness("frozen", "the process is frozen, but its connections stay open", course=_freeze),
     *(
         Illness(
             f"crash_loop_{up_s}_{down_s}",
-            f"the node runs for {up_s} s, and is down for {down_s} s, again and again",
+            f"the node is alternately up for {up_s} s and down for {down_s} s",
             course=partial(_crash_again_and_again, up_s, down_s),
             loses=Loss.WRITES,
         )
@@ -109,13 +109,13 @@ _ALL: Final = (
     ),
     Illness(
         "broken_link",
-        "the node and one peer get no frames from each other",
+        "the link to one peer fails in both directions",
         lambda case: case.world.partition(case.sick, case.peer).stop,
         has_two_ends=True,
     ),
     Illness(
         "one_way_link",
-        "one peer gets no frames from the node",
+        "one peer receives no frames from the node",
         lambda case: case.world.cut(case.sick, case.peer).stop,
         has_two_ends=True,
     ),
@@ -139,8 +139,8 @@ _ALL: Final = (
         "the node has a tenth of a core",
         lambda case: case.world.limit_cpu(case.sick, 0.1).stop,
     ),
-    Illness("stalling", f"the node runs only once in {STALL_MS} ms", course=_stall),
-    Illness("full_disk", "the disk of the node is full", _fill_disk, needs_disks=True),
+    Illness("stalling", f"the node runs only once every {STALL_MS} ms", course=_stall),
+    Illness("full_disk", "the node's disk is full", _fill_disk, needs_disks=True),
     Illness(
         "returns_with_full_disk",
         f"the node is down for {AWAY_S:g} s, and returns with a full disk",
@@ -150,43 +150,43 @@ _ALL: Final = (
     ),
     Illness(
         "slow_disk",
-        f"each access to the disk of the node takes {SLOW_DISK_MS} ms",
+        f"each disk access takes {SLOW_DISK_MS} ms",
         lambda case: case.world.slow_disk(case.sick, SLOW_DISK_MS).stop,
         needs_disks=True,
     ),
     Illness(
         "hanging_disk",
-        "each access to the disk of the node hangs",
+        "each disk access hangs",
         lambda case: case.world.hang_disk(case.sick).stop,
         _never_start,
         needs_disks=True,
     ),
     Illness(
         "low_memory",
-        "the node has a memory limit that is too low for its values",
+        "the node's --memory-max is too low for its data",
         lambda case: case.world.misconfigure(case.sick, memory_max_bytes=LOW_LIMIT_BYTES).stop,
         loses=Loss.MEMORY,
         needs_restart=True,
     ),
     Illness(
         "clock_ahead",
-        "the clock of the node is an hour ahead",
+        "the node's clock is an hour ahead",
         lambda case: case.world.jump(case.sick, HOUR_MS).stop,
     ),
     Illness(
         "clock_behind",
-        "the clock of the node is an hour behind",
+        "the node's clock is an hour behind",
         lambda case: case.world.jump(case.sick, -HOUR_MS).stop,
     ),
     Illness(
         "secret_changed",
-        "the running node reloads a wrong secret",
+        "the running node reloads the wrong secret",
         _spoil_secret,
         needs_secrets=True,
     ),
     Illness(
         "secret_at_start",
-        "the node starts with a wrong secret",
+        "the node starts with the wrong secret",
         _spoil_secret,
         loses=Loss.MEMORY,
         needs_restart=True,

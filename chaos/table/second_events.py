@@ -40,7 +40,7 @@ class SecondEvent:
         is_fatal: whether another node stays down.
         needs_disks: whether the nodes need disks for it, since they would lose everything.
         needs_spare_node: whether the cluster needs more nodes than replicas for it.
-        is_early: whether it happens before markers press, so that the sick node is not void.
+        is_early: whether it happens before the large deletion makes the failed node void.
     """
 
     name: str
@@ -260,42 +260,42 @@ _ALL: Final = (
     SecondEvent("none", "nothing else happens", _nothing),
     SecondEvent("deletion", "a client deletes many keys at once", _delete_much),
     SecondEvent("restart", "another node restarts", _restart_other),
-    SecondEvent("death", "another node dies for good", _kill_other, is_fatal=True),
-    SecondEvent("disk_fills", "the disk of another node fills", _fill_other_disk, needs_disks=True),
+    SecondEvent("death", "another node dies permanently", _kill_other, is_fatal=True),
+    SecondEvent("disk_fills", "another node's disk fills up", _fill_other_disk, needs_disks=True),
     SecondEvent(
-        "full_stop", "all nodes stop, and start one by one", _stop_and_start, needs_disks=True
+        "full_stop", "all nodes stop, then start one by one", _stop_and_start, needs_disks=True
     ),
     SecondEvent(
         "full_stop_and_death",
-        "all nodes stop, and another one never starts again",
+        "all nodes stop, and a healthy one never restarts",
         _stop_and_lose_one,
         is_fatal=True,
         needs_disks=True,
     ),
-    SecondEvent("power_cut", "all nodes lose power, and start again", _cut_power, needs_disks=True),
-    SecondEvent("join", "an operator lets a new node join", _join),
-    SecondEvent("leave", "an operator lets another node leave", _leave, needs_spare_node=True),
-    SecondEvent("replace", "an operator replaces the sick node", _replace),
-    SecondEvent("drain", "an operator drains another node, and starts it again", _drain_other),
-    SecondEvent("end", "the illness ends", _end),
-    SecondEvent("relapse", "the illness ends, and comes back", _relapse),
+    SecondEvent("power_cut", "all nodes lose power, then restart", _cut_power, needs_disks=True),
+    SecondEvent("join", "an operator adds a node", _join),
+    SecondEvent("leave", "an operator decommissions another node", _leave, needs_spare_node=True),
+    SecondEvent("replace", "an operator stops and replaces the failed node", _replace),
+    SecondEvent("drain", "an operator drains and restarts another node", _drain_other),
+    SecondEvent("end", "the failure ends", _end),
+    SecondEvent("relapse", "the failure ends, then recurs", _relapse),
     SecondEvent(
         "early_full_stop",
-        "all nodes stop before markers press, and start one by one",
+        "a full stop before the failed node is void",
         _stop_and_start,
         needs_disks=True,
         is_early=True,
     ),
     SecondEvent(
         "early_power_cut",
-        "all nodes lose power before markers press, and start again",
+        "a power cut before the failed node is void",
         _cut_power,
         needs_disks=True,
         is_early=True,
     ),
     SecondEvent(
         "relapse_and_disk_fills",
-        "the illness comes back and ends, and then the disk of another node fills",
+        "after a relapse the node is healthy but still void, and another node's disk fills up",
         _relapse_and_fill_disk,
         needs_disks=True,
     ),

@@ -12,7 +12,8 @@ import pkgutil
 import re
 import sys
 import textwrap
-from collections.abc import Iterator
+from collections import Counter
+from collections.abc import Container, Iterable, Iterator
 from itertools import pairwise
 from pathlib import Path
 from typing import Any
@@ -22,6 +23,8 @@ import attrs
 FIELD = re.compile(r"^    (\*{0,2}[\w, ]+): (.*(?:\n {8}.*)*)", re.MULTILINE)
 SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):\n(.*)", re.DOTALL)
 SIGNATURE_WIDTH = 90
+COMMON_USES = 3
+"""A parameter or exception is described only once if this many methods share it."""
 
 
 def markdown(text: str) -> str:
@@ -30,6 +33,20 @@ def markdown(text: str) -> str:
     parts[::2] = [re.sub(r"([*<\[|_])", r"\\\1", each) for each in parts[::2]]
     parts[::2] = [re.sub(r"(?<![\w-])--[a-z][a-z-]*", r"`\g<0>`", each) for each in parts[::2]]
     return "`".join(parts)
+
+
+def common(pairs: Iterable[tuple[str, str]], uses: int = COMMON_USES) -> dict[str, str]:
+    """Return the most frequent text for each name, if it occurs at least `uses` times."""
+    found: dict[str, str] = {}
+    for (name, text), count in Counter(pairs).most_common():
+        if count >= uses:
+            found.setdefault(name, text)
+    return dict(sorted(found.items()))
+
+
+def documented(thing: Any) -> list[tuple[str, str]]:
+    """Return the names and descriptions in docstring sections such as `Args:`."""
+    return [(name, markdown(text)) for name, text in FIELD.findall(inspect.getdoc(thing) or "")]
 
 
 @functools.cache
@@ -98,17 +115,30 @@ def _annotations(thing: Any) -> dict[str, str]:
     return {name: ast.unparse(each).strip("'") for name, each in found.items() if each}
 
 
-def _signature(name: str, thing: Any) -> str:
-    types, parts = _annotations(thing), []
+def _parameter_types(thing: Any) -> dict[str, str]:
+    """Return the annotations of parameters, except those that the default makes obvious."""
+    types = _annotations(thing)
+    return {
+        name: types[name]
+        for name, each in inspect.signature(thing).parameters.items()
+        if name in types and types[name] != type(each.default).__name__
+    }
+
+
+def _signature(name: str, thing: Any, known: Container[tuple[str, str]] = ()) -> str:
+    types, parts = dict(each for each in _parameter_types(thing).items() if each not in known), []
     for each in inspect.signature(thing).parameters.values():
         if each.kind is each.KEYWORD_ONLY and not any(part[0] == "*" for part in parts):
             parts.append("*")
         if each.name not in ("self", "cls"):
             text = {each.VAR_POSITIONAL: "*", each.VAR_KEYWORD: "**"}.get(each.kind, "") + each.name
             text += f": {types[each.name]}" if each.name in types else ""
-            parts.append(text if each.default is each.empty else f"{text} = {_value(each.default)}")
+            if each.default is not each.empty:
+                text += (" = " if each.name in types else "=") + _value(each.default)
+            parts.append(text)
     head = "async " * inspect.iscoroutinefunction(thing) + name
-    result = f" -> {types['return']}" if "return" in types else ""
+    returned = _annotations(thing).get("return", "None")
+    result = "" if returned == "None" else f" -> {returned}"
     if hasattr(thing, "__wrapped__"):  # by contextlib
         result = re.sub(r"(Iterator|Generator)\[", "ContextManager[", result, count=1)
     text = f"{head}({', '.join(parts)}){result}"
@@ -117,12 +147,23 @@ def _signature(name: str, thing: Any) -> str:
     return f"```python\n{text}\n```"
 
 
-def _paragraphs(docstring: str | None) -> Iterator[str]:
+def _section(title: str, body: str, known: Container[tuple[str, str]]) -> Iterator[str]:
+    """Describe the entries that are not `known`. Known exceptions are still named."""
+    entries = [(name, markdown(text)) for name, text in FIELD.findall(body)]
+    items = [f"* `{name}`: {text}" for name, text in entries if (name, text) not in known]
+    named = ", ".join(f"`{name}`" for name, text in entries if (name, text) in known)
+    if title == "Raises" and named:
+        yield f"Raises {named}" + (" and:" if items else ".")
+    elif items:
+        yield f"{title.replace('Args', 'Arguments')}:"
+    yield from items
+
+
+def _paragraphs(docstring: str | None, known: Container[tuple[str, str]] = ()) -> Iterator[str]:
     for each in filter(None, (docstring or "").split("\n\n")):
         section = SECTION.fullmatch(each)
         if section and section[1] in ("Args", "Attributes", "Raises") and FIELD.match(section[2]):
-            yield f"{section[1].replace('Args', 'Arguments')}:"
-            yield from (f"* `{name}`: {markdown(text)}" for name, text in FIELD.findall(each))
+            yield from _section(section[1], section[2], known)
         elif each.startswith(("    ", ">>>")):
             yield f"```\n{textwrap.dedent(each)}\n```"
         elif each.startswith("* "):
@@ -142,21 +183,23 @@ def _internal_members(kind: type) -> set[str]:
     }
 
 
-def _class(name: str, kind: type, only: list[str]) -> Iterator[str]:
+def _class(name: str, kind: type, only: list[str], *, has_init: bool) -> Iterator[str]:
     bases = _our_classes(kind)
     if issubclass(kind, BaseException):
         bases = [kind]
-        yield f"A kind of {' and '.join(f'`{each.__name__}`' for each in kind.__bases__)}."
-    elif hasattr(kind, "_fields") or _is_ours(getattr(kind.__init__, "__module__", "")):
+        yield f"Extends {' and '.join(f'`{each.__name__}`' for each in kind.__bases__)}."
+    elif has_init and (
+        hasattr(kind, "_fields") or _is_ours(getattr(kind.__init__, "__module__", ""))
+    ):
         yield _signature(name, kind)
     yield from _paragraphs(inspect.cleandoc(kind.__doc__ or ""))
-    if (init := vars(kind).get("__init__")) and _source(init):
+    if has_init and (init := vars(kind).get("__init__")) and _source(init):
         yield from _paragraphs(inspect.cleandoc(init.__doc__ or ""))
     yield from _members(name, kind, bases, only)
 
 
 def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Iterator[str]:
-    hidden = _internal_members(kind)
+    hidden = _internal_members(kind) | dict(documented(kind)).keys()
 
     def is_shown(member: str) -> bool:
         return member in only if only else member[0] != "_" and member not in hidden
@@ -171,11 +214,25 @@ def _members(name: str, kind: type, bases: list[type], only: list[str]) -> Itera
             notes[member] = inspect.getdoc(found) or ""
     for member in filter(is_shown, notes):
         yield f"* `{name}.{member}`: {markdown(notes[member])}".removesuffix(": ")
+    methods = {}
     for member in sorted(filter(is_shown, members.keys() - notes.keys())):
         found = getattr(kind, member)
         if inspect.isfunction(found := getattr(found, "__func__", found)):
-            yield from (f"#### `{name}.{member}`", _signature(member, found))
-            yield from _paragraphs(inspect.getdoc(found))
+            methods[member] = found
+    yield from _methods(name, methods)
+
+
+def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
+    types = common(pair for each in methods.values() for pair in _parameter_types(each).items())
+    texts = common(pair for each in methods.values() for pair in documented(each))
+    if types or texts:
+        yield "Where a method below uses one of these names without details, it means:"
+    for name in types | texts:
+        term = f"`{name}: {types[name]}`" if name in types else f"`{name}`"
+        yield f"* {term}: {texts[name]}" if name in texts else f"* {term}"
+    for name, method in methods.items():
+        yield from (f"#### `{owner}.{name}`", _signature(name, method, types.items()))
+        yield from _paragraphs(inspect.getdoc(method), texts.items())
 
 
 def _constant(name: str, value: Any) -> Iterator[str]:
@@ -191,10 +248,19 @@ def _constant(name: str, value: Any) -> Iterator[str]:
     raise LookupError(f"no module defines {name}")
 
 
+def variant(name: str, original_name: str) -> Iterator[str]:
+    """Describe a function, without the details that it shares with another one."""
+    function, original = map(pkgutil.resolve_name, (name, original_name))
+    yield f"### `{function.__name__}`"
+    yield _signature(function.__name__, function, _parameter_types(original).items())
+    yield from _paragraphs(inspect.getdoc(function), documented(original))
+
+
 def python(module_name: str, *names: str) -> Iterator[str]:
     """Describe these names of a public module, or all.
 
     `Class:a,b` has only these members. `-Name` leaves out what is described elsewhere.
+    `--no-init` omits constructors, for classes that users do not instantiate themselves.
     """
     module = importlib.import_module(module_name)
     wanted = [each for each in names if each[0] != "-"]
@@ -203,7 +269,7 @@ def python(module_name: str, *names: str) -> Iterator[str]:
         found = getattr(module, name)
         yield f"### `{name}`"
         if inspect.isclass(found):
-            yield from _class(name, found, members)
+            yield from _class(name, found, members, has_init="--no-init" not in names)
         elif inspect.isroutine(found):
             yield from (_signature(name, found), *_paragraphs(inspect.getdoc(found)))
         else:

@@ -1,7 +1,7 @@
 """Writes the reference into the pages of the manual: `python -m docs.site.reference`.
 
-Below a line `<!-- generated: NAME ARGUMENT ... -->` stands the Markdown that the function NAME of
-`GENERATORS` returns. It is committed, so that the manual is whole on a code host.
+The output of the function NAME in `GENERATORS` follows each `<!-- generated: NAME ARGUMENT ... -->`
+line. It is committed so that the manual is complete when read on a code host.
 """
 
 import ast
@@ -18,6 +18,8 @@ import trio
 import trustme
 
 from chaos.runner.catalogue import built_in
+from chaos.table.illnesses import ILLNESSES
+from chaos.table.second_events import SECOND_EVENTS
 from cluster.cli.main import MODULES, declared_commands
 from cluster.cli.shell import ClientOptions
 from cluster.client import connect
@@ -30,7 +32,7 @@ from cluster.parsing.option_table import Option, groups_of, options_of
 from cluster.redis.core.commands.table import COMMANDS
 from cluster.wire.client_messages import CLIENT_MESSAGES
 from cluster.wire.messages import NODE_MESSAGES
-from docs.site.python_api import FIELD, markdown, notes_of, python
+from docs.site.python_api import FIELD, common, markdown, notes_of, python, variant
 
 DOCS = Path(__file__).parents[1]
 END = "<!-- end of generated text -->"
@@ -85,7 +87,16 @@ def client_options() -> Iterator[str]:
 
 def commands() -> Iterator[str]:
     """Describe each command of `hypercache`, with its own arguments."""
-    for command in declared_commands(MODULES).values():
+    declared = declared_commands(MODULES).values()
+    shared = common(
+        (name if name.startswith("-") else details.get("metavar", ""), details["help"])
+        for command in declared
+        for (name, *_), details in command.arguments
+        if "help" in details
+    )
+    yield from ("## Common arguments", "These apply wherever a command does not describe them.")
+    yield from (f"* `{name}`: {_sentence(text)}" for name, text in shared.items())
+    for command in declared:
         usage, terms = f"hypercache {command.name}", []
         for (name, *_), details in command.arguments:
             word, nargs = details.get("metavar", ""), details.get("nargs")
@@ -95,7 +106,7 @@ def commands() -> Iterator[str]:
             usage += " " + {"?": "[{}]", "+": "{} ...", "*": "[{} ...]"}.get(nargs, "{}").format(
                 word
             )
-            if "help" in details:
+            if "help" in details and details["help"] != shared.get(word.partition(" ")[0]):
                 terms.append(f"* `{word}`: {_sentence(details['help'])}")
         yield from (f"## {command.name}", f"`{usage}`", _sentence(command.text), *terms)
 
@@ -107,8 +118,8 @@ def redis_commands() -> Iterator[str]:
         for each in COMMANDS.values():
             if each.group == group:
                 usage = " ".join([each.name.upper(), *each.syntax])
-                only = " Only in ordered databases." * each.needs_order
-                yield f"* `{usage}`: {_sentence(each.summary)}{only}"
+                only = "†" * each.needs_order
+                yield f"* `{usage}`{only}: {_sentence(each.summary)}"
 
 
 async def _metric_families(folder: Path) -> dict[str, Any]:
@@ -136,7 +147,7 @@ def metrics() -> Iterator[str]:
         if name not in OLD_NAMES.values():
             labels = ", ".join(f"`{each}`" for each in family["label_names"])
             kind = family["kind"] + (f", by {labels}" if labels else "")
-            old = f" Also under its old name, `{OLD_NAMES[name]}`." if name in OLD_NAMES else ""
+            old = f" Alias: `{OLD_NAMES[name]}`." if name in OLD_NAMES else ""
             yield f"* `{name}` ({kind}): {markdown(family['help'])}{old}"
 
 
@@ -175,18 +186,33 @@ def error_codes() -> Iterator[str]:
 
 def routes(part: str) -> Iterator[str]:
     """Describe the HTTP endpoints for `data` or for `control`, with their arguments."""
-    for each in ENDPOINTS:
-        if each.is_data == {"data": True, "control": False}[part]:
-            topic = f" (topic `{each.topic}`)" if each.topic else ""
-            arguments = (*each.parameters, *(each.body or ()))
-            notes = "".join(f"\n  * `{one.name}`: {markdown(one.help)}" for one in arguments)
-            yield f"* `{each.method} {each.path}`{topic}: {markdown(each.summary)}{notes}"
+    endpoints = [
+        (each, [(one.name, markdown(one.help)) for one in (*each.parameters, *(each.body or ()))])
+        for each in ENDPOINTS
+        if each.is_data == {"data": True, "control": False}[part]
+    ]
+    shared = common((pair for _, arguments in endpoints for pair in arguments), uses=2)
+    for each, arguments in endpoints:
+        topic = f" (topic `{each.topic}`)" if each.topic else ""
+        names = ", ".join(f"`{name}`" for name, text in arguments if shared.get(name) == text)
+        notes = [f"`{name}`: {text}" for name, text in arguments if shared.get(name) != text]
+        head = f"* `{each.method} {each.path}`{topic}: {markdown(each.summary)}"
+        yield "\n  * ".join(filter(None, [head, *notes, names]))
+    yield "The arguments listed without a description are:"
+    yield from (f"* `{name}`: {text}" for name, text in shared.items())
 
 
 def scenarios() -> Iterator[str]:
-    """Describe the scenarios that come with the project."""
+    """List the built-in scenarios, each with its summary and a link to its source."""
     for name, path in built_in().items():
-        yield f"* `{name}`: {markdown(ast.get_docstring(ast.parse(path.read_text())) or '')}"
+        summary = (ast.get_docstring(ast.parse(path.read_text())) or "").partition("\n\n")[0]
+        yield f"* [`{name}`](../../chaos/scenarios/{path.name}): {markdown(summary)}"
+
+
+def failure_matrix(axis: str) -> Iterator[str]:
+    """List the `rows` or `columns` of the failure matrix."""
+    for name, each in {"rows": ILLNESSES, "columns": SECOND_EVENTS}[axis].items():
+        yield f"* `{name}`: {_sentence(each.text)}"
 
 
 def example(name: str) -> Iterator[str]:
@@ -202,6 +228,7 @@ GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
         counters,
         error_codes,
         example,
+        failure_matrix,
         fields,
         messages,
         metrics,
@@ -210,6 +237,7 @@ GENERATORS: dict[str, Callable[..., Iterator[str]]] = {
         redis_commands,
         routes,
         scenarios,
+        variant,
     )
 }
 
