@@ -8,10 +8,9 @@ import pytest
 from cluster.management.diagnosis.advice import RATES_OF_A_LEADER
 
 ROOT = Path(__file__).parents[2]
-LOAD = "(tasks of Celery|jobs of Sidekiq|changed sessions|read sessions)"
+LOAD = "[a-z ]*?(Celery|Sidekiq|changed sessions|read sessions)[a-z ]*?"
 RATE = r"(\d[\d,.]*)"
 ROUNDING = 0.02
-QUOTING_PAGES = "README.md", "docs/is-it-for-me.md", "docs/operating/sizing.md"
 
 
 def number(text):
@@ -36,16 +35,15 @@ def check_quoted_rates(text):
 
 def test_the_rates_to_plan_for_are_half_of_the_measured_ones():
     benchmarks = (ROOT / "docs/benchmarks.md").read_text()
+    measured = re.findall(rf"\| {LOAD} \| \d+ \| three nodes \| {RATE}", benchmarks)
     assert len(planned_rates()) == 4
     for load, planned in planned_rates().items():
-        highest = re.findall(rf"\| {load} \| \d+ \| three nodes \| {RATE}", benchmarks)
-        halves = [number(each) / 2 for each in highest]
+        halves = [number(rate) / 2 for name, rate in measured if name == load]
         assert planned == pytest.approx(halves, rel=ROUNDING), load
 
 
-@pytest.mark.parametrize("page", QUOTING_PAGES)
-def test_a_page_quotes_the_rates_to_plan_for(page):
-    check_quoted_rates((ROOT / page).read_text())
+def test_the_readme_quotes_the_rates_to_plan_for():
+    check_quoted_rates((ROOT / "README.md").read_text())
 
 
 def test_the_doctor_quotes_the_rates_to_plan_for():

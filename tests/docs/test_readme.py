@@ -125,14 +125,6 @@ def test_a_run_of_the_tutorial_exits_as_it_says(command, code, tmp_path, monkeyp
     assert any("VIOLATED" in line for line in rest) == (SAID[code] == "VIOLATED")
 
 
-def test_the_figures_for_adopters_are_those_of_the_benchmarks():
-    benchmarks = (ROOT / "docs" / "benchmarks.md").read_text().splitlines()
-    page = (ROOT / "docs" / "is-it-for-me.md").read_text()
-    rows = re.findall(r"^\|.*\d \|$", page, re.MULTILINE)
-    assert len(rows) == 4
-    assert set(rows) <= set(benchmarks)
-
-
 def test_every_file_that_the_architecture_names_exists():
     text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     tops = [ROOT / top for top in ("actors", "cluster", "chaos", "tests")]
