@@ -7,6 +7,7 @@ filters, a message says so, and the exit status is 1.
 """
 
 import argparse
+import io
 import itertools
 import json
 import os
@@ -27,6 +28,7 @@ from actors._trace_files.reader import TraceReader
 from actors._views import calls as calls_view
 from actors._views import follow as follow_view
 from actors._views import handlers as handlers_view
+from actors._views import key as key_view
 from actors._views import lines as lines_view
 from actors._views import perfetto as perfetto_view
 from actors._views import sequence as sequence_view
@@ -181,6 +183,24 @@ def _show_handlers(args: argparse.Namespace) -> int:
     return _conclude(args, readers, errors, warnings, is_found=found is not None)
 
 
+def _show_key(args: argparse.Namespace) -> int:
+    """Show the history of a key, and say why it may be incomplete."""
+    errors: list[str] = []
+    warnings: list[str] = []
+    with ExitStack() as stack:
+        readers = _open(args.files, stack, errors)
+    headers = [reader.header for reader in readers]
+    if sampled := ", ".join(sorted({each.node for each in headers if each.is_sampled})):
+        warnings.append(f"events may be missing: {sampled} ran with --trace-sample below 1")
+    if older := ", ".join(sorted({each.node for each in headers if not each.has_keys})):
+        warnings.append(f"events may be missing: {older} ran a release that traced few keys")
+    source = files_as_source([reader.path for reader in readers], errors, keys=True)
+    events = key_view.key_history(source, os.fsencode(args.key), args.since, args.until, warnings)
+    if events:
+        _print(key_view.as_json_lines(events) if args.json else key_view.table(events))
+    return _conclude(args, readers, errors, warnings, is_found=bool(events))
+
+
 def _conclude(
     args: argparse.Namespace,
     readers: list[TraceReader],
@@ -209,17 +229,27 @@ def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
 
 def _filters(args: argparse.Namespace) -> str:
     """Return the filters as they were typed; empty if there are none."""
-    given = {name: getattr(args, name) for name in ("chain", "actor", "type", "node")}
+    given = {name: getattr(args, name) for name in ("chain", "actor", "type", "node", "key")}
     return " ".join(f"--{name} {value}" for name, value in given.items() if value is not None)
 
 
 def _filter(args: argparse.Namespace, chain: int | None) -> Filter:
+    views = (
+        args.tree,
+        args.sequence,
+        args.perfetto,
+        args.stats,
+        args.slow,
+        args.failed,
+        args.story,
+    )
     return Filter(
         chain=chain,
         actor=args.actor,
         type=args.type,
         node=args.node,
         carriers=bool(args.sequence or args.perfetto),
+        keys=not any(views),
     )
 
 
@@ -238,11 +268,16 @@ def _tell(message: str) -> None:
 
 def main(argv: list[str] | None = None) -> int:
     """Print the requested view. Return the exit status: see the module; 130 after Ctrl-C."""
+    for stream in (sys.stdout, sys.stderr):
+        if isinstance(stream, io.TextIOWrapper):  # the code page of Windows lacks most characters
+            stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     args = parse(argv)
     try:
         with ExitStack() as stack:
-            if args.slow or args.failed or args.tree or args.sequence or args.handlers:
+            if args.slow or args.failed or args.tree or args.sequence or args.handlers or args.key:
                 args.files = [_as_file(name, stack) for name in args.files]
+            if args.key is not None:
+                return _show_key(args)
             if args.handlers:
                 return _show_handlers(args)
             return _follow(args) if args.follow else _show(args)

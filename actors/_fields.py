@@ -23,6 +23,8 @@ WIDTH: Final = 14
 
 HOP_KINDS: Final = frozenset({"read", "carry", "work", "lead"})
 """The records of `_hops`, which only the view of handlers reads."""
+KEY_KIND: Final = "key"
+"""The records of `_key_log`."""
 HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
 REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request has failed."""
@@ -33,6 +35,16 @@ STORY_STALL_S: Final = 0.5
 """A story leaves shorter stalls out: they slow calls down, but lead to no decision."""
 STORY_GAP_S: Final = 5.0
 """A decision that is repeated after a longer pause begins a new line of a story."""
+_MASK: Final = (1 << 64) - 1
+_GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
+
+
+def sampled(chain: int, share: float) -> bool:
+    """Whether a trace id belongs to the sample. All nodes agree, as it depends on the id alone.
+
+    The id 0 always belongs to it.
+    """
+    return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
 
 
 def is_end(record: Record) -> bool:

@@ -26,6 +26,7 @@ from actors._fields import ACTOR, CHAIN_ID, KIND, TYPE, WIDTH
 from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of this module's API
 from actors._hops import HopLog
 from actors._retention.kept import BLOCK_FIELDS, KeptCalls
+from actors._retention.key_log import KeyLog
 
 CAPACITY: Final = 100_000
 ID_BITS: Final = 40
@@ -88,6 +89,8 @@ class Kind(enum.StrEnum):
     """The running handler does the work `cause_id`."""
     LEAD = "lead"
     """The work `cause_id` leads to the work `message_id`."""
+    KEY = "key"
+    """The event `type` has happened to the keys in `outcome`; `actor` is the client or peer."""
 
 
 @attrs.frozen
@@ -149,6 +152,7 @@ class TraceLog:
         clock: Returns seconds; the trio clock unless another was given.
         kept: The records of decisions and of slow and failed calls, which outlast the ring.
         hops: Records which work each message carries; None unless a sink wants that.
+        keys: Records what happens to each key; None unless a sink wants that.
     """
 
     def __init__(
@@ -181,6 +185,7 @@ class TraceLog:
         self.clock = clock
         self.kept: Final = KeptCalls()
         self.hops: HopLog | None = None
+        self.keys: KeyLog | None = None
         self._ring: deque[Any] = deque(maxlen=capacity * WIDTH)
         self.append: Callable[[Record], None] = self._ring.extend
         self.next_seq: Callable[[], int] = itertools.count().__next__
@@ -192,13 +197,19 @@ class TraceLog:
             self.clock = clock
         if self.hops is not None:
             self.hops.clock = self.clock
+        if self.keys is not None:
+            self.keys.clock = self.clock
 
-    def attach(self, sink: Callable[[Record], None], *, hops: bool = False) -> None:
+    def attach(
+        self, sink: Callable[[Record], None], *, hops: bool = False, keys: float = 0.0
+    ) -> None:
         """Pass every record to a sink as well. It must neither wait nor raise.
 
         With `hops`, it also gets the kinds `read`, `carry`, `work` and `lead`; the ring never does.
+        The same applies to the kind `key`, which it gets for the share `keys` of all trace ids.
         """
         self.hops = HopLog(sink, self.next_seq, self.clock) if hops else None
+        self.keys = KeyLog(sink, self.next_seq, self.clock, keys) if keys else None
         keep = self._ring.extend
 
         def append(record: Record) -> None:
@@ -210,6 +221,7 @@ class TraceLog:
     def detach(self) -> None:
         """Stop passing records to the sink; the ring continues."""
         self.hops = None
+        self.keys = None
         self.append = self._ring.extend
 
     def add(

@@ -11,10 +11,10 @@ from pathlib import Path
 
 from actors._calls.explanation import explain
 from actors._calls.search import files_as_source
+from actors._fields import sampled
 from actors._trace import CAPACITY, FIELDS, Kind, Record, TraceLog, TraceRecord
 from actors._trace_files.ids import ids_of
 from actors._trace_files.reader import TraceHeader, TraceReader
-from actors._trace_files.sampling import sampled
 from actors._trace_files.writer import FORMAT, VERSION, TraceWriter, write_ring
 from actors._views.calls import calls_in
 from actors._views.lines import line_of, printable

@@ -77,7 +77,7 @@ def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
 
 
 def files_as_source(
-    paths: Iterable[str | Path], errors: list[str], *, hops: bool = False
+    paths: Iterable[str | Path], errors: list[str], *, hops: bool = False, keys: bool = False
 ) -> Source:
     """Return a source that reads files as far as they are good; each pass adds to `errors`."""
     names = list(paths)
@@ -86,7 +86,7 @@ def files_as_source(
         for name in names:
             try:
                 with TraceReader(name) as reader:
-                    entries = entries_of(reader, Filter(hops=hops), errors)
+                    entries = entries_of(reader, Filter(hops=hops, keys=keys), errors)
                     yield from entries if reader.header.is_sampled else with_silences(entries)
             except (OSError, TraceFormatError) as error:
                 errors.append(str(error))

@@ -12,7 +12,7 @@ from typing import Final, TypeAlias
 import attrs
 
 from actors._errors import TraceFormatError
-from actors._fields import ACTOR, AT, CHAIN_ID, HOP_KINDS, KIND, MESSAGE_ID, TYPE
+from actors._fields import ACTOR, AT, CHAIN_ID, HOP_KINDS, KEY_KIND, KIND, MESSAGE_ID, TYPE
 from actors._trace import Record
 from actors._trace_files.reader import TraceReader
 
@@ -38,14 +38,18 @@ class Filter:
     """
     hops: bool = False
     """Whether to include the records that say which work a message carries."""
+    keys: bool = False
+    """Whether to include the records that say what happened to keys."""
 
     def of_file(self, node: str, records: Iterable[Record]) -> Iterable[Record]:
         """The records of one node that are shown."""
         if self.node is not None and node != self.node:
             deque(records, maxlen=0)  # read to the end: damage is reported
             return ()
-        if not self.hops:
-            records = (record for record in records if record[KIND] not in HOP_KINDS)
+        hidden = set() if self.hops else set(HOP_KINDS)
+        if not self.keys:
+            hidden.add(KEY_KIND)
+        records = (record for record in records if record[KIND] not in hidden)
         if self.actor is not None or self.type is not None:
             records = self._of_actor_and_type(records)
         if self.chain is None:

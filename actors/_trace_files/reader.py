@@ -44,6 +44,8 @@ class TraceHeader:
     """Wall clock minus the clock of the records, in seconds."""
     is_sampled: bool = False
     """Whether the file has only a share of all trace ids."""
+    has_keys: bool = True
+    """False if the file is from a release that wrote no records of the kind `key`."""
 
 
 class Decoder:
@@ -205,7 +207,7 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
         raise TraceFormatError(f"{name}: the header lacks node, boot_id or anchor_s")
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
         raise TraceFormatError(f"{name}: the anchor {anchor_s} is no time")
-    return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1)
+    return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1, "keys" in raw)
 
 
 def _is_record(raw: Any) -> bool:

@@ -7,22 +7,13 @@ Then its records are added, so these stand later in the file than their times sa
 
 from typing import Final
 
-from actors._fields import CAUSE_ID, CHAIN_ID, KIND, MESSAGE_ID, SEQ, Record
+from actors._fields import CAUSE_ID, CHAIN_ID, KEY_KIND, KIND, MESSAGE_ID, SEQ, Record, sampled
 
 REMEMBERED: Final = 20_000  # ids and records, at least
 
 _OF_MESSAGES: Final = frozenset({"send", "deliver", "handle", "timer", "reply"})
 _OF_ROUNDS: Final = frozenset({"note", "wait"})
-_MASK: Final = (1 << 64) - 1
-_GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
-
-
-def sampled(chain: int, share: float) -> bool:
-    """Whether a trace id belongs to the sample. All nodes agree, as it depends on the id alone.
-
-    The id 0 always belongs to it.
-    """
-    return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
+_NEVER_SKIPPED: Final = frozenset({"fail", KEY_KIND})  # `KeyLog` has sampled its records already
 
 
 class _RecentNumbers:
@@ -52,7 +43,7 @@ class TraceSample:
 
     def takes(self, record: Record) -> bool:
         """Whether a new record is written at once."""
-        if record[KIND] == "fail":
+        if record[KIND] in _NEVER_SKIPPED:
             return True
         if not record[CHAIN_ID] and record[KIND] in _OF_ROUNDS and record[CAUSE_ID]:
             return record[CAUSE_ID] in self._rounds and self._takes_once(record)

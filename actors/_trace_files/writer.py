@@ -36,6 +36,7 @@ SLICE: Final = 500  # records packed in one go, about 0.3 ms
 GATHER_S: Final = 0.05  # records are collected this long and written together
 CHECK_S: Final = 1.0  # while a sample leaves nothing to write, the file is checked this often
 FILE_BYTES_MAX: Final = 4 << 30
+FILE_MODE: Final = 0o600  # of a new file: its keys may be secrets, such as session ids
 FLUSH_TIMEOUT_S: Final = 2.0  # for the last slices: a pipe may have no reader
 
 DROPPED: Final = "records dropped"  # the type of a note whose outcome is their number
@@ -135,7 +136,7 @@ class TraceWriter:
         kept = self._trace.kept
         kept.sift()
         kept.on_notable = None if self._sample is None else self._add_notable
-        self._trace.attach(self.sink, hops=self._sample is None)
+        self._trace.attach(self.sink, hops=self._sample is None, keys=self._header["sample"])
         try:
             task_status.started()
             await self._serve()
@@ -332,7 +333,7 @@ def _open(path: Path) -> io.FileIO:
         raise OSError(errno.ENOSYS, "a TraceWriter needs Linux or macOS: use write_ring")
     # Without a buffer; and not emptied before it is known to be ours.
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK
-    file = io.FileIO(os.open(path, flags, 0o666), "wb")
+    file = io.FileIO(os.open(path, flags, FILE_MODE), "wb")
     try:
         if stat.S_ISREG(os.fstat(file.fileno()).st_mode):
             _lock(file)
@@ -372,5 +373,6 @@ def _header(trace: TraceLog) -> dict[str, Any]:
         "node": trace.node,
         "boot_id": trace.boot_id,
         "anchor_s": float(trace.anchor_s),
+        "keys": True,
         "fields": list(FIELDS),
     }

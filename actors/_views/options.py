@@ -2,8 +2,11 @@
 
 import argparse
 import datetime as dt
+import glob
 import math
+import os
 import sys
+from pathlib import Path
 
 from actors._trace_files.ids import ids_of
 from actors._views.slow import COUNT, COUNT_MAX
@@ -19,21 +22,42 @@ def parse(argv: list[str] | None = None) -> argparse.Namespace:
     args.chains = () if args.chain is None else ids_of(args.chain)
     if args.chain is not None and not args.chains:
         parser.error(f"argument --chain: {args.chain!r:.80} is no id: ids are hexadecimal")
+    _check_view(parser, args)
+    args.files = [file for name in args.files for file in _files_named(parser, name)]
+    return args
+
+
+def _files_named(parser: argparse.ArgumentParser, name: str) -> list[str]:
+    """Expand a folder to its traces, and a pattern to its matches, which Windows shells do not."""
+    if os.path.isdir(name):  # noqa: PTH112 - `Path` raises for names that cannot be looked up
+        traces = [*Path(name).glob("*.trace"), *Path(name).glob("*.trace[.-]*")]
+        if not traces:
+            parser.error(f"the folder {name} has no files named *.trace")
+        return sorted(map(str, traces))
+    if os.path.lexists(name):
+        return [name]
+    return sorted(glob.glob(name)) or [name]  # noqa: PTH207 - the pattern may be absolute
+
+
+def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> None:
+    """Refuse options that do not fit the view."""
     for shape in ("tree", "sequence"):
         if getattr(args, shape) and args.chain is None:
             parser.error(f"--{shape} shows one request: say which with --chain ID")
     for shape in ("sequence", "perfetto"):
         if getattr(args, shape) and args.json:
             parser.error(f"--{shape} has a format of its own: leave --json out")
-    if not args.story and (math.isfinite(args.since) or math.isfinite(args.until)):
-        parser.error("--since and --until choose a part of a story: add --story")
+    has_period = math.isfinite(args.since) or math.isfinite(args.until)
+    if has_period and not args.story and args.key is None:
+        parser.error("--since and --until choose a period: add --story or --key")
     if args.since > args.until:
         parser.error("--since is later than --until")
     if args.story and args.chain is not None:
         parser.error("--story is about nodes: for one request, use --tree")
     if args.handlers and (args.actor or args.type or args.node):
         parser.error("--handlers shows all nodes and actors: leave --actor, --type and --node out")
-    return args
+    if args.key is not None and (args.chain or args.actor or args.type or args.node):
+        parser.error("--key takes no filters other than --since and --until")
 
 
 def _name_as_called() -> str:
@@ -44,16 +68,16 @@ def _name_as_called() -> str:
 def _parser(name: str) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=name, description="Show trace files of actor systems.")
     add = parser.add_argument
-    add("files", nargs="+", metavar="TRACE", help="trace files, one a node")
+    add("files", nargs="+", metavar="TRACE", help="trace files, patterns, or folders of traces")
     add("--chain", metavar="ID", help="only this request, in any form that is shown")
     add("--actor", metavar="PATH", help="only this actor and those below it; a name: at all nodes")
     add("--type", metavar="T", help="only messages of this type")
     add("--node", metavar="N", help="only this node")
     add(
         "--since", type=_wall_s, default=-math.inf, metavar="TIME",
-        help="begin the story then, as in 2026-05-17T03:10; without a zone it is UTC",
+        help="start of --story or --key, as in 2026-05-17T03:10; without a zone it is UTC",
     )  # fmt: skip
-    add("--until", type=_wall_s, default=math.inf, metavar="TIME", help="end the story then")
+    add("--until", type=_wall_s, default=math.inf, metavar="TIME", help="end of --story or --key")
     add("--json", action="store_true", help="one JSON object a line")
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")
@@ -62,6 +86,7 @@ def _parser(name: str) -> argparse.ArgumentParser:
         "--handlers", action="store_true",
         help="the readers and actors that handle --chain; without it, list replays and repairs",
     )  # fmt: skip
+    view("--key", metavar="KEY", help="the calls, hints and repairs of this key")
     view("--stats", action="store_true", help="statistics per actor")
     view(
         "--slow", type=_count, nargs="?", const=COUNT, metavar="N",

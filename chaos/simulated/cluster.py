@@ -418,7 +418,7 @@ class SimulatedCluster:
         """Keep all trace records of a node, if wanted. The sink does not affect the run."""
         if self._keep_records:
             life.records = deque(life.records or (), maxlen=RECORDS_KEPT)
-            life.node.system.trace.attach(life.records.append, hops=True)
+            life.node.system.trace.attach(life.records.append, hops=True, keys=1.0)
 
     def kill(self, name: str) -> Life:
         """End a node as SIGKILL does: its network is cut first, so that no cleanup gets out."""

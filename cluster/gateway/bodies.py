@@ -14,6 +14,7 @@ import attrs
 
 from cluster.core.storage import record as records
 from cluster.core.telemetry.events import Event
+from cluster.core.telemetry.hot_keys import EVERY
 from cluster.core.telemetry.metrics import Histogram, MetricFamily, Registry
 from cluster.core.values import Stamp
 from cluster.errors import ClusterError
@@ -34,6 +35,7 @@ ENCODING_NAMES: Final[Mapping[int, str]] = {
     records.CUSTOM: "custom",
 }
 OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
+DIRECT_OPERATION_SECONDS: Final = "hypercache_dist_direct_operation_seconds"
 """The histogram of client operations; its label `op` is what `latency_body` groups by."""
 OP_LABEL: Final = "op"
 
@@ -114,20 +116,20 @@ def stats_body(registry: Registry, replicator: Mapping[str, int]) -> dict[str, A
 def latency_body(registry: Registry) -> dict[str, Any]:
     """Latencies by operation, over all levels and outcomes.
 
-    Each operation has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s`.
+    Each operation has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s`. Direct requests are
+    sampled, so each timed one counts for `EVERY` requests.
     """
-    family = next((each for each in registry.families() if each.name == OPERATION_SECONDS), None)
-    if family is None or family.kind != "histogram":
-        return {}
     merged: dict[str, Histogram] = {}
-    for op, histogram in _by_op(family):
-        into = merged.setdefault(op, Histogram(histogram.bounds))
-        into.counts = [a + b for a, b in zip(into.counts, histogram.counts, strict=True)]
-        into.sum += histogram.sum
+    for name, weight in ((OPERATION_SECONDS, 1), (DIRECT_OPERATION_SECONDS, EVERY)):
+        for op, part in _by_op(registry.find(name)):
+            into = merged.setdefault(op, Histogram(part.bounds))
+            into.counts = [a + weight * b for a, b in zip(into.counts, part.counts, strict=True)]
     return {op: _histogram_body(merged[op]) for op in sorted(merged)}
 
 
 def _by_op(family: Any) -> list[tuple[str, Histogram]]:
+    if family is None:
+        return []
     histograms: MetricFamily[Histogram] = family
     position = histograms.label_names.index(OP_LABEL)
     return [(values[position], series) for values, series in histograms.series.items()]

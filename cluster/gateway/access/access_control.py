@@ -139,6 +139,11 @@ class Principal:
         return self.name or place_of(self.remote)
 
     @property
+    def traced_as(self) -> str:
+        """Its address, preceded by the name of its identity if it has one."""
+        return f"{name}@{self.remote}" if (name := self.name) else self.remote
+
+    @property
     def tenant(self) -> str:
         """The name under which it shares what the node keeps for clients; see `buffer_limit`.
 

@@ -78,6 +78,7 @@ from cluster.services.decisions import SumsDue
 from cluster.services.following import FollowedPeers, FollowedRing
 from cluster.services.hops import carry_to_client, read_from_client, read_from_peer
 from cluster.services.inboxes import ToReplicator
+from cluster.services.key_events import trace_arrival
 from cluster.services.messages.anti_entropy import DigestHeard
 from cluster.services.messages.failure_detector import SwimHeard
 from cluster.services.messages.front_door import OVER, CloseSlowClient, Replies
@@ -506,7 +507,10 @@ class ClientReader:
         feigns_overload = environment.is_buggified and environment.buggify(
             "door_refuses_clients", BUGGIFY_REFUSE_RATE
         )
-        if (hops := context.node.trace.hops) and not feigns_overload:
+        trace = context.node.trace
+        if trace.keys:
+            trace_arrival(trace.keys, self._session_id, messages, self._principal.traced_as)
+        if (hops := trace.hops) and not feigns_overload:
             began_at = turn.waited_until or turn.arrived_at
             waited_s = began_at - turn.arrived_at
             read_from_client(hops, self._session_id, messages, waited_s, now - began_at)

@@ -10,6 +10,8 @@ from cluster.core.messages.operations import UNANSWERED, DirectRead, DirectWrite
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.values import quorum
+from cluster.gateway.bodies import DIRECT_OPERATION_SECONDS
+from cluster.services.key_events import verb_of
 from cluster.services.messages.replicator import ClientBatch
 from cluster.services.node_context import NodeContext
 
@@ -26,7 +28,7 @@ class RequestSamples:
         keys: which keys were used.
     """
 
-    __slots__ = ("_now", "_seconds", "keys", "wait")
+    __slots__ = ("_by_op", "_now", "_seconds", "keys", "wait")
 
     def __init__(self, node: NodeContext) -> None:
         self.keys: Final = HotKeys()
@@ -36,6 +38,11 @@ class RequestSamples:
             "hypercache_dist_direct_request_seconds",
             "Time from reading a request on the direct path to answering it; one in 32.",
         ).labels()
+        self._by_op: Final = node.registry.histogram(
+            DIRECT_OPERATION_SECONDS,
+            "Latency of set, get and delete at a replica on the direct path; one request in 32.",
+            ("op",),
+        )
 
     def note(self, batch: ClientBatch, began: float, view: RingView | None) -> None:
         """Note a batch that the replicator has accepted, and choose the next one.
@@ -47,24 +54,27 @@ class RequestSamples:
         """
         self.wait = self.keys.next_wait()
         now, replicas = self._now(), 1 if view is None else view.replication_factor
-        is_direct = False
+        direct_ops = []
         for request in batch.requests:
             if isinstance(request, (*UNANSWERED, Inquiry)):
                 continue
             kind = type(request)
             owners_asked = 1
             if kind in _DIRECT:
-                is_direct = True
+                direct_ops.append(verb_of(request))
                 owners_asked = replicas
             if isinstance(request, DirectRead):
                 owners_asked = 1 if request.is_at_one else quorum(replicas)
             self.keys.note(request.keys, now, owners_asked, is_write=kind not in _READS)
-        if not is_direct:
+        if not direct_ops:
             return
         earlier_callback = batch.on_taken
 
         def on_taken() -> None:
             earlier_callback()
-            self._seconds.observe(self._now() - began)
+            took_s = self._now() - began
+            self._seconds.observe(took_s)
+            for op in direct_ops:
+                self._by_op.labels(op).observe(took_s)
 
         batch.on_taken = on_taken

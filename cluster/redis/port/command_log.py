@@ -5,7 +5,7 @@ made of its connection and the number of its last command. Of arguments, only ke
 """
 
 from collections import deque
-from collections.abc import Iterator, Sequence
+from collections.abc import Iterable, Iterator, Sequence
 from contextvars import ContextVar
 from itertools import count, groupby
 from operator import itemgetter
@@ -203,12 +203,40 @@ class CommandLog:
             totals = self._spelled.get(word) or self._spelled.get(word.lower(), self._unknown)
             counts[totals] = counts.get(totals, 0) + len([*same])
 
+    def trace_keys(self, call: RunningCall, commands: Iterable[Words]) -> None:
+        """Record the keys of commands that were added to a call, if a trace file is written."""
+        if self._trace.keys:
+            call.chain = call.chain or chain_of(call.session, call.received)
+            self._trace_keys(call, call.chain, commands)
+
+    def _trace_keys(self, call: RunningCall, chain: int, commands: Iterable[Words]) -> None:
+        """Record each command that the client is permitted to use, with its keys."""
+        log, principal = self._trace.keys, call.client.principal
+        if log is None or principal is None or log.skips(chain):
+            return
+        ago = 0.0 if call.started is None else self.now() - call.started
+        database = call.client.database
+        for words in commands:
+            command = command_of(words)
+            if command is None or not command.takes(len(words)):
+                continue
+            if command.name == "select":  # in a transaction, it applies to the following commands
+                numbers = {b"%d" % at: each for at, each in enumerate(call.client.port.databases)}
+                database = numbers.get(words[1], database)
+            keys = [name_of(database, x) if database else x for x in plan_of(command, words).keys]
+            if principal.may((Scope.WRITE if command.is_write else Scope.READ,), keys):
+                event = f"Redis {command.name.upper()}"
+                log.add(event, keys, chain=chain, by=principal.traced_as, ago=ago)
+
     def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> float:
         """Do `add` and `end` for commands of one name, more cheaply. Returns how long they took."""
         now = self.now()
         times = len(commands)
         trace = self._trace
         took_s = now - call.started  # type: ignore[operator]  # it has begun
+        if trace.keys:
+            chain = call.chain or chain_of(call.session, call.received + times)
+            self._trace_keys(call, chain, commands)
         if call.outcome or (took_s >= SLOW_S and self._is_listed(now, took_s)):
             self.add(call, commands)
             if steps:

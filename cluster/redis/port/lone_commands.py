@@ -414,6 +414,7 @@ class LoneCommands:
             return
         self._activity.commands += len(parsed.commands)
         self._log.add(served.call, parsed.commands)
+        self._log.trace_keys(served.call, parsed.commands)
         served.call.note_errors(answers[:1])
         self._send(served, None, b"".join(answers))
 

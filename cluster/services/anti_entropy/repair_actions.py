@@ -22,6 +22,7 @@ from cluster.core.messages.operations import FailureCode, Origin
 from cluster.core.storage.memory.limit import NoRoomError
 from cluster.core.values import CoreError
 from cluster.services.hops import REPAIR, write_ids
+from cluster.services.key_events import trace_records
 from cluster.services.messages.replicator import (
     Deliver,
     Delivered,
@@ -124,6 +125,10 @@ class RepairActions:
             else:
                 session.end("refused", f"the replicator of this node: {error}")
             return []
+        if log := self._node.trace.keys:
+            trace_records(
+                log, REPAIR, action.keys, action.records, chain=session.id, by=session.peer
+            )
         return session.on_merged(action.exchange_id, new_count)
 
     def _push(self, ctx: Context[Delivered], session: RepairSession, action: PushThere) -> None:

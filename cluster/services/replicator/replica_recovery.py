@@ -27,6 +27,7 @@ from cluster.core.replicator.recovery.loaded_replicas import MAJORITY_WAIT_S
 from cluster.core.replicator.recovery.recovery import PullVerdict
 from cluster.core.ring.ring import RingView
 from cluster.services.decisions import Decision, DecisionSums, SumsDue, record_decision
+from cluster.services.key_events import trace_records
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.rebalancer import (
     LookUpRoots,
@@ -391,6 +392,9 @@ class ReplicaRecovery:
     def merge_page(self, message: MergePage) -> None:
         """Merge a page that the rebalancer has pulled, and tell it the outcome."""
         failure = self._dispatcher.merge_page(message.node_id, message.page, message.epoch)
+        if (log := self._node.trace.keys) and not failure:
+            page = message.page
+            trace_records(log, "transfer", page.keys, page.records, by=message.node_id)
         # The rebalancer gets the new digests, so that it does not pull what is equal already.
         roots = () if failure else tuple(self.recovery.receiver.roots(message.partitions))
         merged = PageMerged(

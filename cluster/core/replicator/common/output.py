@@ -53,6 +53,8 @@ class Effects:
     """Keys of writes that ended without being done: their owners may differ."""
     contention: dict[int, float] = attrs.field(factory=dict)
     """Seconds that requests have just waited for others on their keys, by chain; for the trace."""
+    stale: list[tuple[NodeId, bytes, bytes]] = attrs.field(factory=list)
+    """Replicas that reads repair: the node, the key and the record that it lacks; for the trace."""
 
 
 class Output:

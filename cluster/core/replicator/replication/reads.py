@@ -300,6 +300,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         lack a record are repaired later. A register without a quorum goes on through Paxos.
         """
         outcome = round_.resolve()
+        self._report_stale(round_, outcome)
         for push in write_backs(round_, outcome, self._settings.round_bytes_max):
             self._counters.write_backs += len(push.keys)
             left_out = round_.left_out
@@ -318,6 +319,19 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             for position, marker in outcome.evicted.items():
                 table.evictions.note(round_.keys[position], marker, self._time.now)
         return outcome
+
+    def _report_stale(self, round_: ReadRound, outcome: ReadOutcome) -> None:
+        """Report the replicas that are repaired because of a read, before or after its answer."""
+        repaired = list(outcome.repair.items()) if self._settings.read_repair else []
+        for holders, positions in outcome.write_back.items():
+            behind = tuple(node for node in round_.answers if node not in holders)
+            repaired.append((behind, positions))
+        self._output.effects.stale += [
+            (node, round_.keys[position], outcome.records[position] or b"")
+            for nodes, positions in repaired
+            for node in nodes
+            for position in positions
+        ]
 
     def _note_missing(self, round_: ReadRound) -> None:
         """Record how long the missing owners have taken, and count a hedge that answered."""

@@ -217,6 +217,7 @@ class RespConnection:
     ) -> None:
         """Complete by `write` the commands that `lone_commands` has begun, and answer them."""
         self._services.reports.log.add(self.call, commands)
+        self._services.reports.log.trace_keys(self.call, commands)
         self._repeats.note_commands(commands)
         answers = await write()
         if not all(each.startswith(REPEATED_STARTS) for each in answers):
@@ -235,6 +236,7 @@ class RespConnection:
             call: their transaction, with its outcome.
         """
         await self._note_arrival(commands)
+        self._services.reports.log.trace_keys(self.call, commands)
         match call.request.transaction.kind:
             case TransactionKind.WHOLE:
                 await self._answer_executed_transaction(call)
@@ -294,7 +296,11 @@ class RespConnection:
         skips_checks = False
         prefix = b""
         self._untaken = iter(requests)
+        log = self._services.reports.log
+        is_traced = log.node.trace.keys is not None
         for words in self._untaken:
+            if is_traced and not self._transaction.is_open:  # EXEC records the queued commands
+                log.trace_keys(self.call, (words,))
             command = SPELLED.get(words[0])  # has only commands on keys
             if not skips_checks and command is not None:
                 skips_checks = self._may_skip_checks()
@@ -560,6 +566,7 @@ class RespConnection:
             self._transaction.abort()
             self._reply(words, AFTER_REFUSAL)
             return
+        self._services.reports.log.trace_keys(self.call, self._transaction.queued)
         may_write = self._transaction.may_write
         if self.ordered.is_selected:
             answer = await self._transaction.execute_ordered()

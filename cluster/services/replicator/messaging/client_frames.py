@@ -15,6 +15,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.services.hops import work_on_missed
+from cluster.services.key_events import trace_direct
 from cluster.services.messages.replicator import (
     ClientBatch,
     ClientGone,
@@ -101,6 +102,8 @@ class ClientFrames:
         name = type(request).__name__
         # In the trace of a request, the field `bytes` has the number of keys.
         ctx.note(name, chain=chain, cause=chain, outcome=outcome_of(reply), bytes=len(request.keys))
+        if self._trace.keys:
+            trace_direct(self._trace.keys, chain, request, reply)
         if reply is None:
             return False
         if isinstance(reply, ReplicaReadReply):

@@ -11,6 +11,7 @@ from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply, NodeRequest, Output
 from cluster.core.replicator.requests.reply_cache import without_values
 from cluster.services.hops import carry_to_client, lead_to_writes
+from cluster.services.key_events import trace_effects
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
@@ -159,6 +160,9 @@ class ReplicatorOutbox:
         if output.delivered or output.missed or output.doubtful or self._pushes.untold:
             self._pushes.tell(output)
             record_missed(self._node, ctx, output)
+        if self._trace.keys:
+            has_hints = self._node.refs.hint_queue is not None
+            trace_effects(self._trace.keys, output, has_hints=has_hints)
         for done in output.finished:
             if self._trace.hops:
                 lead_to_writes(self._trace.hops, done)

@@ -6,6 +6,7 @@ from actors import Context
 from cluster.core.messages.operations import (
     DirectMissed,
     ReplicaReadReply,
+    ReplicaWrite,
     ReplicaWriteReply,
 )
 from cluster.core.messages.paxos import (
@@ -17,6 +18,7 @@ from cluster.core.messages.transfer import RelayedRead, RelayedReply, TransferRe
 from cluster.core.replicator.common.output import NodeRequest
 from cluster.core.replicator.dispatch import Dispatcher
 from cluster.services.hops import work_on_missed
+from cluster.services.key_events import trace_delivery
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.rebalancer import TransferHeard
 from cluster.services.messages.replicator import (
@@ -114,6 +116,8 @@ class PeerFrames:
         name = type(request).__name__
         keys = len(request.keys)  # traced in the field `bytes`
         ctx.notes(name, request.chains, cause=request.round_id, outcome=outcome, bytes=keys)
+        if self._node.trace.keys and isinstance(request, ReplicaWrite):
+            trace_delivery(self._node.trace.keys, sender, request, answer)
         if self._spans is not None and request.traces:
             self._spans.served(request, sender, self._coordinator.time.now, ctx.now(), outcome)
         if began is not None:

@@ -1,0 +1,80 @@
+"""Key records: they say what happened to which keys, for `python -m actors --key`.
+
+They go to trace files only. The ring never has them, so no route or log line can reveal a key.
+
+A record of the kind `key` uses its fields as follows:
+
+* `type` is the event, followed by `: ` and its outcome if that is known, as in `set: ok`.
+* `actor` is the client or peer that caused the event; empty if another record names it.
+* `outcome` has the keys, separated by spaces. A large batch therefore needs few records.
+* `message_id` and `cause_id` are the two halves of the version, or 0.
+"""
+
+import itertools
+from collections.abc import Callable, Iterable, Iterator
+from typing import Final
+
+from actors._fields import KEY_KIND, Record, sampled
+
+RECORD_CHARS: Final = 1000
+"""A record takes no further key once its keys have this many characters."""
+TRACED_KEY_BYTES_MAX: Final = 2048
+"""Longer keys are truncated, so that readers accept every record."""
+OUTCOME_SEPARATOR: Final = ": "
+
+
+def key_text(key: bytes) -> str:
+    """Return a key as text without spaces. Different keys give different texts."""
+    escaped = key[:TRACED_KEY_BYTES_MAX].replace(b"\\", rb"\x5c").replace(b" ", rb"\x20")
+    return escaped.decode(errors="backslashreplace")
+
+
+class KeyLog:
+    """Writes the key records of one node, for a `share` of the trace ids."""
+
+    def __init__(
+        self,
+        sink: Callable[[Record], None],
+        next_seq: Callable[[], int],
+        clock: Callable[[], float],
+        share: float,
+    ) -> None:
+        self._sink: Final = sink
+        self._next_seq: Final = next_seq
+        self.clock = clock
+        self._share: Final = share
+        self._numbers: Final = itertools.count(1)
+        """Replace the trace id in sampling, for events that have none."""
+
+    def skips(self, chain: int) -> bool:
+        """Whether a trace id is outside the sample, so that its keys need not be collected."""
+        return not sampled(chain, self._share)
+
+    def add(
+        self, event: str, keys: Iterable[bytes], *,
+        chain: int = 0, by: str = "", outcome: str = "", version: bytes = b"", ago: float = 0.0,
+    ) -> None:  # fmt: skip
+        """Record an event that happened `ago` seconds before now. A version has 16 bytes."""
+        if self.skips(chain or next(self._numbers)):
+            return
+        name = f"{event}{OUTCOME_SEPARATOR}{outcome}" if outcome else event
+        high, low = divmod(int.from_bytes(version), 1 << 64)
+        for texts in _in_records(keys):
+            self._sink((
+                self._next_seq(), self.clock(), KEY_KIND, by, 0, high, low, chain,
+                name, 0, ago, 0.0, " ".join(texts), len(texts),
+            ))  # fmt: skip
+
+
+def _in_records(keys: Iterable[bytes]) -> Iterator[list[str]]:
+    texts = []
+    chars = 0
+    for text in map(key_text, keys):
+        texts.append(text)
+        chars += len(text) + 1
+        if chars >= RECORD_CHARS:
+            yield texts
+            texts = []
+            chars = 0
+    if texts:
+        yield texts
