@@ -133,6 +133,14 @@ class Config(
         minimum = MEMORY_VALUES_MIN * self.value_max_bytes
         return max(memory_max_within(container_bytes), minimum, MIB)
 
+    def is_default(self, field: str) -> bool:
+        """Whether an option has its default value, which may depend on other options."""
+        factory: Any = attrs.fields_dict(Config)[field].default
+        default = factory.factory(self)
+        if field == "hint_bytes_max" and self.memory_max_bytes:
+            default = min(default, left_for_hints(self.memory_max_bytes))
+        return bool(getattr(self, field) == default)
+
     def check_held(self, value_bytes: int) -> None:
         """Check that frames have room for the longest value that this node has loaded.
 

@@ -12,6 +12,7 @@ pytestmark = pytest.mark.browser
 def visit_each_page(browser):
     page = browser.page()
     page.locator("#summary").get_by_text("2 keys").wait_for()
+    page.get_by_role("group", name="Hint queue").get_by_text("0 hints").wait_for()
     page.get_by_role("table", name="Members").get_by_role("link", name="n1").click()
     page.get_by_text("Actors and their queues").click()
     page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()

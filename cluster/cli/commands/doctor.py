@@ -25,8 +25,9 @@ from cluster.management.diagnosis.answers import (
     holder_of_ordered,
     span_text,
 )
+from cluster.management.diagnosis.causes import by_cause
 from cluster.management.diagnosis.checks import diagnose
-from cluster.management.diagnosis.findings import Finding, Survey
+from cluster.management.diagnosis.findings import WORDS, Finding, Survey
 from cluster.management.diagnosis.host_checks import may_share_hosts
 
 
@@ -34,7 +35,9 @@ def add_commands(commands: Commands) -> None:
     """Add the commands."""
     doctor = commands.add("doctor", _doctor, without_level=EACH_BY_ITSELF)
     doctor.add_argument(
-        "--all", action="store_true", help="in a terminal, also list the checks that have passed"
+        "--all",
+        action="store_true",
+        help="in a terminal, also show consequences in full, and the checks that passed",
     )
     commands.add("acknowledge-loss", _acknowledge_loss, without_level=EACH_BY_ITSELF)
 
@@ -48,7 +51,8 @@ async def _doctor(shell: Shell, arguments: argparse.Namespace) -> int:
         _show(shell, findings, arguments)
     else:  # scripts count columns, so new ones come last
         shell.output.table(
-            ["", "check", "seen", "what to do", "finding"], [_row(each) for each in findings]
+            ["", "check", "seen", "what to do", "finding", "caused by"],
+            [_row(each) for each in findings],
         )
     if not any(answer.body for answer in survey.statuses):
         return UNAVAILABLE
@@ -58,20 +62,27 @@ async def _doctor(shell: Shell, arguments: argparse.Namespace) -> int:
 def _row(finding: Finding) -> tuple[str | None, ...]:
     """Return the cells of a finding in a pipe, where the name of its check says what should be."""
     seen = finding.seen if finding.word == "ok" else f"check failed: {finding.seen}"
-    return finding.word, finding.check, seen, finding.advice or None, finding.headline
+    advice, cause = finding.advice or None, finding.caused_by or None
+    return finding.word, finding.check, seen, advice, finding.headline, cause
 
 
 def _show(shell: Shell, findings: Sequence[Finding], arguments: argparse.Namespace) -> None:
-    """Print the findings for people; the checks that have passed are usually one line."""
+    """Print a row per root cause; with `--all`, also one per consequence and passed check."""
     shown = [each for each in findings if arguments.all or each.word != "ok"]
-    if shown:
-        shell.output.table(
-            ["", "finding", "seen", "what to do"],
-            [(each.word, each.headline, each.seen, each.advice or None) for each in shown],
-        )
+    rows = []
+    for root, consequences in by_cause(shown).items():
+        word, seen = root.word, root.seen
+        if consequences and not arguments.all:
+            word = min(word, consequences[0].word, key=WORDS.index)
+            seen += f". Likely consequences: {'; '.join(x.headline for x in consequences)}"
+        rows.append((word, root.headline, seen, root.advice or None))
+        if arguments.all:
+            rows += [(x.word, f"Consequence: {x.headline}", x.seen, x.advice) for x in consequences]
+    if rows:
+        shell.output.table(["", "finding", "seen", "what to do"], rows)
     if passed := len(findings) - len(shown):
         shell.output.line(f"ok: {passed} of {len(findings)} checks have passed; --all lists them")
-    first = findings[0]
+    first = next(iter(by_cause(findings)))
     if not first.ok and "hypercache " in first.advice:  # the table breaks commands into lines
         shell.output.line(harmless(f"first: {advice_with_target(first, arguments)}"))
 

@@ -205,12 +205,19 @@ def _problems(findings: Sequence[Mapping[str, str]]) -> str:
 
     Nodes of earlier releases send no headline.
     """
-    return "\n".join(
-        f"{each['word']}  {readable(each.get('headline', 'check failed: ' + each['check']))}: "
-        f"{readable(each['seen'])}\n       {each['advice']}"
-        for each in findings
-        if each["word"] != "ok"
-    )
+    problems = [each for each in findings if each["word"] != "ok"]
+    places = {each["check"]: at for at, each in enumerate(problems)}
+    groups: dict[int, list[Mapping[str, str]]] = {}
+    for at, each in enumerate(problems):
+        groups.setdefault(places.get(each.get("caused_by", ""), at), []).append(each)
+    lines = []
+    for group in groups.values():
+        root, *consequences = sorted(group, key=lambda each: bool(each.get("caused_by")))
+        headline = readable(root.get("headline", "check failed: " + root["check"]))
+        lines.append(f"{group[0]['word']}  {headline}: {readable(root['seen'])}")
+        lines.append(f"       {root['advice']}")
+        lines += [f"       likely consequence: {readable(x['headline'])}" for x in consequences]
+    return "\n".join(lines)
 
 
 def _ring_change(change: Mapping[str, Any] | None) -> str:

@@ -31,6 +31,7 @@ from cluster.core.telemetry.calls import (
     OK,
     SLOW_S,
     STEPS_MAX,
+    WAITING_CALLS,
     Call,
     Step,
 )
@@ -163,6 +164,7 @@ class CallLog:
         """Renew the allowance of reports."""
         self._slowest = [SLOW_S] * SLOWEST
         """A heap of the longest durations in this period. A call is slow if it beats the first."""
+        self._slowest_waiting = [SLOW_S] * SLOWEST
         self._others = 0
         self._until = now + PERIOD_S
 
@@ -223,14 +225,15 @@ class CallLog:
         """Take a call that has ended."""
         if call.ended >= self._until:
             self._begin_period(call.ended)
-        is_slow = call.ended - call.started > self._slowest[0]
+        slowest = self._slowest_waiting if call.name in WAITING_CALLS else self._slowest
+        is_slow = call.ended - call.started > slowest[0]
         is_known = is_slow or is_wanted or call.outcome != OK or self.on_call is not None
         self._last, self._is_last_known = call, is_known
         if not is_known:
             return
         _add_stalls(call, self._stalls.copy())
         if is_slow:
-            heapq.heapreplace(self._slowest, call.took_s)
+            heapq.heapreplace(slowest, call.took_s)
         else:
             self._others += 1
         has_room = self._has_room(call, is_slow=is_slow)

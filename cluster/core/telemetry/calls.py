@@ -26,6 +26,10 @@ NO_CHAIN: Final = 0
 NO_WAIT: Final = 0.0
 """Fill the places of a `Step` that its kind does not use."""
 
+WAITING_CALLS: Final = frozenset(("lock", "get_or_load"))
+"""Calls that wait for application code by design. They are ranked separately from other slow calls,
+which they would otherwise crowd out."""
+
 Step: TypeAlias = tuple[float, str, str, str, int, float]
 """Time, kind (`attempt`, `answer`, `wait`), type, node, chain of the request, length of a wait.
 

@@ -7,13 +7,19 @@ costs two comparisons, which the caller makes itself.
 
 from collections import deque
 from collections.abc import Sequence
-from heapq import heappush, heapreplace
+from heapq import heappush, heapreplace, nlargest
 from typing import Final, NamedTuple, Protocol
 
 import attrs
 
+from cluster.core.telemetry.calls import WAITING_CALLS
+
 KEPT_MAX: Final = 20
 """Requests kept of each minute."""
+WAITING_MAX: Final = 3
+"""How many of each of the `WAITING_CALLS` are kept per minute, and listed in total."""
+_ORDINARY: Final = ""
+"""The group of all other requests."""
 MINUTES: Final = 10
 MINUTE_MS: Final = 60_000
 KEPT_KEYS_MAX: Final = 3
@@ -88,7 +94,7 @@ class SlowRequests:
 
     def __init__(self, keeper: TraceKeeper | None = None) -> None:
         self._keeper: Final = keeper
-        self._minutes: Final[deque[list[_HeapEntry]]] = deque()
+        self._minutes: Final[deque[dict[str, list[_HeapEntry]]]] = deque()
         self._number = 0
         self.floor_s = 0.0
         self.until_ms = 0
@@ -98,14 +104,15 @@ class SlowRequests:
         dropped = []
         if request.at_ms >= self.until_ms:
             if len(self._minutes) == MINUTES:
-                dropped = self._minutes.popleft()
-            self._minutes.append([])
+                dropped = [each for heap in self._minutes.popleft().values() for each in heap]
+            self._minutes.append({})
             self.until_ms = request.at_ms + MINUTE_MS
             self.floor_s = 0.0
-        heap = self._minutes[-1]
+        group = request.op if request.op in WAITING_CALLS else _ORDINARY
+        heap = self._minutes[-1].setdefault(group, [])
         self._number += 1  # requests that took equally long are not compared further
         entry = _HeapEntry(request.took_s, self._number, request)
-        if len(heap) < KEPT_MAX:
+        if len(heap) < (KEPT_MAX if group == _ORDINARY else WAITING_MAX):
             heappush(heap, entry)
         elif request.took_s > heap[0].took_s:
             dropped = [heapreplace(heap, entry)]
@@ -115,12 +122,16 @@ class SlowRequests:
             self._keeper.pin(request.chain)
             for each in dropped:
                 self._keeper.unpin(each.request.chain)
-        if len(heap) == KEPT_MAX:
+        if group == _ORDINARY and len(heap) == KEPT_MAX:
             self.floor_s = heap[0].took_s
 
     def slowest(self, now_ms: int) -> list[SlowRequest]:
         """The kept requests of the last ten minutes, slowest first."""
         since_ms = now_ms - MINUTES * MINUTE_MS
-        entries = [each for heap in self._minutes for each in heap if each.request.at_ms > since_ms]
+        entries = []
+        for group in (_ORDINARY, *WAITING_CALLS):
+            kept = (each for minute in self._minutes for each in minute.get(group, ()))
+            recent = [each for each in kept if each.request.at_ms > since_ms]
+            entries += recent if group == _ORDINARY else nlargest(WAITING_MAX, recent)
         entries.sort(key=lambda each: (-each.took_s, each.number))
         return [each.request for each in entries]

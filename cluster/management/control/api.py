@@ -296,7 +296,12 @@ class ControlApi(ControlAccess):
         self._drain: Final = DrainTopic(node, self._own_status, end)
         self._ring: Final = RingTopics(node, self._own_status)
         self._live: Final = LiveTopics(
-            node, self.answer, config.virtual_nodes, self.ordered, access_control.busiest_clients
+            node,
+            self.answer,
+            config.virtual_nodes,
+            self.ordered,
+            access_control.busiest_clients,
+            system=system,
         )
         self._overview: Final = Overview(node, self.answer, config.cluster_name)
         self._sequence: Final = SequenceTopic(node, self.answer)
@@ -476,7 +481,7 @@ class ControlApi(ControlAccess):
                 "name": each.field,
                 "value": values[each.field],
                 "default": each.unset if each.default is None else each.default,
-                "is_default": getattr(self._config, each.field) == each.default_value(),
+                "is_default": self._config.is_default(each.field),
                 "help": each.help,
             }
             for each in options_of(Config)

@@ -8,6 +8,7 @@ from typing import Any, Final
 import attrs
 import trio
 
+from actors import ActorSystem
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import INNER_PREFIXES
@@ -37,6 +38,12 @@ SEARCH_AGE_S: Final = 60.0
 """How long after the beginning of a search for the largest records its results are used."""
 REPORTED: Final = ("status", "members", "ring", "hints", "stats")
 """The topics that a report answers together."""
+SUBSYSTEMS: Final = (
+    *("failure_detector", "ring_keeper", "replicator"),
+    *("hint_queue", "anti_entropy", "rebalancer"),
+)
+ACTOR_FIELDS: Final = ("state", "handled", "queue_len", "queue_peak", "queue_capacity", "restarts")
+"""Reports need no scope, so they leave out the text of an actor's last error."""
 _METRICS: Final = tuple(f"hypercache_dist_{name}" for name in METRICS)
 
 
@@ -49,6 +56,7 @@ class LiveTopics:
         partitions: number of partitions of the ring.
         ordered: reads the ordered databases.
         busiest: the recent requests of its clients.
+        system: its actors.
     """
 
     def __init__(
@@ -58,7 +66,10 @@ class LiveTopics:
         partitions: int,
         ordered: OrderedTopics,
         busiest: BusiestClients,
+        *,
+        system: ActorSystem,
     ) -> None:
+        self._system: Final = system
         self._busiest: Final = busiest
         self._node: Final = node
         self._answer: Final = answer
@@ -77,7 +88,7 @@ class LiveTopics:
 
         `status`, `members`, `ring`, `hints` and `stats` are as those topics answer, but `stats` has
         only the metrics that `cluster.management.diagnosis` needs. `history` has the samples after
-        `after`.
+        `after`. `actors` has the counters of the six subsystems, except those that are disabled.
         """
         after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
         body = {
@@ -91,6 +102,11 @@ class LiveTopics:
         if self._node.refs.history is not None:
             samples = await ask(self._node.refs.history, GetHistory(after), timeout_s)
         body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
+        body["actors"] = {}
+        for name in SUBSYSTEMS:  # the whole tree is expensive: it has an actor per client
+            if (ref := getattr(self._node.refs, name)) is not None:
+                actor = self._system.cell(ref.path).introspect()
+                body["actors"][name] = {field: getattr(actor, field) for field in ACTOR_FIELDS}
         return body
 
     async def _slow_requests(self, given: Arguments, timeout_s: float) -> Any:

@@ -158,7 +158,7 @@ class Overview:
             "node": self._node.node_id,
             "at_ms": environment.wall_ms(),
             "interval_s": max(INTERVAL_S, INTERVAL_PER_NODE_S * len(members)),
-            "findings": findings_of(reports, ordered, samples, partitions),
+            "findings": findings_of(reports, ordered, samples, partitions, self._node.node_id),
             "databases": databases,
             "summary": summary,
             "nodes": rows,
@@ -287,6 +287,7 @@ def findings_of(
     ordered: Answer | None,
     samples: Mapping[str, Sequence[Sample]],
     partitions: Mapping[str, Any] | None = None,
+    asker: str = "",
 ) -> list[dict[str, str]]:
     """The findings of all checks, the gravest first."""
     statuses = [
@@ -294,11 +295,9 @@ def findings_of(
         for each in reports
     ]
     members, rings, stats = (_answers_to(reports, topic) for topic in ("members", "ring", "stats"))
-    found = diagnose(Survey((), statuses, members, rings, stats, ordered, samples, partitions))
-    return [
-        {name: getattr(each, name) for name in ("word", "headline", "check", "seen", "advice")}
-        for each in found
-    ]
+    survey = Survey((), statuses, members, rings, stats, ordered, samples, partitions, asker)
+    fields = ("word", "headline", "check", "seen", "advice", "caused_by")
+    return [{name: getattr(each, name) for name in fields} for each in diagnose(survey)]
 
 
 def summary_of(rows: Sequence[Mapping[str, Any]], *, is_changing: bool) -> dict[str, Any]:

@@ -6,6 +6,7 @@ from typing import Final
 
 from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.answers import Answer
+from cluster.management.diagnosis.causes import with_causes
 from cluster.management.diagnosis.data_checks import check_data
 from cluster.management.diagnosis.findings import (
     WORDS,
@@ -33,9 +34,10 @@ OFFSET_SHARE_MAX: Final = 0.5
 
 
 def diagnose(survey: Survey) -> list[Finding]:
-    """Return the findings of all checks: the gravest first, and causes before consequences."""
-    findings = _check_all(Situation.of(survey))
-    return sorted(findings, key=lambda each: WORDS.index(each.word))
+    """Return the findings of all checks by severity, and within it causes before consequences."""
+    situation = Situation.of(survey)
+    findings = with_causes(situation, list(_check_all(situation)))
+    return sorted(findings, key=lambda each: (WORDS.index(each.word), bool(each.caused_by)))
 
 
 def _check_all(situation: Situation) -> Iterator[Finding]:
@@ -65,13 +67,14 @@ def _pace(situation: Situation) -> Finding:
             node_id = answer.member.id
             took_s[node_id] = min(answer.took_s, took_s.get(node_id, answer.took_s))
     slow = {node_id: each for node_id, each in took_s.items() if each > SLOW_S}
+    here = survey.asker or "this machine"
     advice = (
-        "look for what keeps these machines busy (docs/alerts/HyperCacheNodeSlow.md); "
-        "if all are slow, at the network and this machine"
+        "find out what keeps these machines busy (docs/alerts/HyperCacheNodeSlow.md); "
+        f"if all nodes are slow, check the network and {here}"
     )
     # Nodes that are not busy and exchange probes are only far away from here.
     if slow.keys() <= set[str]().union(*situation.by_link("peer_round_trip_seconds", min)):
-        advice = "these nodes are not busy: check the distance and the network from this machine"
+        advice = f"these nodes are not busy: check the distance and the network from {here}"
     return judged(
         "nodes answer quickly",
         named((f"{node_id} in {each * 1000:.0f} ms" for node_id, each in slow.items()), ", "),
@@ -79,7 +82,7 @@ def _pace(situation: Situation) -> Finding:
         f"in {max(took_s.values()) * 1000:.0f} ms at most",
         headline=nodes_that(slow, "answers slowly", "answer slowly"),
         is_warning=True,
-    )
+    ).about(slow)
 
 
 def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding:

@@ -22,6 +22,14 @@ class Finding:
     """Whether the cluster works, but what was seen deserves a look."""
     headline: str = attrs.field(kw_only=True)
     """The result in a few words, for people: the problem, or what holds if there is none."""
+    nodes: tuple[str, ...] = attrs.field(default=(), kw_only=True)
+    """The affected nodes, for the checks that `causes` matches by node."""
+    caused_by: str = attrs.field(default="", kw_only=True)
+    """The check that found the probable root cause; empty if no other finding explains this one."""
+
+    def about(self, nodes: Iterable[str]) -> "Finding":
+        """Return this finding with its affected nodes; a check that passed has none."""
+        return self if self.word == "ok" else attrs.evolve(self, nodes=tuple(nodes))
 
     @property
     def word(self) -> str:
@@ -60,6 +68,8 @@ class Survey:
     """By node id: the samples of its last ten minutes, oldest first."""
     partitions: Mapping[str, Any] | None = None
     """The answer of one of them to `partitions`, if owners `may_share_hosts`."""
+    asker: str = ""
+    """The node that asked on behalf of its console; empty for `hypercache doctor`."""
 
 
 def named(nodes: Iterable[str], between: str = "; ") -> str:

@@ -47,7 +47,7 @@ def _refusals(situation: Situation) -> Finding:
         "in the last ten minutes, by the nodes that count them",
         headline=headline,
         is_warning=not shed_lately,
-    )
+    ).about(shed)
 
 
 def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
@@ -97,7 +97,7 @@ def _headroom(situation: Situation) -> Finding:
         seen,
         headline=headline,
         is_warning=True,
-    )
+    ).about([busiest])
 
 
 def _percent(share: float) -> str:

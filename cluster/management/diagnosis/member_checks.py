@@ -52,7 +52,8 @@ def _late_probes(situation: Situation) -> Iterator[Finding]:
     )
     remedy = advice.for_late_answers(situation)
     check = "probes are answered in time"
-    yield judged(check, named(seen), remedy, headline=headline, is_warning=True)
+    finding = judged(check, named(seen), remedy, headline=headline, is_warning=True)
+    yield finding.about(node for each in places for node in each.nodes)
 
 
 def _clients(situation: Situation) -> Iterator[Finding]:

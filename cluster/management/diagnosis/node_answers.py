@@ -18,6 +18,8 @@ LAG_S_MAX: Final = 0.05
 """How late one timer in a hundred may fire."""
 BUSY_SHARE: Final = 0.6
 """From this share of busy time on, a node itself may be the cause of slow answers."""
+WINDOW: Final = 3
+"""Number of consecutive samples over which the load is averaged."""
 EARLIER_TEXTS: Final = {
     "refused the connection": DialCause.HANDSHAKE,
     "connection refused": DialCause.NOT_LISTENING,
@@ -64,6 +66,12 @@ def _cause_in(row: Mapping[str, Any]) -> DialCause:
         return next((each for each in DialCause if each == row["cause"]), DialCause.OTHER)
     found = (cause for words, cause in EARLIER_TEXTS.items() if words in row["reason"])
     return next(found, DialCause.OTHER)
+
+
+def _peak(shares: Sequence[float]) -> float:
+    """Return the highest average of `WINDOW` consecutive values; 0 if there are fewer."""
+    ends = range(WINDOW, len(shares) + 1)
+    return max((sum(shares[end - WINDOW : end]) / WINDOW for end in ends), default=0.0)
 
 
 def age_text(seconds: float) -> str:
@@ -136,10 +144,22 @@ class NodeAnswers:
     @property
     def is_busy(self) -> bool:
         """Whether it is short of CPU time, by its last samples or else by its timers."""
-        load = load_of(self.samples[-3:])
+        load = load_of(self.samples[-WINDOW:])
         if load.busy is None:
             return self.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
         return load.busy >= BUSY_SHARE or bool(load.shed_per_s)
+
+    @property
+    def was_busy(self) -> bool:
+        """Whether it was busy at any time in the last ten minutes."""
+        return self.is_busy or _peak([each.busy or 0.0 for each in self.samples]) >= BUSY_SHARE
+
+    @property
+    def cpu_wait_share(self) -> float:
+        """The peak share of time in the last ten minutes in which it was busy, but had no core."""
+        return _peak(
+            [x.busy - x.cpu_s / x.seconds for x in self.samples if x.busy and x.cpu_s is not None]
+        )
 
     @property
     def away(self) -> list[str]:

@@ -135,7 +135,7 @@ def _members(situation: Situation) -> Finding:
         advice.for_absent(situation, silent, down),
         advice.for_replacing(situation),
     )
-    return judged(check, wrong, remedy, well, headline=headline)
+    return judged(check, wrong, remedy, well, headline=headline).about(x.member.id for x in missed)
 
 
 def _absence(situation: Situation, silent: Answer) -> str:
@@ -158,21 +158,23 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     That is to be expected behind a forwarded port.
     """
     hidden = situation.that_are(Presence.HIDDEN)
-    remedy = (
-        f"do not restart {named(hidden, ', ')}: mend the network from here, ask from another "
-        "machine, or give a busy node a longer --timeout"
-    )
+    asker = situation.survey.asker
+    here = asker or "here"
+    otherwise = "ask from another machine, or give a busy node a longer --timeout"
+    if asker:
+        otherwise = "check whether the machines are busy, or open another node's console"
+    remedy = f"do not restart {named(hidden, ', ')}: mend the network from {here}, {otherwise}"
     if refusing := situation.that_are(Presence.REFUSING):
         hidden += refusing
         remedy = advice.as_consequence(situation)
-    predicate = "cannot be reached from here"
+    predicate = f"cannot be reached from {here}"
     return judged(
         check,
         seen,
         remedy,
         headline=nodes_that(hidden, predicate, predicate),
         is_warning=any(each.member.target for each in situation.survey.statuses),
-    )
+    ).about(hidden)
 
 
 def _without_address(address: str, reason: str) -> str:
@@ -230,7 +232,7 @@ def _change(situation: Situation) -> Finding:
         f"under way: {texts}" if texts else "none is under way",
         headline="A ring change is stuck",
         passed="No ring change is stuck",
-    )
+    ).about([*away, *disks])
 
 
 def _ready(situation: Situation) -> Finding:
@@ -281,7 +283,7 @@ def _quorums(situation: Situation) -> Finding:
         headline = nodes_that(affected, "cannot serve all keys", "cannot serve all keys")
         remedy += "; meanwhile the other nodes serve them"
     elif any(each.is_owner and each.id not in situation.recovering for each in situation.with_ring):
-        remedy += "; meanwhile --consistency ONE reads from the remaining replicas"
+        remedy += "; meanwhile clients can read the remaining replicas at consistency level ONE"
     return judged(check, wrong, remedy, "all of them, at QUORUM", headline=headline)
 
 

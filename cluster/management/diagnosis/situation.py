@@ -20,7 +20,7 @@ from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
 from cluster.management.diagnosis.late_probes import LatePlace, late_places
-from cluster.management.diagnosis.node_answers import NodeAnswers
+from cluster.management.diagnosis.node_answers import BUSY_SHARE, LAG_S_MAX, NodeAnswers
 from cluster.net.dial_causes import DialCause
 
 SUSPECT: Final = "suspect"
@@ -175,6 +175,19 @@ class Situation:
             for node_id, count in counts.items()
             if count >= CRASHES_MIN and self.absent.get(node_id) is not Presence.DISMISSED
         }
+
+    @property
+    def short_of_cpu(self) -> list[NodeAnswers]:
+        """The nodes whose timers fire late, or that recently had to wait for a core.
+
+        Timer lag is counted since the start, so on an old node it does not reveal a new shortage.
+        """
+        return [
+            each
+            for each in self.nodes
+            if each.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
+            or each.cpu_wait_share >= BUSY_SHARE
+        ]
 
     def by_link(
         self, metric: str, combine: Callable[[list[float]], float]

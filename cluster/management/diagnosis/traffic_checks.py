@@ -15,8 +15,8 @@ from cluster.management.diagnosis.advice import (
     with_restarts,
 )
 from cluster.management.diagnosis.answers import ALIVE
-from cluster.management.diagnosis.findings import Finding, judged, named
-from cluster.management.diagnosis.node_answers import LAG_S_MAX, NodeAnswers, age_text
+from cluster.management.diagnosis.findings import Finding, judged, named, nodes_that
+from cluster.management.diagnosis.node_answers import BUSY_SHARE, NodeAnswers, age_text
 from cluster.management.diagnosis.situation import Situation
 
 FAILED_SHARE_MAX: Final = 0.01
@@ -64,10 +64,7 @@ def _failures(situation: Situation) -> Finding:
                 f"{node.id}: {failed:.0f} of {attempts:.0f} attempts ended as Unavailable or "
                 f"Timeout since its start {age_text(node.uptime_s)} ago"
             )
-    advice = (
-        "run the doctor again: if these numbers grow, look for slow nodes; if not, this was an "
-        "earlier outage"
-    )
+    advice = "if these numbers keep growing, look for slow nodes; if not, the outage is over"
     if situation.is_broken:
         advice = as_consequence(situation)
     well = "among those that nodes coordinate"
@@ -75,17 +72,27 @@ def _failures(situation: Situation) -> Finding:
 
 
 def _load(situation: Situation) -> Finding:
-    """Check whether the processes of the nodes are held up."""
-    late_s = {each.id: each.percentile("loop_lag_seconds", "p99") for each in situation.nodes}
-    held_up = [node for node, late in late_s.items() if late > LAG_S_MAX]
-    seen = [f"{node}: timers fire {late_s[node] * 1000:.0f} ms late" for node in held_up]
+    """Check whether nodes lack CPU time, because of their own load or that of their machines."""
+    nodes = situation.short_of_cpu
+    ids = [each.id for each in nodes]
+    starved = {x.id: share for x in nodes if (share := x.cpu_wait_share) >= BUSY_SHARE}
+    seen = [
+        f"{x.id} had no core available for up to {100 * starved[x.id]:.0f} % of the time"
+        if x.id in starved
+        else f"{x.id}: timers fire {x.percentile('loop_lag_seconds', 'p99') * 1000:.0f} ms late"
+        for x in nodes
+    ]
     advice = (
-        "look for other programs on these machines, and for swapping; if a node uses a whole core: "
-        f"{for_load(situation, held_up)}"
+        "look for other programs, CPU limits and swapping on these machines "
+        "(docs/alerts/HyperCacheNodeSlow.md); "
     )
-    headline = "Nodes have been short of CPU time"
-    well = "timers fire in time"
-    passed = "Nodes are not held up"
+    if len(starved) == len(nodes):
+        advice += "give each node its own core: a restart does not help"
+    else:
+        advice += f"if a node uses a whole core: {for_load(situation, ids)}"
+    headline = nodes_that(ids, "has been short of CPU time", "have been short of CPU time")
+    well = "timers fire on time"
+    passed = "Nodes have enough CPU time"
     return _warning("nodes are not overloaded", seen, advice, well, headline, passed=passed)
 
 

@@ -187,7 +187,7 @@ async def test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault():
     assert ran.code == 0
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]
     assert "n2: whoever reaches 0.0.0.0:7946" in line
-    _, check, _, advice, _ = line.split("\t")
+    _, check, _, advice, *_ = line.split("\t")
     assert check == "nobody else gets in"
     assert "--insecure that this is meant to be" in advice
     world.nodes["n3:1"]["status"] |= {"lenient": ["without TLS", "without a secret"]}
@@ -212,7 +212,7 @@ async def test_the_command():
     head, first = (await world.run("doctor")).out.decode().splitlines()[:2]
     assert head.startswith("\tcheck\tseen\twhat to do"), "scripts for 0.1.0 count these columns"
     assert first.startswith("WRONG\tmembers answer\tcheck failed: n2 at ")
-    assert first.endswith("\tNode n2 cannot be reached from here")
+    assert first.split("\t")[4] == wrong[0]["headline"]
 
 
 async def test_doctor_exits_3_when_no_node_answers():

@@ -13,9 +13,10 @@ from opentelemetry.sdk.trace.export import SimpleSpanProcessor
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
 
 from actors.testing import virtual
-from cluster.client.machine.call_log import OTHERS_MAX, SLOWEST
+from cluster.client.machine.call_log import OTHERS_MAX, SLOWEST, CallLog
 from cluster.client.machine.heartbeat import HEARTBEAT_S
 from cluster.client.values import PassOn
+from cluster.core.telemetry.calls import Call
 from cluster.errors import BatchError, ClusterError, Contended, Timeout, WrongValue
 from cluster.gateway.websocket import call_reports
 from cluster.management.http.app import make_app
@@ -267,3 +268,11 @@ async def test_a_call_that_failed_in_a_partition_is_reported_afterwards():
         await trio.sleep(20)
         (call,) = records(cluster, kind="call", chain=failure.value.chain)
         assert (call.outcome, call.took) == ("timeout", pytest.approx(0.3, abs=0.01))
+
+
+def test_lock_waits_do_not_keep_a_slow_read_from_being_reported():
+    log = CallLog(1)
+    for _ in range(SLOWEST):
+        log.end(Call("lock", 0.0, 5.0, outcome="ok"))
+    log.end(Call("get", 5.0, 5.1, outcome="ok"))
+    assert log.pending[-1].name == "get"

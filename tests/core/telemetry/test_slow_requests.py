@@ -64,3 +64,13 @@ def test_exactly_the_listed_requests_are_pinned():
     for number in range(900):
         slow.add(attrs.evolve(request(number * 37 % 101, number * 1000), chain=number))
     assert sorted(pinned) == sorted(each.chain for each in slow.slowest(899_000))
+
+
+def test_lock_waits_leave_room_for_other_requests():
+    pinned = []
+    slow = SlowRequests(SimpleNamespace(pin=pinned.append, unpin=pinned.remove))
+    for second in range(900):
+        slow.add(attrs.evolve(request(1 + second, second * 1000), op="lock"))
+    note(slow, 0.02, 899_000)
+    assert [each.took_s for each in slow.slowest(899_000)] == [900, 899, 898, 0.02]
+    assert len(pinned) == 10 * 3 + 1

@@ -11,6 +11,7 @@ from actors.calls import call_diagram
 from actors.testing import virtual
 from cluster.assembly.wiring import Wiring
 from cluster.client import Consistency
+from cluster.config import load
 from cluster.core.telemetry.history import STEP_S, sample_of
 from cluster.errors import InvalidValue
 from cluster.gateway.access.turns import SHED_TOTAL, WAIT_SECONDS
@@ -198,6 +199,20 @@ async def test_options_are_described_with_their_defaults():
         assert {row["name"]: row["value"] for row in rows} == await cluster.ask("n1", "config")
         is_default = {row["flag"]: row["is_default"] for row in rows}
         assert (is_default["--node-id"], is_default["--read-consistency"]) == (False, True)
+        assert is_default["--frame-max"]
+
+
+@pytest.mark.parametrize(
+    ("flag", "field", "expected"),
+    [
+        ("--value-max=16MiB", "frame_max_bytes", True),
+        ("--frame-max=16MiB", "frame_max_bytes", False),
+        ("--memory-max=64MiB", "hint_bytes_max", True),
+        ("--hint-bytes-max=24MiB", "hint_bytes_max", False),
+    ],
+)
+def test_a_derived_default_is_not_a_changed_option(flag, field, expected):
+    assert load([flag], {}).is_default(field) == expected
 
 
 @pytest.mark.slow

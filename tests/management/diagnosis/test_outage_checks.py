@@ -82,7 +82,7 @@ def test_the_cause_comes_before_its_consequences():
     assert keys.headline == "All keys are unavailable at QUORUM"
     assert keys.advice == (
         "this follows from the above: first mend the network between n1 and n2; "
-        "meanwhile --consistency ONE reads from the remaining replicas"
+        "meanwhile clients can read the remaining replicas at consistency level ONE"
     )
 
 

@@ -1,5 +1,6 @@
 // One member: its state and disk, its charts, clients, options and actors, and how to stop it.
 
+import { ActorDiagram } from "./actors.js";
 import { get, post } from "./api.js";
 import { Charts } from "./chart.js";
 import { element, fill, meter, Table } from "./dom.js";
@@ -19,6 +20,7 @@ export class NodePage {
     this.drain = element("button", { type: "button", class: "danger", on: { click: () => this.askDrain() } }, `Stop ${id} …`);
     this.told = element("p", { role: "status" });
     this.facts = element("section", { class: "facts", "aria-label": `Node ${id}` });
+    this.diagram = new ActorDiagram(id);
     this.charts = new Charts();
     this.chartsLoader = new Loader(this.charts.root, async () => {
       this.charts.update(await get("/cluster/overview", { history_of: id }), this.row?.memory_max ?? 0);
@@ -41,6 +43,7 @@ export class NodePage {
       element("p", {}, element("a", { href: "#/" }, "← Overview")),
       element("div", { class: "page-head" }, element("h2", {}, id), this.state, this.drain),
       this.told,
+      this.diagram.root,
       this.facts,
       this.chartsLoader.root,
       this.live,
@@ -57,6 +60,7 @@ export class NodePage {
 
   close() {
     this.closed = true;
+    this.diagram.close();
     clearTimeout(this.timer);
   }
 
@@ -64,11 +68,12 @@ export class NodePage {
     const before = this.row;
     const row = body.nodes.find((each) => each.id === this.id);
     this.row = row;
-    this.live.hidden = this.drain.hidden = !row || Boolean(row.error);
+    this.live.hidden = this.drain.hidden = this.diagram.root.hidden = !row || Boolean(row.error);
     this.chartsLoader.root.hidden = !row;
     fill(this.state, row ? stateMark(row) : "");
     fill(this.facts, row ? factsOf(row, body.nodes) : element("p", {}, "The cluster has no such member."));
     if (!row) return;
+    this.diagram.update(body);
     if (!document.hidden) this.chartsLoader.load();
     const isNewProcess = !(before?.uptime_s <= row.uptime_s);
     if (!row.error && isNewProcess) this.options.load();
@@ -158,9 +163,9 @@ function optionsLoader(member) {
 
 /** The value of an option, in the unit that its name has. */
 function optionText({ name, value, is_default: isDefault, default: byDefault }) {
+  if (value && name.includes("_bytes")) return bytes(value); // its default may depend on other options
   if (isDefault) return byDefault || "none";
   if (typeof value !== "number") return visible([value ?? "off"].flat().join(", "));
-  if (name.includes("_bytes")) return bytes(value);
   return `${value} ${name.match(/_(m?s)$/)?.[1] ?? ""}`.trim();
 }
 

@@ -1,7 +1,9 @@
-// The first page: what is wrong and what to do, the members, the newest events, the last ten minutes.
+// The first page: what is wrong and what to do, the members, their actors, the newest events, the last ten minutes.
 
+import { ActorDiagram } from "./actors.js";
 import { Charts } from "./chart.js";
 import { compare, element, fill, meter, Table } from "./dom.js";
+import { Findings } from "./findings.js";
 import { bytes, clock, counted, keyBase64, number, percent, seconds, span, UNKNOWN } from "./format.js";
 import { keyLink, Part } from "./requests.js";
 import { diskTrouble } from "./summary.js";
@@ -12,9 +14,8 @@ const EVENTS_SHOWN = 5;
 
 export class OverviewPage {
   constructor() {
-    this.trouble = element("ul", { class: "findings" });
-    this.count = element("summary");
-    this.well = element("ul", { class: "checks" });
+    this.findings = new Findings();
+    this.actors = new ActorDiagram();
     this.change = element("section", { class: "change card", hidden: true, "aria-label": "Ring change" });
     this.members = new Table("Members", COLUMNS);
     this.queues = new Part("Queues", "/dist/queues", QUEUE_COLUMNS, longest, "No ordered database has a queue.");
@@ -24,9 +25,10 @@ export class OverviewPage {
     this.root = element(
       "div",
       { class: "overview" },
-      element("section", { "aria-label": "Findings" }, this.trouble, element("details", {}, this.count, this.well)),
-      this.change,
+      this.findings.root,
       element("section", { class: "card members" }, this.members.root),
+      this.change,
+      this.actors.root,
       this.queues.root,
       this.events.root,
       this.charts.root,
@@ -34,7 +36,8 @@ export class OverviewPage {
   }
 
   update(body) {
-    this.showFindings(body.findings);
+    this.findings.update(body.findings);
+    this.actors.update(body);
     this.showChange(body.ring.change);
     const rows = body.nodes.map((each) => ({ ...each, key_share: keyShare(each, body.nodes) }));
     const isInTrouble = (row) => Boolean(stateOf(row)[1] || (row.disk && diskTrouble(row.disk)));
@@ -52,22 +55,8 @@ export class OverviewPage {
     if (databases.length && !this.queues.loader.isForbidden) this.queues.load(leaders.every(Boolean) ? [...new Set(leaders)] : nodes);
   }
 
-  showFindings(findings) {
-    const trouble = findings.filter((each) => each.word !== "ok");
-    const well = findings.filter((each) => each.word === "ok");
-    const list = trouble.map((each) =>
-      element(
-        "li",
-        { class: each.word === "WRONG" ? "wrong" : "look" },
-        element("h2", {}, each.headline, " ", element("span", { class: "word" }, each.word === "WRONG" ? "problem" : "warning")),
-        element("p", {}, ...unbroken(each.seen)),
-        each.advice ? element("p", { class: "advice" }, element("strong", {}, "What to do: "), ...steps(each.advice)) : null,
-      ),
-    );
-    const rows = well.map((each) => element("li", {}, element("span", {}, each.headline), element("span", {}, each.seen)));
-    fill(this.trouble, list);
-    fill(this.count, trouble.length ? `${counted(well.length, "other check")} passed` : `All ${well.length} checks passed`);
-    fill(this.well, rows);
+  close() {
+    this.actors.close();
   }
 
   showChange(change) {
@@ -109,17 +98,6 @@ class Events {
 export function keyShare(row, nodes) {
   const partitions = nodes.reduce((sum, each) => sum + each.primaries, 0);
   return partitions ? row.copies / partitions : null;
-}
-
-/** A text whose options, such as --node-id, stay on one line. */
-function unbroken(text) {
-  return text.split(/(--[\w-]+)/).map((part, at) => (at % 2 ? element("code", { class: "option" }, part) : part));
-}
-
-/** An advice, whose steps are joined by semicolons. If there are several, each gets a line. */
-function steps(advice) {
-  const all = advice.split("; ");
-  return all.length === 1 ? unbroken(advice) : all.map((each) => element("span", { class: "advice-step" }, ...unbroken(each)));
 }
 
 /** A ring change as it moves. */

@@ -14,7 +14,7 @@ export class RequestsPage {
     this.parts = [
       new Part("Busiest clients", "/dist/busiest_clients", BUSIEST, busiest, "No client has sent requests in the last seconds."),
       new Part("Hot keys", "/dist/hot_keys", HOT, hottest, "No hot keys: there are too few requests."),
-      new Part("Slow requests", "/dist/slow_requests", SLOW, (answers) => withCauses(slowest(answers)), "No node has coordinated a request in the last ten minutes."),
+      slowRequests(),
       new Part("Large keys", "/dist/large_keys", LARGE, largest, "There are no keys."),
     ];
     this.button = element("button", { type: "button", on: { click: () => this.load() } }, "Refresh");
@@ -83,6 +83,39 @@ function hottest(answers) {
     found.set(id, { id, key: row.key, reads: sum.reads + row.reads_per_s, writes: sum.writes + row.writes_per_s });
   }
   return [...found.values()].sort((a, b) => b.reads + b.writes - a.reads - a.writes);
+}
+
+/** One row per operation and outcome, so that one kind of request cannot hide the others. A button expands a row. */
+function slowRequests() {
+  let groups = [];
+  const expanded = new Set();
+  const expander = ({ kind, similar }) => {
+    const label = expanded.has(kind) ? "Hide" : `${similar.length} more`;
+    return element("button", { type: "button", class: "expander", "aria-expanded": `${expanded.has(kind)}`, on: { click: (event) => toggle(kind, event.target.parentElement) } }, label);
+  };
+  const toggle = (kind, cell) => {
+    if (!expanded.delete(kind)) expanded.add(kind);
+    part.table.update(groups.flatMap((each) => (expanded.has(each.kind) ? [each, ...each.similar] : [each])));
+    cell.firstChild.focus();
+  };
+  const merge = async (answers) => {
+    expanded.clear();
+    groups = await withCauses(byKind(slowest(answers)));
+    return groups;
+  };
+  const column = { label: "Similar", means: "Other slow requests with the same operation and outcome.", of: (row) => (row.similar?.length ? expander(row) : "") };
+  const part = new Part("Slow requests", "/dist/slow_requests", [SLOW[0], column, ...SLOW.slice(1)], merge, "No node has coordinated a request in the last ten minutes.");
+  return part;
+}
+
+function byKind(requests) {
+  const groups = new Map();
+  for (const row of requests) {
+    const kind = `${row.op} ${row.outcome}`;
+    if (groups.has(kind)) groups.get(kind).similar.push({ ...row, cause: row.reason ?? "" });
+    else groups.set(kind, { ...row, kind, similar: [] });
+  }
+  return [...groups.values()];
 }
 
 function slowest(answers) {

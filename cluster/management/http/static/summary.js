@@ -1,6 +1,7 @@
 // The state of the cluster in one line: above every page, and in the title and icon of the tab.
 
 import { element, fill } from "./dom.js";
+import { byCause } from "./findings.js";
 import { counted, number } from "./format.js";
 
 const line = document.getElementById("summary");
@@ -11,7 +12,7 @@ const icon = document.querySelector("link[rel=icon]");
  * `body` is out of date, and `hasFindings` whether the page itself lists the findings.
  */
 export function showSummary(body, { page, stale, hasFindings }) {
-  const { level, verdict, headline = "" } = stale ? { level: "bad", verdict: stale } : healthOf(body?.findings ?? []);
+  const { level, verdict, headline = "" } = stale ? { level: "bad", verdict: stale } : healthOf(byCause(body?.findings ?? []));
   const facts = body && !stale ? factsOf(body) : [];
   const [first, ...rest] = stale ? [stale] : facts;
   const title = [level === "bad" ? `⚠ ${first}` : first, headline, ...rest, page].filter(Boolean).join(" · ");
@@ -27,7 +28,7 @@ export function showSummary(body, { page, stale, hasFindings }) {
   ]);
 }
 
-/** Findings come sorted, the gravest first. */
+/** Counts the root causes, which are sorted by severity. */
 function healthOf(findings) {
   const [problems, warnings] = ["WRONG", "LOOK"].map((word) => findings.filter((each) => each.word === word).length);
   if (!problems && !warnings) return { level: "well", verdict: "Healthy" };

@@ -1,0 +1,99 @@
+"""Links findings to their probable root cause, so that one fault is presented once.
+
+A cause explains a finding only if it is known to produce that symptom, and accounts for every node
+in the finding. If n2 is short of CPU time, that explains "n2 answers slowly", but not "n2 and n3
+answer slowly". Findings about lost data, disks or security are never treated as consequences.
+"""
+
+from collections.abc import Collection, Iterator, Sequence
+from typing import Final
+
+import attrs
+
+from cluster.management.diagnosis.findings import Finding
+from cluster.management.diagnosis.situation import Presence, Situation
+from cluster.parsing.values import host_of
+
+_CPU: Final = "nodes are not overloaded"
+_HEADROOM: Final = "the others can take the load of a node"
+_LINKS: Final = "every member reaches every other"
+_MEMBERS: Final = "members answer"
+_PACE: Final = "nodes answer quickly"
+_PROBES: Final = "probes are answered in time"
+_QUORUMS: Final = "keys can be read and written"
+_READY: Final = "nodes are ready"
+_REFUSALS: Final = "no requests are refused for overload"
+_RINGS: Final = "one ring on all nodes"
+_SUSPICIONS: Final = "no running node is taken for dead"
+_FAILURES: Final = ("requests succeed", "Redis clients wait for their writes")
+
+
+@attrs.frozen
+class _Rule:
+    """The check `cause` explains these checks, if they concern only `nodes` (None: any node)."""
+
+    cause: str
+    symptoms: Collection[str]
+    nodes: Collection[str] | None = None
+
+    def explains(self, finding: Finding) -> bool:
+        if finding.check == self.cause or finding.check not in self.symptoms:
+            return False
+        return self.nodes is None or (bool(finding.nodes) and {*finding.nodes} <= {*self.nodes})
+
+
+def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Finding]:
+    """Return the findings with `caused_by` set. A root cause never has a cause itself."""
+    problems = {each.check: each for each in findings if each.word != "ok"}
+    failures = [*_FAILURES]
+    if (ordered := problems.get("ordered databases")) and ordered.is_warning:  # else data is lost
+        failures.append(ordered.check)
+    roots: dict[str, str] = {}
+    for rule in (*_outage_rules(situation, failures), *_load_rules(situation, failures)):
+        if rule.cause not in problems:
+            continue
+        for each in filter(rule.explains, problems.values()):
+            if each.check not in roots.values():
+                roots.setdefault(each.check, roots.get(rule.cause, rule.cause))
+    return [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
+
+
+def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
+    if situation.is_broken:
+        fault = _RINGS if situation.strays else _LINKS if situation.cuts else _MEMBERS
+        yield _Rule(fault, (_RINGS, _READY, _QUORUMS, *failures))
+    yield _Rule(_LINKS, (_MEMBERS,), situation.that_are(Presence.REFUSING))
+    yield _Rule(_LINKS, (_SUSPICIONS,))
+    yield _Rule(_LINKS, (_PROBES,), {end for x in situation.cuts for end in (x.source, x.target)})
+    yield _Rule(_MEMBERS, ("a change of the ring goes on", _PROBES), situation.missed)
+    absent = {situation.address_of(each) for each in situation.missed}
+    if all(each.member.address in absent for each in situation.survey.unreachable):
+        yield _Rule(_MEMBERS, ("targets answer",))
+    yield _Rule(_READY, (_QUORUMS,))
+
+
+def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
+    """A shortage that is over explains only the symptoms that are counted over several minutes."""
+    recent = [each.id for each in situation.short_of_cpu if each.was_busy]
+    current = [each.id for each in situation.short_of_cpu if each.is_busy]
+    hosts = {host_of(situation.address_of(each)) for each in current}
+    hidden = situation.that_are(Presence.HIDDEN)
+    on_busy_hosts = [each for each in hidden if host_of(situation.address_of(each)) in hosts]
+    yield _Rule(_CPU, (_MEMBERS, _PACE), [*current, *on_busy_hosts])
+    yield _Rule(_CPU, (_PROBES, _REFUSALS, _HEADROOM), [*recent, *on_busy_hosts])
+    if recent:  # a slow node also suspects healthy ones, and makes their requests time out
+        yield _Rule(_CPU, (_SUSPICIONS, *failures))
+    yield _Rule(_REFUSALS, (_HEADROOM,))
+    yield _Rule(_PROBES, (_PACE,), {node for x in situation.late_places for node in x.nodes})
+    yield _Rule(_PROBES, (_SUSPICIONS,))
+
+
+def by_cause(findings: Sequence[Finding]) -> dict[Finding, list[Finding]]:
+    """Map each root cause to its consequences. A group takes the place of its first finding."""
+    by_check = {each.check: each for each in findings}
+    groups: dict[Finding, list[Finding]] = {}
+    for each in findings:
+        consequences = groups.setdefault(by_check.get(each.caused_by, each), [])
+        if each.caused_by:
+            consequences.append(each)
+    return groups

@@ -1,0 +1,83 @@
+// The health checks: one card per root cause, with its consequences folded into it.
+
+import { element, fill } from "./dom.js";
+import { counted } from "./format.js";
+
+/** The pages that do the same as a command, so that advice can be followed without a terminal. */
+const PAGES = [
+  [/hypercache (?:plan|cancel)/, () => ["#/ring", "Open the Ring page"]],
+  [/hypercache (?:top|slow-requests)/, () => ["#/requests", "Open the Requests page"]],
+  [/hypercache drain (?!NODE)([\w.-]+)/, (id) => [`#/node/${id}`, `Open node ${id}`]],
+];
+
+/** Groups the failed checks by root cause. They arrive sorted by severity, so a group's first one sets its `word`. */
+export function byCause(findings) {
+  const groups = new Map();
+  for (const each of findings.filter(({ word }) => word !== "ok")) {
+    const root = findings.find(({ check }) => check === each.caused_by) ?? each;
+    if (!groups.has(root)) groups.set(root, { ...root, word: each.word, consequences: [] });
+    if (each !== root) groups.get(root).consequences.push(each);
+  }
+  return [...groups.values()];
+}
+
+export class Findings {
+  constructor() {
+    this.cards = new Map();
+    this.list = element("ul", { class: "findings" });
+    this.count = element("summary");
+    this.passed = element("ul", { class: "checks" });
+    this.root = element("section", { "aria-label": "Findings" }, this.list, element("details", {}, this.count, this.passed));
+  }
+
+  update(findings) {
+    const groups = byCause(findings);
+    const passed = findings.filter((each) => each.word === "ok");
+    this.cards = new Map(groups.map(({ check }) => [check, this.cards.get(check) ?? new Card()]));
+    const items = groups.map((each, at) => this.cards.get(each.check).update(each, at === 0));
+    const isSame = items.length === this.list.children.length && items.every((each, at) => each === this.list.children[at]);
+    if (!isSame) this.list.replaceChildren(...items);
+    fill(this.count, groups.length ? `${counted(passed.length, "other check")} passed` : `All ${passed.length} checks passed`);
+    fill(this.passed, passed.map((each) => element("li", {}, element("span", {}, each.headline), element("span", {}, each.seen))));
+  }
+}
+
+/** One root cause. Its elements outlive updates, so whatever the user has opened stays open. */
+class Card {
+  constructor() {
+    [this.title, this.text, this.count, this.consequences] = ["h2", "div", "summary", "div"].map((name) => element(name));
+    this.folded = element("details", { class: "consequences" }, this.count, this.consequences);
+    this.details = element("details", {}, element("summary", {}, this.title), this.text, this.folded);
+    this.root = element("li", {}, this.details);
+  }
+
+  update(group, isFirst) {
+    const { word, headline, consequences } = group;
+    if (isFirst !== this.isFirst) this.details.open = this.isFirst = isFirst;
+    this.root.className = word === "WRONG" ? "wrong" : "look";
+    fill(this.title, [`${headline} `, element("span", { class: "word" }, word === "WRONG" ? "problem" : "warning")]);
+    fill(this.text, describe(group));
+    this.folded.hidden = !consequences.length;
+    fill(this.count, `${counted(consequences.length, "likely consequence")}: ${consequences.map((each) => each.headline).join(" · ")}`);
+    fill(this.consequences, consequences.flatMap((each) => [element("h3", {}, each.headline), ...describe(each)]));
+    return this.root;
+  }
+}
+
+/** The evidence, and the advice with one line per step. */
+function describe({ seen, advice }) {
+  const steps = advice.split("; ").map((each) => element("span", { class: "advice-step" }, ...withCode(each), ...pageLinks(each)));
+  return [element("p", {}, ...withCode(seen)), element("p", { class: "advice" }, element("strong", {}, "What to do: "), ...steps)];
+}
+
+function pageLinks(step) {
+  return PAGES.filter(([command]) => command.test(step)).map(([command, page]) => {
+    const [href, label] = page(command.exec(step)[1]);
+    return element("a", { href }, label);
+  });
+}
+
+/** Keeps node options, such as --node-id, on one line. */
+function withCode(text) {
+  return text.split(/(--[\w-]+)/).map((part, at) => (at % 2 ? element("code", { class: "option" }, part) : part));
+}

@@ -1,0 +1,96 @@
+"""The actor diagram and the grouped views of the console, in Chromium with real nodes."""
+
+import re
+
+import attrs
+import pytest
+import trio
+
+from cluster.client import connect
+from cluster.launch import launch_cluster
+from cluster.management.diagnosis.checks import diagnose
+from tests.kit.browser import in_browser
+from tests.management.diagnosis.test_causes import CPU, busy_machine
+
+pytestmark = pytest.mark.browser
+
+LAPTOP = {"width": 1280, "height": 720}
+HINTS = """[...document.querySelectorAll(".members td[data-label=Hints]")]
+    .map((cell) => [cell.parentElement.firstChild.textContent, Number(cell.textContent) || 0])"""
+ALL_HINTED = f"() => {HINTS}.reduce((sum, [, count]) => sum + count, 0) >= 300"
+
+
+def watch_hints(browser, peer, cache):
+    page = browser.page(viewport=LAPTOP)
+    rate = page.get_by_role("group", name="Replicator").locator("dd").first
+    rate.get_by_text(re.compile("[1-9]")).wait_for()
+    assert page.locator(".box dd:last-child").all_inner_texts() == ["0"] * 6
+    hints = page.get_by_role("group", name="Hint queue")
+    hints.get_by_text("0 hints", exact=True).wait_for()
+
+    trio.from_thread.run(peer.kill)
+    trio.from_thread.run(cache.set_many, {f"key-{number}": number for number in range(300)})
+    page.wait_for_function(ALL_HINTED)
+    node, count = max(page.evaluate(HINTS), key=lambda each: each[1])
+    page.get_by_label("Node of the diagram").select_option(node)
+    hints.get_by_text(f"{count} hints for n3").wait_for()
+    assert hints.locator("path").bounding_box()["height"] > 40
+    trio.from_thread.run(peer.restart)
+    hints.get_by_text(f"0 hints down from {count}").wait_for()
+
+    page.get_by_label("Node of the diagram").select_option("n2")
+    page.get_by_role("heading", name="Anti-entropy (disabled)").wait_for()
+
+
+def see_one_cause(browser):
+    asked = busy_machine(ordered_unprotected_pops_total=1, repair_gap_seconds=9999)
+    findings = [attrs.asdict(each) | {"word": each.word} for each in diagnose(asked)]
+    [cause] = [each for each in findings if each["check"] == CPU]
+    page = browser.page(viewport=LAPTOP)
+    body = page.request.get(f"{browser.url}cluster/overview").json()
+    body |= {"findings": findings, "interval_s": 0.2}
+    page.route("**/cluster/overview", lambda route: route.fulfill(json=body))
+    page.reload()
+    page.locator("#summary").get_by_text("1 problem, 2 warnings").wait_for()
+    first = page.locator(".findings > li").first
+    assert first.locator("h2").inner_text().startswith(cause["headline"])
+    members = page.get_by_role("table", name="Members").bounding_box()
+    assert members["y"] + members["height"] < LAPTOP["height"]
+    assert first.locator("h3:visible").count() == 0
+    first.locator(".consequences summary").click()
+    cause["seen"] = "new evidence"
+    first.get_by_text("new evidence").wait_for()
+    assert first.locator("h3:visible").count() == 6, "an update leaves the card open"
+    first.get_by_role("link", name="Requests").first.click()
+    page.get_by_role("table", name="Slow requests").wait_for()
+
+
+def see_lock_waits(browser):
+    page = browser.page()
+    page.get_by_role("link", name="Requests", exact=True).click()
+    table = page.get_by_role("table", name="Slow requests")
+    table.get_by_role("row", name=re.compile("^set")).first.wait_for()
+    locks = table.get_by_role("row", name=re.compile("^lock "))
+    assert locks.count() == 1
+    more = int(locks.get_by_role("button").inner_text().split()[0])
+    locks.get_by_role("button").click()
+    assert 3 <= locks.count() == 1 + more <= 9
+
+
+async def hold_lock(cache):
+    async with cache.lock("report", timeout=60):
+        await trio.sleep(0.03)
+
+
+async def test_actors_causes_and_lock_waits():
+    async with (
+        launch_cluster(3, own_options=[(), ("--no-anti-entropy",), ()]) as nodes,
+        connect(nodes.addresses[0], direct=False, timeout=30) as cache,
+    ):
+        address = nodes.nodes[0].http
+        assert await in_browser(address, watch_hints, nodes.node("n3"), cache) == []
+        async with trio.open_nursery() as nursery:
+            for _ in range(30):
+                nursery.start_soon(hold_lock, cache)
+        assert await in_browser(address, see_one_cause) == []
+        assert await in_browser(address, see_lock_waits) == []
