@@ -10,4 +10,4 @@ class UnknownName(ScenarioError):
 
 
 class NotPossible(ScenarioError):
-    """This kind of world cannot do that, or not now."""
+    """The operation is not supported by this kind of world, or in its current state."""

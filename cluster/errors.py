@@ -45,7 +45,7 @@ __all__ = [
 
 
 class ClusterError(Exception):
-    """Root of every error of this package."""
+    """The base class of all errors in this package."""
 
     effect: Effect = Effect.NONE
     """How much of the operation was done."""
@@ -82,11 +82,10 @@ class ClusterError(Exception):
 
 
 class Unavailable(ClusterError):
-    """Too few replicas of the key are reachable for the level, or no node at all.
+    """No node is reachable, or too few replicas for the consistency level.
 
-    It is also raised if other clients kept changing the key, so that the operation did not get
-    through. The operation has had no effect, unless it works in several steps, like `clear`: then
-    see `effect`.
+    It is also raised if contention on the key prevented the operation. The operation had no effect,
+    except for multi-step ones such as `clear`; check `effect` for those.
     """
 
 
@@ -100,7 +99,7 @@ class Timeout(ClusterError):
 
 
 class Contended(ClusterError):
-    """The time limit passed while other clients were using the key.
+    """The operation timed out while other clients were using the key.
 
     Other clients held the lock, kept changing the key, or were loading it. Nothing was done; try
     again, or set a longer timeout.
@@ -108,19 +107,19 @@ class Contended(ClusterError):
 
 
 class LockLost(ClusterError):
-    """A lock ended before the block that it was for.
+    """A lock was lost before its block finished.
 
-    The client could not renew it in time, or its key was deleted. The block was cancelled where it
-    waited, and another client may have the lock by now.
+    It could not be renewed in time, or its key was deleted. An async block is cancelled, and
+    another client may now hold the lock.
     """
 
     effect = Effect.UNKNOWN
 
 
 class Overloaded(ClusterError):
-    """A node reached one of its limits and refused at once.
+    """A node reached a limit and rejected the request.
 
-    Nothing was attempted; try after `retry_after_s`.
+    Nothing was attempted; retry after `retry_after_s`.
     """
 
     def __init__(self, message: str, retry_after_s: float = 0.0) -> None:
@@ -131,8 +130,8 @@ class Overloaded(ClusterError):
 class ClockSkew(ClusterError):
     """A clock was further ahead than `--clock-offset-max`.
 
-    Nothing was attempted; set the clocks of the nodes. Callers usually get a `Timeout` instead,
-    whose message names the node that refused.
+    Nothing was attempted; synchronize the nodes' clocks. Callers usually get a `Timeout` instead,
+    which names the rejecting node.
     """
 
 
@@ -141,7 +140,7 @@ class Draining(ClusterError):
 
 
 class NotOwner(ClusterError):
-    """The node asked has another ring than the sender.
+    """The node and the sender disagree about the ring.
 
     Nothing was attempted. Callers usually get a `Timeout` instead, as for `ClockSkew`.
     """
@@ -156,29 +155,29 @@ class InvalidValue(ClusterError):
 
 
 class ValueTooLarge(ClusterError):
-    """A value is larger than the limit of the node (`--value-max`)."""
+    """A value exceeds the node's `--value-max`."""
 
 
 class StoreFull(ClusterError):
     """The node has no memory left for a write (`--memory-max`, `--eviction`).
 
-    It is not allowed to evict, or cannot evict as fast as clients write. Nothing was attempted.
-    Deleting, reading and making values shorter still work.
+    Eviction is disabled or cannot keep up. Nothing was attempted. Reads, deletes and writes that
+    shrink a value still work.
     """
 
 
 class LevelConflict(ClusterError):
     """A node refused a write below level LINEARIZABLE to a key that was written at that level.
 
-    Programs need not catch it: the client then writes at LINEARIZABLE by itself. Only builds from
-    before release 0.1.0 refuse such writes.
+    You need not catch it, because the client retries at LINEARIZABLE. Only builds before 0.1.0
+    reject such writes.
     """
 
     effect = Effect.UNKNOWN
 
 
 class WrongValue(ClusterError):
-    """The value does not allow the operation: it is not an integer, or the sum would overflow.
+    """The value is not an integer, or the result would overflow.
 
     Nothing was changed.
     """
@@ -187,42 +186,41 @@ class WrongValue(ClusterError):
 class WrongContext(ClusterError):
     """A client was used where it cannot work.
 
-    It may be the wrong client for this kind of program; the message then says what to import. Or it
-    was used in another event loop than that of `connect`, in a process that was forked since, or in
-    a signal handler that has interrupted it. The error is also raised if a lock is used for a
-    second block. Nothing was attempted.
+    Either it is the wrong kind of client (the message says what to import), or it was used in a
+    different event loop, after a fork, or in a signal handler that interrupted it. Reusing a lock
+    for a second block also raises this error. Nothing was attempted.
     """
 
 
 class InternalError(ClusterError):
-    """A node failed while it worked on the request. A write may or may not have taken effect."""
+    """A node failed while processing the request. A write may or may not have taken effect."""
 
     effect = Effect.UNKNOWN
 
 
 class ProtocolError(ClusterError):
-    """The other side sent what the protocol does not allow.
+    """The other side violated the protocol.
 
-    Only that connection ends.
+    Only that connection is closed.
     """
 
 
 class HandshakeRefused(ClusterError):
     """The other side refused the connection.
 
-    It has another cluster name, protocol version or number of partitions.
+    Its cluster name, protocol version or partition count differs.
     """
 
 
 class Unauthorized(HandshakeRefused):
-    """The cluster admits only clients with an identity, and does not know the token or certificate.
+    """The cluster requires authentication and does not recognize the token or certificate.
 
     Nothing was attempted. Give `connect` a valid `token`; see docs/security.md.
     """
 
 
 class Forbidden(ClusterError):
-    """The client's identity is known and lacks the permission. Nothing was attempted."""
+    """The client is authenticated but lacks permission. Nothing was attempted."""
 
 
 class ConnectionLost(ClusterError):
@@ -244,14 +242,14 @@ class ConfigError(ClusterError):
 
 
 class NodeFailed(ClusterError):
-    """A part of this node could not start, or failed for good; the node stops."""
+    """A component could not start or failed permanently, so the node stops."""
 
 
 class BatchError(ClusterError):
     """Some keys of a batch failed.
 
     Attributes:
-        results: what was done, by key.
+        results: the successful results, by key.
         errors: the error of each key that failed.
     """
 
@@ -299,7 +297,7 @@ _TEXTS_OF_0_2 = {
 def error_for(
     code: FailureCode, message: str, retry_after_s: float = 0.0, detail: int = 0
 ) -> ClusterError:
-    """The exception for a failure that a node answered."""
+    """Return the exception for a node's failure reply."""
     is_busy = code is FailureCode.OVERLOADED
     error = Overloaded(message, retry_after_s) if is_busy else _BY_CODE[code](message)
     old = (each for each, text in _TEXTS_OF_0_2.items() if re.match(text, message))

@@ -13,7 +13,7 @@ __all__ = ["SeedSource", "Serializer", "StreamTransport", "TokenVerifier"]
 
 
 class StreamTransport(Protocol):
-    """Carries bytes in place of TCP. It decides what an address `host:port` stands for."""
+    """A replacement for TCP, which defines the meaning of `host:port` addresses."""
 
     async def dial(self, address: str, /) -> "trio.abc.Stream":
         """Open a stream to an address. Raises `ConnectionRefusedError` if no node listens there."""
@@ -23,14 +23,14 @@ class StreamTransport(Protocol):
 
 
 class SeedSource(Protocol):
-    """Tells a node where other nodes are. It is asked again and again, in a thread."""
+    """Discovers other nodes. It is polled in a thread."""
 
     def seeds(self, own_address: str, /) -> Iterable[str]:
-        """Return `host:port` of some or all nodes, given that of the node that asks."""
+        """Return the `host:port` of some or all nodes, given the calling node's address."""
 
 
 class Serializer(Protocol):
-    """Turns values that are neither `bytes` nor `str` into bytes and back, in place of msgpack."""
+    """Replaces msgpack for encoding values other than `bytes` and `str`."""
 
     def dumps(self, value: Any, /) -> bytes | str:
         """Encode a value; a string is stored as UTF-8. Exceptions become `InvalidValue`."""
@@ -40,7 +40,7 @@ class Serializer(Protocol):
 
 
 class TokenVerifier(Protocol):
-    """Knows tokens that are not in the identity file. It is asked in a thread."""
+    """Verifies tokens that are not in the identity file. It is called in a thread."""
 
     def verify(self, token: str, /) -> Mapping[str, Any] | None:
         """Return the identity that a token belongs to; None if the token is unknown."""

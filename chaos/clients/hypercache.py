@@ -124,7 +124,7 @@ class Client(RecordingClient):
     async def touch(
         self, key: str, ttl_s: float, *, level: str = "", timeout_s: float = 0.0
     ) -> bool:
-        """Prolong the life of a key to at least `ttl_s`; return False if it is absent."""
+        """Extend a key's TTL to at least `ttl_s`; return False if it is absent."""
         with self._calls(Action.TOUCH, [key], level, timeout_s, ttl_s=ttl_s) as call:
             found = await self.cache.touch(key, ttl_s, **call.how)
             call.ok(key, found=found)
@@ -158,8 +158,8 @@ class Client(RecordingClient):
     ) -> bool:  # fmt: skip
         """Write a key if it holds the expected value (None: any); return False if it does not.
 
-        If this client has seen the expected value last, the condition names it by its stamp, else
-        by the value itself.
+        The comparison uses the stamp if this client last saw the expected value, and the value
+        itself otherwise.
         """
         condition: dict[str, Any] = {}
         asked = {"expected": expected, "ttl_s": ttl_s}
@@ -177,7 +177,7 @@ class Client(RecordingClient):
             return self._record_conditional(call, key, value, stamp)
 
     async def delete_seen(self, key: str, *, timeout_s: float = 0.0) -> bool:
-        """Delete a key if it still holds the value that this client has seen last."""
+        """Delete a key if it still holds the last value this client saw."""
         if key not in self._seen:
             raise ScenarioError(f"{self.name} has seen no value of {key!r} that it could delete")
         expected, seen = self._seen[key]
@@ -189,9 +189,9 @@ class Client(RecordingClient):
     async def incr(
         self, key: str, amount: int = 1, ttl_s: float | None = None, *, timeout_s: float = 0.0
     ) -> int:
-        """Add to a key that is absent or holds a number of `new_number`, and return the sum.
+        """Increment a key that is absent or was set from `new_number`, and return the result.
 
-        Only an absent key gets the time to live.
+        The TTL applies only to a new key.
         """
         with self._calls(Action.INCR, [key], ATOMIC, timeout_s, amount=amount, ttl_s=ttl_s) as call:
             total = await self.cache.incr(key, amount, ttl_s, timeout=call.timeout_s)
@@ -199,9 +199,9 @@ class Client(RecordingClient):
         return total
 
     async def update(self, key: str, new_value: Callable[[], str], ttl_s: float) -> None:
-        """Write a key by `update` with `keep_ttl`; only an absent key gets the time to live.
+        """Write a key using `update` with `keep_ttl`; the TTL applies only to a new key.
 
-        Each attempt writes a new value, and is an operation of the history.
+        Each attempt writes a new value and is recorded as a separate operation.
         """
         attempts: list[RecordedCall] = []
 

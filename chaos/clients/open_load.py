@@ -41,10 +41,10 @@ class EndedCall:
 
 @attrs.frozen
 class Period:
-    """The calls of an open load that have ended within a span of time, whenever they began.
+    """The open load calls that finished within a time span, regardless of when they started.
 
     Attributes:
-        begin_s: its beginning, in seconds since the start of the run.
+        begin_s: its start, in seconds since the start of the run.
         end_s: its end.
     """
 
@@ -54,33 +54,33 @@ class Period:
 
     @property
     def successes(self) -> int:
-        """The number of calls that have succeeded."""
+        """The number of successful calls."""
         return sum(not call.error for call in self._calls)
 
     @property
     def failures(self) -> Counter[str]:
-        """The number of calls that have failed, by the class name of their error."""
+        """The number of failed calls, by exception name."""
         return Counter(call.error for call in self._calls if call.error)
 
     @property
     def goodput(self) -> float:
-        """Successful calls a second."""
+        """Successful calls per second."""
         return self.successes / (self.end_s - self.begin_s)
 
     @property
     def success_share(self) -> float:
-        """The part of the calls that has succeeded; 0 if no call has ended."""
+        """The fraction of calls that succeeded; 0 if none finished."""
         return self.successes / max(len(self._calls), 1)
 
     def latency_s(self, share: float = 0.5) -> float:
-        """Return the time within which this share of the successes came; infinite without any."""
+        """Return this latency quantile of the successful calls; infinite if there are none."""
         if not 0 < share <= 1:
             raise ScenarioError(f"latency_s: a share above 0 and at most 1, not {share!r:.80}")
         took_s = sorted(call.ended_s - call.began_s for call in self._calls if not call.error)
         return took_s[math.ceil(share * len(took_s)) - 1] if took_s else math.inf
 
     def last(self, seconds: float) -> "Period":
-        """Return the end of this period, in which the effects of the one before have faded."""
+        """Return the last part of this period, to exclude the effects of the previous one."""
         _check_positive("last", seconds=seconds)
         begin_s = max(self.begin_s, self.end_s - seconds)
         calls = tuple(call for call in self._calls if call.ended_s >= begin_s)
@@ -96,10 +96,10 @@ class Period:
 
 
 class OpenLoad:
-    """Makes calls in one period after the other; `World.open_load` creates it.
+    """Generates load in consecutive periods; created by `World.open_load`.
 
     Attributes:
-        under_way: the number of calls that have begun and not ended.
+        under_way: the number of calls in flight.
     """
 
     def __init__(
@@ -132,7 +132,7 @@ class OpenLoad:
         self._ended: Final[list[EndedCall]] = []
 
     async def run(self, rate: float, seconds: float) -> Period:
-        """Let `rate` calls a second arrive for this time. Calls that are under way then go on."""
+        """Start `rate` calls per second for this long, leaving unfinished calls running."""
         _check_positive("run", rate=rate, seconds=seconds)
         begin_s = self._now_s()
         ended_before = len(self._ended)
@@ -149,7 +149,7 @@ class OpenLoad:
         return period
 
     async def measure_capacity(self, callers: int = 6, seconds: float = 1.5) -> float:
-        """Return the successes a second of a few callers that each wait for their last call."""
+        """Return the successful calls per second achieved by a few sequential callers."""
         _check_positive("measure_capacity", callers=callers, seconds=seconds)
         begin_s = self._now_s()
         ended_before = len(self._ended)

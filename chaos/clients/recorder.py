@@ -91,7 +91,7 @@ class RecordingClient:
         return f"{self.name}-{self._values}"
 
     def new_number(self) -> str:
-        """Return a number for an incremented key that no other call writes or counts up to."""
+        """Return a counter value that no other call writes or reaches."""
         self._values += 1
         client_number = int(self.name[1:])
         return str((client_number * NUMBERS_MAX + self._values) * COUNT_SPAN)

@@ -64,25 +64,23 @@ class WorkloadPlan:
         mix: kinds of operations and their relative frequency: get, set, set_ttl, delete, touch,
             expire, get_many, set_many, delete_many, add, add_ttl, replace, keep_ttl, incr,
             incr_ttl, and hit, which counts against a rate limit.
-        levels: each client gets the next of these; one such as `ONE+QUORUM` draws a level for each
-            operation. Adds, replaces and increments are of level LINEARIZABLE.
+        levels: assigned to clients in turn; `ONE+QUORUM` picks one at random per operation. Adds,
+            replaces and increments are always LINEARIZABLE.
         ttl_s: lowest and highest ttl in seconds. Counters and rate limits get the highest.
-        batch: lowest and highest number of keys of a batch.
+        batch: minimum and maximum keys per batch.
         timeout_s: timeout of every operation.
-        key_prefix: beginning of the names of keys.
-        fresh_s: after so many seconds all clients move on to new keys; 0: never.
-        mixed: whether operations of all levels use the same keys. If not, keys for operations of
-            level LINEARIZABLE have the prefix `register-`, and those for increments, and reads of
-            these sums, `counter-`.
-        near_s: how long clients serve reads from their own memory, in seconds; 0: they do not.
+        key_prefix: prefix for key names.
+        fresh_s: seconds after which clients switch to new keys; 0: never.
+        mixed: whether all levels share the same keys. Otherwise LINEARIZABLE operations use the
+            prefix `register-`, and counters use `counter-`.
+        near_s: near cache lease in seconds; 0 disables it.
         tasks: how many operations each client performs at a time.
-        burst_s: operations begin only at multiples of this time, so that many of them begin at the
-            same moment; 0: at any time.
+        burst_s: aligns operations to multiples of this interval so that they coincide; 0: off.
         redis: whether they are Redis clients; see `chaos.clients.redis.client`. These have no
             levels, near cache, tasks, touch or hit.
-        subscribers: how many further Redis clients listen to what these publish.
-        readonly: whether Redis clients mostly read the replica at their node, by READONLY, and
-            often read a key right after they have written it.
+        subscribers: number of additional Redis clients that subscribe to published messages.
+        readonly: whether Redis clients mostly use READONLY, often reading a key just after writing
+            it.
     """
 
     clients: int = attrs.field(default=5, validator=_positive)
@@ -162,7 +160,7 @@ Listen = Callable[[trio.Event], Awaitable[None]]
 
 
 class Workload:
-    """Clients that work while a block runs. Operations under way at its end are still completed.
+    """Clients that run for the duration of a block, then finish any operations in flight.
 
     Attributes:
         clients: their names.

@@ -59,18 +59,30 @@ def add_explore_parser(subparsers: Any) -> None:
     """Add the command; `act` of its namespace takes the namespace and returns an exit code."""
     parser: argparse.ArgumentParser = subparsers.add_parser(
         "explore",
-        help="search short schedules of the cores for races",
-        description="Plays hostile orders of messages on the cores of nodes and clients, shrinks "
-        "what fails, and prints the command that replays it.",
+        help="search short message schedules for races",
+        description="Run adversarial message orders against the node and client cores, shrink any "
+        "failure, and print the command that reproduces it.",
         epilog=f"Themes: {', '.join(THEMES)}. Exit codes: 0 all held, 1 one failed, 2 usage.",
     )
     add = parser.add_argument
-    add("--schedules", type=_above_0, default=10_000, metavar="N", help="how many (%(default)s)")
+    add(
+        "--schedules",
+        type=_above_0,
+        default=10_000,
+        metavar="N",
+        help="number to run (default: %(default)s)",
+    )
     seeds = f"the first seed (%(default)s); each plays {SCHEDULES_PER_SEED} schedules"
     add("--from", dest="first", type=int, default=0, metavar="SEED", help=seeds)
-    add("--jobs", type=_above_0, default=1, metavar="N", help="seeds at once (%(default)s)")
+    add(
+        "--jobs",
+        type=_above_0,
+        default=1,
+        metavar="N",
+        help="seeds to run in parallel (default: %(default)s)",
+    )
     add("--themes", nargs="+", choices=THEMES, metavar="NAME", help="only these (default: all)")
-    add("--replay", metavar="SCHEDULE", help="play this schedule, and show every message")
+    add("--replay", metavar="SCHEDULE", help="replay this schedule and show every message")
     parser.set_defaults(
         act=lambda got: _explore(got) if got.replay is None else _replay(got.replay)
     )

@@ -21,8 +21,8 @@ def add_list_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParse
     parser = commands.add_parser(
         "list",
         help="list the built-in scenarios",
-        description="List the built-in scenarios, each with one line about what it does.",
-        epilog=f"Play one with `{program()} run NAME`.",
+        description="List the built-in scenarios with one-line summaries.",
+        epilog=f"Run one with `{program()} run NAME`.",
     )
     parser.set_defaults(act=_list)
 

@@ -1,4 +1,4 @@
-"""Clients read at ONE, from any replica, what was written at ALL.
+"""Clients write at ALL and read from any replica at ONE.
 
 A write at ALL is complete when every replica has it. So any replica can answer a read, even in a
 session that has not seen the write. Frames are lost, delayed and duplicated meanwhile.

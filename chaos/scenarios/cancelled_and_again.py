@@ -1,4 +1,4 @@
-"""All nodes are to be replaced.
+"""A replacement of all nodes is cancelled just before it completes, then restarted.
 
 The change is cancelled just before its end, and begun again later.
 

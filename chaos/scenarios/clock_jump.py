@@ -1,4 +1,4 @@
-"""The wall clock of a node jumps by 20 s, and back, while keys with a time to live are written.
+"""A node's clock jumps by 20 s and back while clients write keys with a TTL.
 
 Timers and deadlines use a clock that never jumps, so no operation ends early because of it. The
 other nodes refuse the stamps of a node with such a clock, so writes through it fail. They also fail

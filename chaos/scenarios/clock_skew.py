@@ -1,4 +1,4 @@
-"""The wall clocks of the nodes differ, first by less and then by more than nodes accept.
+"""Node clocks differ, first within and then beyond the accepted offset.
 
 QUORUM does not depend on clocks: a new stamp is higher than all stamps seen before, and replicas
 refuse a stamp from too far ahead. Keys with a time to live expire by the clock of their

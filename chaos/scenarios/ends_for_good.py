@@ -1,4 +1,4 @@
-"""A node with a role in a ring change is killed in the middle of it, and never comes back.
+"""A node involved in a ring change is killed midway and never returns.
 
 The roles are: the change driver, which was asked for it; a node that stays; the node that leaves;
 and the one that joins. Each is killed once before any replica has moved, and once when only the

@@ -1,4 +1,4 @@
-"""A node with a role in a ring change crashes during it, and comes back empty.
+"""A node involved in a ring change crashes midway and returns empty.
 
 The roles are: the node that joins, the one that leaves, the change driver, and a node that stays.
 The change continues each time. Only a joining node that does not come back ends the change: then

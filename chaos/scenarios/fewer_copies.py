@@ -1,4 +1,4 @@
-"""Five nodes with five replicas of every key become four, and three; then their weights change.
+"""Five fully replicated nodes shrink to four and then three, and their weights change.
 
 This leaves fewer replicas than configured, so the changes need `force`.
 """

@@ -1,4 +1,4 @@
-"""A link between two nodes breaks and comes back, again and again, at changing intervals.
+"""A link between two nodes repeatedly fails and recovers at varying intervals.
 
 Each side must notice each return. Neither may keep a queue that grows while the link is down, or
 stop dialling for good.

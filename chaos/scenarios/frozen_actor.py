@@ -1,4 +1,4 @@
-"""One actor of a node is frozen while all others of that node continue.
+"""One actor is frozen while the rest of its node keeps running.
 
 The node looks healthy from outside: it accepts connections, answers handshakes and forwards
 messages. But the frozen actor handles none. The other nodes must continue without it, and

@@ -1,4 +1,4 @@
-"""One of three slow nodes is killed at 0.7 of their capacity, and later starts again, empty.
+"""One of three slow nodes is killed at 70 % load and later restarts empty.
 
 The other two take over its calls, and then refill it. Fewer than 2 % of the calls may fail
 meanwhile, and neither of the two may take the other for dead.

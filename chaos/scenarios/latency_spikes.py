@@ -1,4 +1,4 @@
-"""Every link is slow, and some frames are very slow: long tails, in both directions.
+"""Every link has high, long-tailed latency in both directions.
 
 Delays follow a Pareto distribution: most are short, and a few are longer than the time after which
 a request is first sent again. Answers that arrive late or twice change nothing, and reads of all

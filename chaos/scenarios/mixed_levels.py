@@ -1,4 +1,4 @@
-"""Clients use the same keys at every level, also to increment, add and expire, on a bad network.
+"""Clients mix all levels and atomic operations on the same keys over an unreliable network.
 
 Each operation sees the completed ones before it, whatever the levels of both.
 """

@@ -1,4 +1,4 @@
-"""Clients serve reads from their own memory while nodes and network fail, and clocks jump.
+"""Clients read from near caches during node failures, network faults and clock jumps.
 
 A value that they serve was the newest at some moment of its lease, and is never older than what the
 same client has written or seen. Each client does several operations at a time, so that writes

@@ -1,4 +1,4 @@
-"""A single node gets two others, and in the end only the newest node is left.
+"""A single node grows to three, then shrinks until only the newest remains.
 
 While there are three nodes, n3 misses some writes, and only the ring change itself can repair that.
 n1 and n2 leave: by then n3 must have what only they had.

@@ -1,4 +1,4 @@
-"""A node receives messages and cannot answer; then it can send and receives nothing.
+"""A node can receive but not send, and then the reverse.
 
 Such a fault misleads a node that takes "I hear you" for "you hear me". A write counts only the
 answers that arrived, so nodes that were not reached never form a QUORUM.

@@ -1,4 +1,4 @@
-"""Most nodes that hold an ordered database lose their memory at once, and have no disks.
+"""A majority of an ordered database's diskless nodes lose their memory at once.
 
 Commits may be lost then, and commands that need lost pages fail until `FLUSHDB`. But no client may
 see a part of a transaction.

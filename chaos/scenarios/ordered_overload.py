@@ -1,4 +1,4 @@
-"""Transactions of an ordered database arrive at 2 and then at 5 times the capacity of slow nodes.
+"""Ordered transactions arrive at 2 and then 5 times the capacity of slow nodes.
 
 They come from a pool of Redis connections, which are closed after a timeout and opened again. The
 demands are those of `overload`, and all transactions fit into one order.

@@ -1,4 +1,4 @@
-"""Three new nodes replace all nodes that hold an ordered database, under load. Nothing is broken.
+"""Three new nodes replace all owners of an ordered database under load, without faults.
 
 No transaction may fail, no pop may stay blocked while there is an element for it, and a client that
 has left gets no element.

@@ -1,4 +1,4 @@
-"""All nodes lose their power, three times, while clients commit to an ordered database.
+"""All nodes lose power three times while clients commit to an ordered database.
 
 The disks are synced rarely. Every acknowledged commit has to survive all the same.
 """

@@ -1,4 +1,4 @@
-"""A node is cut off for five minutes while clients write; then hints bring it what it missed.
+"""A node misses five minutes of writes during a partition, then catches up from hints.
 
 Comparisons and background read repair are off, so the hints of the other nodes must be enough. Keys
 deleted meanwhile stay deleted.

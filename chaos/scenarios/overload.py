@@ -1,4 +1,4 @@
-"""Calls of `get` and `set` arrive at 2 and then at 5 times the capacity of three slow nodes.
+"""Reads and writes arrive at 2 and then 5 times the capacity of three slow nodes.
 
 Successful calls have to reach 80 % of the capacity meanwhile, and calls are normal again 5 s later.
 Probes wait behind data, but no node may be taken for dead. A call that was refused has had no

@@ -1,4 +1,4 @@
-"""The cluster splits into two parts and is joined again.
+"""The cluster is partitioned in two, and the partition heals.
 
 With three replicas, a key has its majority on one side. There it stays readable and writable. On
 the other side operations fail, and report that they had no effect. Healing loses no acknowledged

@@ -1,4 +1,4 @@
-"""A process is suspended and continues later, as by SIGSTOP, a full disk or a busy machine.
+"""A process is suspended and later resumes, as with SIGSTOP, a full disk or a busy machine.
 
 For the others it is silent, but its connections stay open. When it resumes, the messages that it
 was about to send are late, and must not count as current.

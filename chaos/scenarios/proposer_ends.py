@@ -1,4 +1,4 @@
-"""The node that was asked for a ring change is killed just after all have accepted the change.
+"""The proposer of a ring change is killed just after all nodes accept it.
 
 The operator was told that the change has begun, but no other node knows that it is decided. So the
 others have to complete it: the next node that is asked for a change finds out, and so does a node

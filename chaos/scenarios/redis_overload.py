@@ -1,4 +1,4 @@
-"""Commands of Redis clients arrive at 2 and then at 5 times the capacity of slow nodes.
+"""Redis commands arrive at 2 and then 5 times the capacity of slow nodes.
 
 They come from a pool of Redis connections, which are closed after a timeout and opened again. The
 demands are those of `overload`, also for the connections that wait to be accepted.

@@ -1,4 +1,4 @@
-"""Registers expire and are purged while their replicas move, and ordinary writes meet them.
+"""Registers expire and are purged during a ring change, racing with ordinary writes.
 
 The marker of an expired register outranks every ordinary write. The replicas purge it one after the
 other, minutes after the expiry, and none does while a ring change moves the key. No write

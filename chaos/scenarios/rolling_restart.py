@@ -1,4 +1,4 @@
-"""Every node is shut down cleanly and started again, one after the other, as in an update.
+"""Each node is restarted cleanly in turn, as in an upgrade.
 
 Two of three replicas are up at any time, so every operation can succeed. After the last restart the
 cluster must still hold what was acknowledged before the first one.

@@ -1,4 +1,4 @@
-"""One node gets little processor time: it runs for a moment and is then suspended for longer.
+"""One node is starved of CPU time, running only briefly between longer pauses.
 
 It is neither dead nor healthy. It may be a replica or a coordinator, so some operations wait. None
 may be answered wrongly because another node took it for dead.

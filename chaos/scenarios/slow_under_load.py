@@ -1,4 +1,4 @@
-"""One of three slow nodes becomes four times slower, while counters get 0.7 of their capacity.
+"""One of three slow nodes becomes four times slower under a 70 % counter load.
 
 It cannot bear its share any more, so clients have to choose other coordinators. After the first
 seconds, fewer than 2 % of the calls may fail.

@@ -1,4 +1,4 @@
-"""Links to one node after the other are clogged, and are released in another order.
+"""The links to each node are clogged in turn, then released in a different order.
 
 A clog holds frames and delivers them later, all at once. So messages about old decisions arrive
 amid new ones, and the nodes' states diverge one by one.

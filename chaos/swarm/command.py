@@ -47,15 +47,21 @@ def add_parser(subparsers: Any) -> None:
     """Add the command; `act` of its namespace takes the namespace and returns an exit code."""
     parser: argparse.ArgumentParser = subparsers.add_parser(
         "swarm",
-        help="play many random lives of a cluster and check what is promised",
-        description="Draws a plan of faults from each seed, plays it simulated, checks every "
-        "promise, shrinks what fails, and prints the command that repeats it.",
-        epilog=f"Kinds of faults: {', '.join(KINDS)}. All are on but {', '.join(sorted(OFF))}. "
+        help="check the guarantees under many random fault plans",
+        description="Generate and simulate a fault plan for each seed, check every guarantee, "
+        "shrink any failure, and print the command that reproduces it.",
+        epilog=f"Fault kinds: {', '.join(KINDS)}. Disabled by default: {', '.join(sorted(OFF))}. "
         "Exit codes: 0 all held, 1 a property was violated, 2 usage, 3 not live or too few runs "
         "in which enough happened, 5 crashed.",
     )
     add = parser.add_argument
-    add("--seeds", type=_above_0, default=SEEDS_DEFAULT, metavar="N", help="how many (%(default)s)")
+    add(
+        "--seeds",
+        type=_above_0,
+        default=SEEDS_DEFAULT,
+        metavar="N",
+        help="number to run (default: %(default)s)",
+    )
     add(
         "--from",
         dest="first",
@@ -63,16 +69,21 @@ def add_parser(subparsers: Any) -> None:
         metavar="SEED",
         help="the first seed (default: a fresh one)",
     )
-    add("--minutes", type=float, metavar="M", help="begin no seed after so many minutes")
-    add("--until-failure", action="store_true", help="begin no seed after a failure")
-    add("--jobs", type=_above_0, metavar="N", help="processes (default: one for each core)")
-    add("--faults", default="", metavar="KINDS", help="+on,-off, or a list of all that may occur")
-    add("--nodes", type=int, metavar="N", help="nodes of each plan (default: its seed decides)")
-    add("--only", metavar="PARTS", help="play only these parts of each plan: STEPS/LOADS/SITES")
-    add("--twice", type=int, default=0, metavar="K", help="play K seeds again and compare")
-    add("--plan", action="store_true", help="print the plans, play nothing")
+    add("--minutes", type=float, metavar="M", help="start no new seeds after this many minutes")
+    add("--until-failure", action="store_true", help="start no new seeds after a failure")
+    add("--jobs", type=_above_0, metavar="N", help="processes (default: one per core)")
+    add(
+        "--faults",
+        default="",
+        metavar="KINDS",
+        help="+KIND to enable, -KIND to disable, or a complete list of fault kinds",
+    )
+    add("--nodes", type=int, metavar="N", help="nodes per plan (default: derived from the seed)")
+    add("--only", metavar="PARTS", help="run only these parts of each plan: STEPS/LOADS/SITES")
+    add("--twice", type=int, default=0, metavar="K", help="rerun K seeds and compare the results")
+    add("--plan", action="store_true", help="print the plans without running them")
     add("--report", metavar="FILE.html", help="with --seeds 1: write a report of the run")
-    add("--json", action="store_true", help="print one object at the end, nothing else")
+    add("--json", action="store_true", help="print only a JSON summary at the end")
     parser.set_defaults(act=run)
 
 

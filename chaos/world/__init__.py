@@ -46,16 +46,16 @@ __all__ = [
 
 
 class World(OpenLoads, Changes, Settling):
-    """The object that a scenario gets.
+    """The running cluster that is passed to a scenario.
 
     Attributes:
-        seed: seeds everything random.
+        seed: the source of all randomness.
         simulated: False with `--processes`.
-        nodes: all nodes so far, also those that have ended.
+        nodes: all nodes so far, including stopped ones.
         clients: all clients so far.
-        states: of each node: `up`, `paused`, `crashed`, `stopped`, `failed`, `starting`.
+        states: each node's state: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`.
         history: the operations of all clients.
-        violations: the broken promises found so far.
+        violations: the violations found so far.
         events: faults and changes, with their times.
     """
 
@@ -70,7 +70,7 @@ class World(OpenLoads, Changes, Settling):
     # ------------------------------------------------------------------ time
 
     async def sleep(self, seconds: float) -> None:
-        """Let time pass; all faults ordered before are in force when it begins."""
+        """Sleep, after all previously injected faults have taken effect."""
         if not seconds >= 0:
             raise ScenarioError(f"sleep: seconds from 0, not {seconds!r:.80}")
         await self.confirmed()
@@ -79,7 +79,7 @@ class World(OpenLoads, Changes, Settling):
     # ------------------------------------------------------------------ lives of nodes
 
     async def crash(self, node: str) -> None:
-        """End a node as SIGKILL does: none of its code runs, and its memory is lost."""
+        """Kill a node like SIGKILL: no cleanup runs, and its memory is lost."""
         if self.node(node) in self._stopping:
             self._stopping.remove(node)
             self._to_state(node, CRASHED)
@@ -90,7 +90,7 @@ class World(OpenLoads, Changes, Settling):
         await self._end(node, CRASHED, f"crash {node}", self._crash)
 
     async def stop_node(self, node: str) -> None:
-        """Shut a node down cleanly: it finishes the requests that it has begun."""
+        """Shut a node down cleanly, finishing the requests in flight."""
         self.node(node, UP)
         await self._end(node, STOPPED, f"stop {node}", self._shut_down)
 
@@ -131,9 +131,9 @@ class World(OpenLoads, Changes, Settling):
         self.event_over(number)
 
     async def power_cut(self, *nodes: str) -> list[str]:
-        """Crash these nodes, or all, in the same instant; return those that ran.
+        """Crash these nodes (default: all) simultaneously, and return those that were running.
 
-        Nothing is waited for. What their disks have not synced is lost, or torn.
+        Unsynced writes are lost or torn.
         """
         await self.confirmed()
         named = [self.node(node) for node in nodes or self.nodes]
@@ -146,7 +146,7 @@ class World(OpenLoads, Changes, Settling):
         return ended
 
     async def outage(self, *, down_s: float = 0.5) -> None:
-        """Cut all nodes from power, and start them again with their disks after `down_s`."""
+        """Cut power to all nodes, and restart them from their disks after `down_s`."""
         if not self.has_disks:
             raise NotPossible("these nodes keep nothing on a disk")
         ended = await self.power_cut()
@@ -156,15 +156,15 @@ class World(OpenLoads, Changes, Settling):
                 await self.restart(node)
 
     def replace_disk(self, node: str) -> None:
-        """Give a node that is down an empty disk."""
+        """Give a stopped node an empty disk."""
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     def copy_disk(self, node: str) -> None:
-        """Make a copy of the disk of a node as it is now, for `restore_disk`."""
+        """Snapshot a node's disk for `restore_disk`."""
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     def restore_disk(self, node: str) -> None:
-        """Give a node that is down the last copy of its disk; an empty disk if there is none."""
+        """Restore a stopped node's last disk snapshot, or an empty disk if there is none."""
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     async def disk_works(self, node: str) -> None:
@@ -207,11 +207,10 @@ class World(OpenLoads, Changes, Settling):
         """Run clients while a block runs: `async with world.workload(rate=100): ...`.
 
         Args:
-            options: fields of `chaos.clients.workload.WorkloadPlan`: clients, keys, rate, mix,
-                levels, ttl_s, batch, timeout_s, key_prefix, redis, subscribers, readonly.
+            options: fields of `chaos.clients.workload.WorkloadPlan`.
 
         Raises:
-            ScenarioError: one of them is unknown or makes no sense.
+            ScenarioError: an option is unknown or invalid.
         """
         try:
             plan = WorkloadPlan(**options)
@@ -252,7 +251,7 @@ class World(OpenLoads, Changes, Settling):
     def check_all(self) -> None:
         """Check everything that has happened so far, and record violations.
 
-        It may be called at any time: operations under way then count as unknown.
+        It can be called at any time; operations in flight count as unknown.
         """
         error_s = CLOCK_ERROR_S + self.clocks_apart_s
         so_far = self.history.closed_copy(self.now_s())

@@ -111,7 +111,7 @@ class WorldBase(abc.ABC):
         """Create a world with these nodes, which run and reach each other already.
 
         Args:
-            seed: seeds everything random.
+            seed: the source of all randomness.
             nodes: `n1`, `n2`, ...
             nursery: runs tasks beside the scenario; it is cancelled at the end.
         """
@@ -171,7 +171,7 @@ class WorldBase(abc.ABC):
         return self._recorder.sessions
 
     def up(self) -> list[str]:
-        """Return the nodes that run and are not paused."""
+        """Return the running nodes that are not paused."""
         return [name for name, state in self.states.items() if state == UP]
 
     def someone(self) -> str:
@@ -186,7 +186,7 @@ class WorldBase(abc.ABC):
         return up[0]
 
     def living(self) -> list[str]:
-        """Return the nodes that run, paused or not."""
+        """Return the running nodes, including paused ones."""
         return [name for name, state in self.states.items() if state in (UP, PAUSED, STARTING)]
 
     def everyone(self) -> list[str]:
@@ -288,7 +288,7 @@ class WorldBase(abc.ABC):
             timeout_s: default timeout of its operations, in seconds.
             patience_s: how long to try to connect, in seconds.
             name: a name from `new_client`; empty: a new one.
-            near_s: how long it serves reads from its own memory, in seconds; 0: it does not.
+            near_s: near cache lease in seconds; 0 disables it.
             direct: whether it uses the direct path; None: the client decides.
 
         Raises:
@@ -310,7 +310,7 @@ class WorldBase(abc.ABC):
             )
 
     def cache(self, *, name: str = "", **options: Any) -> AbstractAsyncContextManager[Cache]:
-        """Connect the real client for trio. Its calls are traced, and judged by your assertions.
+        """Connect a real trio client. Its calls are traced, but only your assertions check them.
 
         Args:
             name: a name from `new_client`; empty: a new one.
@@ -518,7 +518,7 @@ class WorldBase(abc.ABC):
         """Apply the network faults to a node or client that is new."""
 
     def spawn(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
-        """Run a task beside the scenario, until it ends or the world does."""
+        """Run a background task until it finishes or the scenario ends."""
         self._nursery.start_soon(function, *arguments)
 
 

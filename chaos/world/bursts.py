@@ -34,19 +34,18 @@ class Bursts(Faults):
     async def burst(
         self, *, away: str = "", apart_ms: int = 0, is_steady: bool = False, **options: Any
     ) -> None:
-        """Let several callers write and read one new key at once, and wait until they are done.
+        """Have several callers write and read one new key concurrently, and wait for them.
 
         Args:
             away: a node that is down, cut off, recovering or being replaced. It holds a replica of
                 the key, and Redis clients connect to the other nodes that hold one.
-            apart_ms: roughly how much the clocks and the latencies of the key's nodes differ
-                meanwhile.
-            is_steady: whether a majority of the replicas is healthy and stays so. Then every
-                operation has to succeed.
+            apart_ms: approximate clock and latency differences between the key's nodes.
+            is_steady: whether a majority of replicas stays healthy, so that every operation must
+                succeed.
             options: fields of `chaos.clients.burst.BurstPlan`.
 
         Raises:
-            ScenarioError: an option is unknown or makes no sense.
+            ScenarioError: an option is unknown or invalid.
         """
         try:
             plan = BurstPlan(**options)

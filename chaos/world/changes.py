@@ -47,14 +47,14 @@ class Changes(WorldBase):
         patience_s: float = PATIENCE_S_DEFAULT,
         **more: Any,
     ) -> int:
-        """Begin a ring change; `changed` waits for its end.
+        """Start a ring change; use `changed` to wait for it.
 
         Args:
             kind: `join`, `leave`, `remove`, `replace` (the old node, the new one) or `weight`.
             nodes: the nodes that join, leave, and so on.
             at: the node to ask; empty: the first that is up.
-            patience_s: for how many seconds to ask again if the change cannot begin now: another
-                one may be under way, or a node that was just started is not known everywhere.
+            patience_s: seconds to keep retrying if another change is in progress or a new node is
+                not yet known everywhere.
             more: further arguments of the control topic `change`, such as `leave=["n1"]` in the
                 same change, or `accept_data_loss=True`. With `weight`: `weight=2.0`.
 
@@ -88,7 +88,7 @@ class Changes(WorldBase):
         return epoch
 
     async def cancel_change(self, *, at: str = "") -> None:
-        """Cancel the ring change under way: the ring keeps the members it had before.
+        """Cancel the current ring change, keeping the previous members.
 
         Raises:
             ClusterError: it was refused, or it is unknown whether the change was cancelled.
@@ -108,7 +108,7 @@ class Changes(WorldBase):
         Report a violation if they do not.
 
         Args:
-            nodes: the nodes to wait for; none: all that live.
+            nodes: the nodes to wait for; by default, all running nodes.
             timeout: seconds to wait.
 
         Returns:

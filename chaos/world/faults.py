@@ -32,7 +32,7 @@ class FaultHandle:
     """An active fault, until `stop`."""
 
     text: str
-    """The fault in words, for people."""
+    """A human-readable description."""
     node: str = ""
     """The affected node; empty for network faults, and for those that outlive a process."""
     _end: Stop | None = None
@@ -40,11 +40,11 @@ class FaultHandle:
 
     @property
     def is_active(self) -> bool:
-        """Whether the fault has not ended."""
+        """Whether the fault is still active."""
         return self._over is not None
 
     def stop(self) -> None:
-        """End the fault. Calling it again does no harm."""
+        """End the fault. This is idempotent."""
         end = self._end
         over = self._over
         self._end = self._over = None
@@ -89,7 +89,7 @@ class NetworkFault:
         return any(sources.among(names) and targets.among(names) for sources, targets in self.ways)
 
     def stop(self) -> None:
-        """End the fault. Calling it again does no harm."""
+        """End the fault. This is idempotent."""
         for stop in self.stops:
             stop()
         self.stops.clear()
@@ -123,7 +123,7 @@ class Faults(WorldBase):
         self, sources: Names, targets: Names, rate: float, *, message: str | None = None,
         both: bool = False,
     ) -> FaultHandle:  # fmt: skip
-        """Lose a part of the frames, or of one kind of message."""
+        """Drop a fraction of all frames, or of one message type."""
         text = f"drop {rate:.4g} of {message or 'frames'}"
         return self._on_wire(text, sources, targets, both, kind="drop", rate=rate, message=message)
 
@@ -142,7 +142,7 @@ class Faults(WorldBase):
         self, sources: Names, targets: Names, rate: float, *, message: str | None = None,
         both: bool = False,
     ) -> FaultHandle:  # fmt: skip
-        """Deliver a part of the frames twice."""
+        """Deliver a fraction of frames twice."""
         text = f"duplicate {rate:.4g} of {message or 'frames'}"
         return self._on_wire(
             text, sources, targets, both, kind="duplicate", rate=rate, message=message
@@ -152,7 +152,7 @@ class Faults(WorldBase):
         self, sources: Names, targets: Names, rate: float, window_ms: float, *,
         message: str | None = None, both: bool = False,
     ) -> FaultHandle:  # fmt: skip
-        """Deliver a part of the frames up to `window_ms` late, so that others overtake them."""
+        """Delay a fraction of frames by up to `window_ms`, so that others overtake them."""
         text = f"reorder {rate:.4g} of {message or 'frames'} within {window_ms:g} ms"
         return self._on_wire(
             text, sources, targets, both, kind="reorder", rate=rate, window_s=window_ms * MS,
@@ -162,14 +162,14 @@ class Faults(WorldBase):
     def corrupt(
         self, sources: Names, targets: Names, rate: float, *, both: bool = False
     ) -> FaultHandle:
-        """Damage a part of the frames before they are decoded."""
+        """Corrupt a fraction of frames before they are decoded."""
         text = f"corrupt {rate:.4g} of frames"
         return self._on_wire(text, sources, targets, both, kind="corrupt", rate=rate)
 
     def slow_link(
         self, sources: Names, targets: Names, bytes_per_second: int, *, both: bool = False
     ) -> FaultHandle:
-        """Limit the bandwidth; frames above it wait."""
+        """Limit the bandwidth, queueing excess frames."""
         text = f"slow link, {bytes_per_second:g} bytes/s"
         return self._on_wire(
             text, sources, targets, both, kind="slow_link", bytes_per_second=bytes_per_second
@@ -182,22 +182,22 @@ class Faults(WorldBase):
     # ------------------------------------------------------------------ cuts
 
     def cut(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
-        """Lose all frames of one direction."""
+        """Drop all frames in one direction."""
         return self._on_wire("cut", sources, targets, both, kind="cut")
 
     def blackhole(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
-        """Lose all frames of the established connections, as a firewall does that lost its state.
+        """Drop all frames on established connections, like a firewall that lost its state.
 
         Neither end is notified. New connections work.
         """
         return self._on_wire("blackhole", sources, targets, both, kind="blackhole")
 
     def partition(self, one: Names, other: Names) -> FaultHandle:
-        """Cut two sides from each other, in both directions."""
+        """Partition two sides in both directions."""
         return self._on_wire("partition", one, other, both=True, kind="cut")
 
     def bridge(self, node: str, left: Names, right: Names) -> FaultHandle:
-        """Cut two sides from each other, except for one node that both still reach."""
+        """Partition two sides, except for one node that both can reach."""
         without = frozenset((self.node(node),))
         left_side = self.select(left)
         right_side = self.select(right)
@@ -207,7 +207,7 @@ class Faults(WorldBase):
         return self._rule(text, ((left_rest, right_rest), (right_rest, left_rest)), kind="cut")
 
     def isolate(self, node: str) -> FaultHandle:
-        """Cut a node from all other nodes and clients."""
+        """Isolate a node from all other nodes and clients."""
         alone = self.select(self.node(node))
         rest = Selection((EVERYONE,), without=frozenset((node,)))
         return self._rule(f"isolate {node}", ((alone, rest), (rest, alone)), kind="cut")
@@ -241,7 +241,7 @@ class Faults(WorldBase):
             self._resume(node)
 
     def lag(self, node: str, ms: float) -> FaultHandle:
-        """Let a node run for only one millisecond in every `ms`, like an overloaded machine."""
+        """Run a node for only one millisecond in every `ms`, like an overloaded machine."""
         _positive("lag", ms)
         self.node(node, UP, PAUSED)
         return self._stalling(f"lag {node} by {ms:g} ms", self._lag(node, ms), node)
@@ -276,7 +276,7 @@ class Faults(WorldBase):
         return self._halting(f"freeze {node}/{path}", self._freeze(node, path), node, path)
 
     def slow_actor(self, node: str, path: str, ms: float) -> FaultHandle:
-        """Let one actor of a node run for only one millisecond in every `ms`."""
+        """Run one actor for only one millisecond in every `ms`."""
         _positive("slow_actor", ms)
         self.node(node, UP, PAUSED)
         stop = self._slow_actor(node, path, ms)
@@ -297,20 +297,20 @@ class Faults(WorldBase):
         return self._handle(f"full mailbox {node}/{path}", self._squeeze(node, path), node)
 
     def slow_disk(self, node: str, ms: float) -> FaultHandle:
-        """Let each access to the disk of a node take this long."""
+        """Make each of a node's disk accesses take `ms`."""
         _positive("slow_disk", ms)
         return self._on_disk(node, f"slow disk of {node}, {ms:g} ms", DiskFault(delay_s=ms * MS))
 
     def hang_disk(self, node: str) -> FaultHandle:
-        """Let every access to the disk of a node hang until the fault ends."""
+        """Block a node's disk accesses until the fault ends."""
         return self._on_disk(node, f"the disk of {node} hangs", DiskFault(delay_s=math.inf))
 
     def full_disk(self, node: str) -> FaultHandle:
-        """Let the disk of a node take nothing more."""
+        """Make a node's disk reject writes as if it were full."""
         return self._on_disk(node, f"full disk of {node}", DiskFault(error=errno.ENOSPC))
 
     def lose_disk(self, node: str) -> FaultHandle:
-        """Let the disk of a node fail; it is empty when it works again."""
+        """Make a node's disk fail; it is empty when the fault ends."""
         fault = DiskFault(error=errno.EIO, is_lost=True)
         return self._on_disk(node, f"lose the disk of {node}", fault)
 
@@ -340,13 +340,13 @@ class Faults(WorldBase):
         return self._traced(self._handle(text, both, node, outlives=outlives), node, "paused")
 
     def move_clocks(self, ms: int) -> None:
-        """Move the wall clocks of all nodes for good."""
+        """Permanently shift all nodes' wall clocks."""
         if ms:
             for node in self.nodes:
                 self.jump(node, ms)
 
     def boot_with_wrong_clock(self, node: str) -> None:
-        """Set the clock of a node that is down two hours ahead, as before a time service has run.
+        """Set a stopped node's clock two hours ahead, as if it booted before time was synced.
 
         The checkers make no allowance for it: the clocks of the other nodes are right.
         """
@@ -378,7 +378,7 @@ class Faults(WorldBase):
     # ------------------------------------------------------------------ all nodes, each differently
 
     def busy_nodes(self, ms: float) -> FaultHandle:
-        """Let each node take its frames together, at its own interval of up to `ms`.
+        """Make each node read frames in batches, at its own interval of up to `ms`.
 
         Simulated nodes take no time otherwise, so that their messages hardly ever share a frame.
         """

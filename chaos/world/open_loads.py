@@ -70,15 +70,15 @@ class OpenLoads(Bursts, Transacting):
     async def open_load(
         self, call: Call, *, errors: tuple[type[Exception], ...] = ()
     ) -> AsyncIterator[OpenLoad]:
-        """Offer calls that do not wait for each other: `await load.run(rate=500, seconds=5)`.
+        """Generate independent calls: `await load.run(rate=500, seconds=5)`.
 
-        Calls that are under way at the end of the block get 10 s, and are then cancelled.
+        Calls in flight at the end of the block are cancelled after 10 s.
 
         Args:
-            call: an async function that makes one call, with all its retries. It gets the number
-                of the call, from 1 on.
-            errors: further exceptions that count as failures, beside `ClusterError` and
-                `trio.TooSlowError`. Any other one ends the run.
+            call: an async function that makes one call, including retries. It receives the call
+                number, starting at 1.
+            errors: exceptions that count as failures, in addition to `ClusterError` and
+                `trio.TooSlowError`. Any other exception ends the run.
         """
         if not callable(call):
             raise ScenarioError(
@@ -102,12 +102,12 @@ class OpenLoads(Bursts, Transacting):
     async def recorded_calls(
         self, kind: str = VALUES, *, clients: int = 16, keys: int = 200, timeout_s: float = 2.0
     ) -> AsyncIterator[Call]:
-        """Provide a call for `open_load` whose outcomes the checkers judge. It repeats nothing.
+        """Provide a call for `open_load` whose outcomes are checked. It never retries.
 
         Args:
             kind: `values` (`get` and `set`), `counters` or `locks`, by Python clients; `redis`
                 (`GET`, `SET` and `INCR`) or `ordered` (database 16), by a pool of Redis clients.
-            clients: the number of Python clients, or the most connections of the pool.
+            clients: the number of Python clients, or the Redis pool size.
             keys: how many keys or locks they share.
             timeout_s: timeout of every call.
         """
@@ -178,12 +178,12 @@ class OpenLoads(Bursts, Transacting):
     async def demand_recovery(self, load: OpenLoad, capacity: float) -> None:
         """Overload the cluster, and report a violation unless it keeps serving and recovers.
 
-        At 2 and at 5 times the capacity, successful calls have to reach 80 % of the capacity. After
-        5 s at 70 % of the capacity, calls have to be normal again; see `demand_normal`.
+        Under 2 and 5 times the capacity, goodput must reach 80 % of capacity. After 5 s at 70 %,
+        calls must satisfy `demand_normal` again.
 
         Args:
             load: makes the calls.
-            capacity: in calls a second; see `OpenLoad.measure_capacity`.
+            capacity: in calls per second; see `OpenLoad.measure_capacity`.
         """
         for times in MULTIPLES:
             burst = await load.run(times * capacity, BURST_S)
@@ -197,14 +197,14 @@ class OpenLoads(Bursts, Transacting):
         """Report a violation unless 98 % of a period's calls succeeded, half of them in 0.25 s.
 
         Args:
-            period: of an open load.
+            period: the result of `OpenLoad.run`.
             when: names the period in the violation.
         """
         median_s = period.latency_s()
         self.found(saturation.check_normal(period.success_share, median_s, when, period.end_s))
 
     async def demand_none_dead(self) -> None:
-        """Report a violation if a node has taken a running one for dead; for runs without cuts."""
+        """Report a violation if a running node was declared dead; for runs without partitions."""
         ended = sum(state in (CRASHED, STOPPED, FAILED) for _, _, state in self.members)
         declared = {}
         for node in self.up():

@@ -112,7 +112,7 @@ class Transacting(Faults):
             options: fields of `chaos.clients.ordered.load.OrderedPlan`.
 
         Raises:
-            ScenarioError: one of them is unknown or makes no sense.
+            ScenarioError: an option is unknown or invalid.
         """
         try:
             plan = OrderedPlan(**options)

@@ -98,7 +98,7 @@ class Settling(Transacting):
         *,
         idle_s: float = IDLE_S_DEFAULT,
     ) -> None:
-        """Let the cluster come to rest, then report every promise that it does not keep.
+        """Wait for the cluster to recover, then report any violated guarantees.
 
         Args:
             timeout: seconds to recover, and again for each convergence.
@@ -253,7 +253,7 @@ class Settling(Transacting):
         self,
         timeout: float = HINTS_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
     ) -> float:
-        """Wait until no node keeps hints for a living node; report a violation if some remain.
+        """Wait until no hints remain for running nodes, or report a violation.
 
         Args:
             timeout: seconds to wait.

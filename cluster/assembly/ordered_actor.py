@@ -33,7 +33,8 @@ MESSAGES_MAX: Final = 16_384
 def lua_refusals(wiring: Wiring) -> Callable[[], None]:
     """Return a function that counts and logs a script which this node cannot run."""
     refused = wiring.registry.counter(
-        "hypercache_dist_scripts_without_lua_total", "Scripts refused for lack of the extra `lua`."
+        "hypercache_dist_scripts_without_lua_total",
+        "Scripts rejected because the `lua` extra is missing.",
     ).labels()
     log = wiring.say
 

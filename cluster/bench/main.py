@@ -75,8 +75,8 @@ def make_parser() -> argparse.ArgumentParser:
     """The options, with their limits."""
     parser = Parser(
         prog="hypercache bench",
-        description="Measure a cluster next to the bare stack: the same hops, no promises. "
-        f"`hypercache bench {KPI}` holds all key figures to their targets; it has --help, too.",
+        description="Compare a cluster with the bare stack (same hops, no guarantees). "
+        f"`hypercache bench {KPI}` checks the key figures against their targets; see its --help.",
         formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )
     _add_load(parser.add_argument)
@@ -93,28 +93,28 @@ def _add_load(add: Callable[..., object]) -> None:
         action="append",
         metavar="HOST:PORT",
         type=address,
-        help="a node of a running cluster (repeatable); without it a private one of 3 processes. "
-        "Implies --no-bare: ratios are for one machine",
+        help="a node of a running cluster (repeatable); if omitted, 3 private nodes are started. "
+        "Implies --no-bare, because ratios require a single machine",
     )
     add(
         "--workload",
         action="append",
         choices=[kind.value for kind in Access],
-        help="what to do (repeatable); without it all; mixed is half set, half get",
+        help="operation to measure (repeatable; all if omitted); mixed is half set, half get",
     )
     add(
         "--in-flight",
         action="append",
         type=partial(whole, 1, IN_FLIGHT_MAX),
         metavar="N",
-        help=f"calls in flight for single keys (repeatable); without it {IN_FLIGHT}",
+        help=f"calls in flight for single keys (repeatable); {IN_FLIGHT} if omitted",
     )
     add(
         "--batch",
         action="append",
         type=partial(whole, 1, BATCH_MAX),
         metavar="N",
-        help=f"keys per call of set_many and get_many (repeatable); without it {BATCHES}",
+        help=f"keys per call of set_many and get_many (repeatable); {BATCHES} if omitted",
     )
     add(
         "--value-size",
@@ -124,13 +124,13 @@ def _add_load(add: Callable[..., object]) -> None:
         help="bytes per value",
     )
     add("--keys", type=partial(whole, 1, BENCH_KEYS_MAX), default=100_000, help="number of keys")
-    add("--seconds", type=seconds, default=4.0, help="time per figure and side")
+    add("--seconds", type=seconds, default=4.0, help="duration of each measurement")
 
 
 def _add_stages(add: Callable[..., object]) -> None:
     """Add the options that skip parts, select other measurements, or choose the output."""
-    add("--no-bare", action="store_true", help="leave out the bare stack, and with it all ratios")
-    add("--only-bare", action="store_true", help="measure the bare stack alone")
+    add("--no-bare", action="store_true", help="skip the bare stack baseline and all ratios")
+    add("--only-bare", action="store_true", help="measure only the bare stack")
     add(
         "--memory",
         nargs="?",
@@ -138,7 +138,7 @@ def _add_stages(add: Callable[..., object]) -> None:
         const=MEMORY_RECORDS,
         default=0,
         metavar="RECORDS",
-        help=f"measure memory per record, with {MEMORY_RECORDS:,} unless said otherwise",
+        help=f"measure memory per record, with {MEMORY_RECORDS:,} records by default",
     )
     add(
         "--resilience",
@@ -146,30 +146,28 @@ def _add_stages(add: Callable[..., object]) -> None:
         nargs="?",
         choices=[EVERYTHING, *PARTS],
         const=EVERYTHING,
-        help="break private clusters and measure what clients see, nothing else (repeatable); "
-        "about 6 minutes for all of it",
+        help="only measure how faults in private clusters affect clients (repeatable); about 6 "
+        "minutes in total",
     )
     add(
         "--atomic",
         action="store_true",
-        help="measure operations of level LINEARIZABLE next to those at QUORUM, and a counter that "
-        "64 clients increment, nothing else",
+        help="only compare LINEARIZABLE with QUORUM, and measure a counter shared by 64 clients",
     )
     add(
         "--elastic",
         action="store_true",
-        help="let a private cluster grow and shrink under load, nothing else; about 2 minutes",
+        help="only measure a private cluster growing and shrinking under load; about 2 minutes",
     )
     add(
         "--tls",
         action="store_true",
-        help="measure what TLS costs, next to a cluster without it, nothing else",
+        help="only measure the overhead of TLS",
     )
     add(
         "--compression",
         action="store_true",
-        help="measure what compression costs and saves, on text and on random values of 10 kB, "
-        "nothing else",
+        help="only measure compression, using 10 kB text and random values",
     )
     add(
         "--disk",
@@ -178,10 +176,15 @@ def _add_stages(add: Callable[..., object]) -> None:
         const=MEMORY_RECORDS,
         default=0,
         metavar="RECORDS",
-        help="measure what --data-dir costs, next to a cluster without it, and a restart with "
-        f"{MEMORY_RECORDS:,} records unless said otherwise, nothing else",
+        help="only measure the overhead of --data-dir, and a restart with "
+        f"{MEMORY_RECORDS:,} records by default",
     )
-    add("--log-dir", type=directory, metavar="DIR", help="keep what the nodes print and log there")
+    add(
+        "--log-dir",
+        type=directory,
+        metavar="DIR",
+        help="save the nodes' output and logs in this directory",
+    )
     add("--json", action="store_true", help="print one JSON object instead of tables")
 
 
@@ -272,21 +275,28 @@ def make_kpi_parser() -> argparse.ArgumentParser:
     """The options of the report on key figures."""
     parser = Parser(
         prog=f"hypercache bench {KPI}",
-        description="Measure the key figures on private clusters of this machine, and hold them to "
+        description="Measure the key figures on private local clusters and compare them with "
         "their targets. Takes about 3 minutes.",
         formatter_class=argparse.ArgumentDefaultsHelpFormatter,
     )
     plan = KpiPlan()
     add = parser.add_argument
-    add("--seconds", type=seconds, default=plan.seconds, help="time per latency and side")
+    add(
+        "--seconds", type=seconds, default=plan.seconds, help="duration of each latency measurement"
+    )
     add(
         "--outage",
         type=seconds,
         default=plan.outage_s,
         metavar="SECONDS",
-        help=f"how long a node is really away; what it misses are the writes of {OUTAGE_S:g} s",
+        help=f"actual node downtime, during which it misses {OUTAGE_S:g} s worth of writes",
     )
-    add("--log-dir", type=directory, metavar="DIR", help="keep what the nodes print and log there")
+    add(
+        "--log-dir",
+        type=directory,
+        metavar="DIR",
+        help="save the nodes' output and logs in this directory",
+    )
     add("--json", action="store_true", help="print one JSON object instead of a table")
     return parser
 

@@ -84,7 +84,7 @@ class ClientOptions:
         _target,
         "HOST:PORT",
         TARGET_DEFAULT,
-        "a node of the cluster; repeatable, any node will do",
+        "address of any node in the cluster; repeatable",
         repeatable=True,
     )
     """The nodes to ask first; they name the others."""
@@ -94,14 +94,14 @@ class ClientOptions:
         _url,
         "URL",
         None,
-        "nodes, TLS and token in one: hypercache[s]://[TOKEN@]HOST[:PORT],...; safer in the "
-        "variable HYPERCACHE_URL",
+        "cluster URL: hypercache[s]://[TOKEN@]HOST[:PORT],...; prefer HYPERCACHE_URL if it "
+        "contains a token",
         unset="none",
     )
     """`client_options` puts its parts into the other fields."""
 
     timeout_s: float = option(
-        "timeout", _timeout, "DURATION", "2s", "time limit for connecting, and for each operation"
+        "timeout", _timeout, "DURATION", "2s", "timeout for connecting and for each operation"
     )
     """Seconds for connecting, and for each operation."""
 
@@ -118,8 +118,7 @@ class ClientOptions:
         either({"system": ""}, path),
         "FILE",
         None,
-        "use TLS, and trust the certificate authorities in FILE; write system to trust those of "
-        "this machine",
+        "use TLS with the CA certificates in FILE, or with the system CAs if FILE is system",
         unset="no TLS",
         protects=True,
     )
@@ -133,8 +132,8 @@ class ClientOptions:
         path,
         "FILE",
         None,
-        "private key of that certificate",
-        unset="in the file of --tls-cert",
+        "private key for --tls-cert",
+        unset="read from --tls-cert",
     )
 
     token: str | None = option(
@@ -142,8 +141,7 @@ class ClientOptions:
         _token,
         "TOKEN",
         None,
-        "token of your identity, if the cluster has access control; safer in the variable "
-        "HYPERCACHE_TOKEN",
+        "access token, if the cluster requires one; HYPERCACHE_TOKEN is safer",
         unset="none",
         is_secret=True,
     )
@@ -154,7 +152,7 @@ class ClientOptions:
         class_with_options,
         "MODULE:CLASS",
         None,
-        "the transport of the nodes, if they have their own",
+        "custom transport class, if the nodes use one",
         unset="TCP",
         is_secret=True,
     )

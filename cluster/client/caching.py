@@ -83,7 +83,7 @@ class CachedFunction(Protocol[P, R_co]):
     def invalidate(self, *args: Any, **kwargs: Any) -> Any:
         """Delete the results of calls with equal arguments; await it if the function is async.
 
-        A run of the function that began earlier does not store its result afterwards.
+        Calls already in progress will not store their results.
 
         Raises:
             ClusterError: the result may still be there, for instance after a `Timeout`.
@@ -101,8 +101,8 @@ class CachedFunction(Protocol[P, R_co]):
     def invalidate_all(self) -> Any:
         """Delete all results of the function; await it if the function is async.
 
-        A run that began earlier does not store its result afterwards. For a method, this covers
-        all objects. Like `clear`, it scans all keys in the cluster.
+        Calls already in progress will not store their results. For a method, this covers all
+        instances. Like `clear`, it scans every key in the cluster.
 
         Raises:
             ClusterError: some results may still be there.
@@ -146,34 +146,32 @@ def cached(
 ) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
     """Return a decorator that caches the results of a function in the cluster.
 
-    Results may be plain values, tuples, named tuples, enumerations, dataclasses, attrs classes and
-    pydantic models, also within each other. Name their classes in the return annotation: without
-    it, each process has to call the function once before it can use such results of others.
+    Results can be any nesting of plain values, tuples, named tuples, enums, dataclasses, attrs
+    classes and pydantic models. Name the classes in the return annotation, or each process must
+    call the function once before it can share such results.
 
     Args:
-        cache: the client that `connect` returns, or a function that returns it, for programs that
-            connect later. Plain functions need the client for threads, async functions the client
-            for their event loop.
+        cache: a client, or a function returning one if you connect later. Synchronous functions
+            need the blocking client, and async functions the client for their event loop.
         ttl: seconds for which a result may be used; None: it never expires.
-        refresh: length in seconds of the last part of `ttl`, in which the first caller triggers a
-            new call of the function in the background, and all callers get the old result at once.
-            0: results are never refreshed ahead. A function with `refresh` should not use anything
-            that ends with its caller, such as a database session.
+        refresh: during the last `refresh` seconds of `ttl`, callers get the old result while it is
+            recomputed in the background; 0 disables this. The function must then avoid
+            request-scoped resources such as database sessions.
         name: identifies the function in its keys, such as `"reports.sales"`. Functions with the
             same name share results, whatever their module, decorators, closure or bound object.
             At most 200 characters, without `(` or `<`. None: the identity is inferred.
         ignore: parameters that the result does not depend on, such as `("self", "db")`. They are
             left out of the key.
-        key: a function that makes the key of a call from its arguments, for arguments that are
-            not plain data. With `name`, the key is `name(key)`. It cannot be used with `ignore`.
-        store_if: a plain function that gets each new result, and says whether to store it, such
-            as `lambda user: user is not None`. None: all results are stored.
-        timeout: seconds for which a caller waits while another one computes the result; then
-            `Contended` is raised. None: a day. If a call takes 25 s, one more caller begins to
-            compute. With a `timeout` above 30 s, that happens after `timeout` minus 5 s.
+        key: builds the key from arguments that are not plain data. With `name`, the key is
+            `name(key)`. Incompatible with `ignore`.
+        store_if: a synchronous predicate that selects the results to store, such as `lambda user:
+            user is not None`. By default, all are stored.
+        timeout: seconds to wait for another caller's computation before raising `Contended`
+            (default: a day). Another caller starts computing after 25 s, or after an explicit
+            `timeout` minus 5 s if that is longer.
 
     Raises:
-        InvalidValue: an argument is not allowed, or the function lacks a parameter in `ignore`.
+        InvalidValue: an argument is invalid, or `ignore` names an unknown parameter.
     """
     ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
     if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):

@@ -23,7 +23,7 @@ _TEXT_CHARS: Final = 2 * _HALF_DIGITS + 1
 
 
 class Stamp(bytes):
-    """The stamp of a record: 16 bytes. Of two writes the one with the higher stamp wins.
+    """A record's 16-byte version. The write with the higher stamp wins.
 
     As a string it is `<clock>-<boot>`, with 16 hexadecimal digits each. These strings sort in the
     same order as the stamps.
@@ -33,7 +33,7 @@ class Stamp(bytes):
 
     @classmethod
     def parse(cls, text: str) -> Self:
-        """Make a stamp from its form as a string.
+        """Parse a stamp from its string form.
 
         Raises:
             InvalidValue: the string is not a stamp.
@@ -75,11 +75,11 @@ class Stamp(bytes):
 
 @attrs.frozen
 class Entry:
-    """The answer to one read of a key.
+    """The result of reading a key.
 
     Attributes:
         value: the decoded value.
-        stamp: of the record.
+        stamp: the record's version.
         expires_at: when the value expires, in seconds since the epoch; None: never.
         level: the consistency level of the read.
         asked: how many replicas were asked, by a coordinator or by this client.

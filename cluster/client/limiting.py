@@ -71,21 +71,19 @@ class Hit:
 
 
 class RateLimit(Generic[H]):
-    """A limit on the hits of each user, address or the like within a time window.
+    """A limit on hits per time window for each user, address or other subject.
 
     Args:
-        cache: the client that `connect` returns, or a function that returns it, for programs that
-            connect later.
-        name: of the limit. All limits of the same name in the cluster share their counters.
+        cache: a client, or a function returning one if you connect later.
+        name: limits with the same name share counters across the cluster.
         limit: how many hits a window allows.
         per: length of a window in seconds.
-        strict: whether errors of the cluster are raised. Otherwise this client counts the hits
-            itself while the cluster cannot.
+        strict: whether to raise cluster errors instead of falling back to local counting.
         timeout: seconds for which a hit may wait for the cluster. Without `strict`, it may first
             queue for up to 5 s behind a burst of other users.
 
     Raises:
-        InvalidValue: an argument is not allowed.
+        InvalidValue: an argument is invalid.
     """
 
     @overload  # first, as a function of unknown type mostly returns such a cache
@@ -138,12 +136,12 @@ class RateLimit(Generic[H]):
         """Count a hit and return whether it is allowed; await it unless the client is blocking.
 
         Args:
-            who: a user, address or the like whose hits are counted separately.
+            who: the subject to count, such as a user or address.
             cost: how many hits this one counts as.
 
         Raises:
             InvalidKey: the name and `who` together are too long for a key.
-            InvalidValue: the cost is not allowed.
+            InvalidValue: the cost is invalid.
         """
         cost = plain_number(cost)
         if type(cost) is not int or cost < 1:

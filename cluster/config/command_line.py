@@ -13,14 +13,14 @@ AS_MODULE: Final = "python -m cluster.node"
 """The two names by which users start a node."""
 
 _DESCRIPTION: Final = """\
-Three nodes on this machine, with three replicas of each key. Give each a terminal:
+Three nodes on this machine, with three replicas per key. Run each in its own terminal:
 
   {program} --node-id n1 --bootstrap-expect 3
   {program} --node-id n2 --bootstrap-expect 3 --seed 7946 --bind 7947 --http 8947
   {program} --node-id n3 --bootstrap-expect 3 --seed 7946 --bind 7948 --http 8948
 
-They print "ready" when all three have met; then try hypercache status.
-A port alone is on 127.0.0.1. On several machines, give --bind and --seed as HOST:PORT.
+They print "ready" once all three are connected; then try hypercache status.
+A bare port means 127.0.0.1. On multiple machines, give --bind and --seed as HOST:PORT.
 A later node needs --seed and --join: with --seed alone it holds no keys.
 
 usage: {program} [OPTION ...]
@@ -29,7 +29,7 @@ Run one HyperCache node in the foreground. SIGTERM or SIGINT shut it down cleanl
 
 _EPILOG: Final = """\
 Every option can also come from HYPERCACHE_<OPTION> in the environment (lists
-comma-separated) or from the TOML file of --config; the flag wins, then the environment.
+comma-separated) or from the --config TOML file; flags come first, then the environment.
 Durations: 250ms, 2s, 5m, 3h. Sizes: 512B, 64KiB, 1MiB; 1MB is 1,000,000 bytes."""
 
 

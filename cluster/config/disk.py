@@ -29,28 +29,28 @@ class DiskOptions:
         path,
         "DIR",
         None,
-        "keep records in this directory, so that they survive a stop of all nodes",
+        "persist records in this directory so that they survive a full cluster restart",
         unset="memory only",
         protects=True,
     )
-    """It is created if there is none. Each node needs its own. A crash of all nodes may lose the
-    writes of the last `--fsync-interval`. See docs/operating/disk.md."""
+    """Created if missing; each node needs its own. If all nodes crash, writes from the last
+    `--fsync-interval` may be lost. See docs/operating/disk.md."""
 
     fsync_interval_s: float = option(
         "fsync-interval",
         _fsync_interval,
         "DURATION",
         "1s",
-        "most seconds of writes that a power cut may lose; 0: write to the disk before each answer",
+        "maximum window of writes that a power cut can lose; 0: sync before every reply",
     )
-    """That holds as long as the disk keeps up."""
+    """This assumes that the disk keeps up."""
 
     journal_history_s: float = option(
         "journal-history",
         _history,
         "DURATION",
         "15m",
-        "how far apart disk snapshots may be taken to restore ordered databases; 0: no history",
+        "maximum time between disk snapshots used to restore ordered databases; 0: no history",
     )
     """Compacted journal files are kept this long, in at most a quarter of the free disk space, if
     the cluster has ordered databases and more nodes than replicas."""
@@ -59,4 +59,4 @@ class DiskOptions:
         "accept-old-journals",
         "restore all nodes from snapshots of different ages; deleted keys may come back",
     )
-    """Give it to all nodes, for one start only. See docs/operating/backups.md."""
+    """Pass it to all nodes, for one start only. See docs/operating/backups.md."""

@@ -20,19 +20,19 @@ class EncryptionOptions:
         path,
         "FILE",
         None,
-        "certificate of this node; turns TLS on at all ports",
+        "this node's certificate; enables TLS on all ports",
         protects=True,
     )
-    """A PEM file, with the intermediate certificates up to the CA. Connections to other nodes are
-    encrypted, too."""
+    """A PEM file that includes any intermediate certificates. Peer connections are also
+    encrypted."""
 
     tls_key: str | None = option(
         "tls-key",
         path,
         "FILE",
         None,
-        "private key of that certificate",
-        unset="in the file of --tls-cert",
+        "private key",
+        unset="read from --tls-cert",
         protects=True,
     )
 
@@ -41,32 +41,31 @@ class EncryptionOptions:
         path,
         "FILE",
         None,
-        "certificate authorities of nodes and clients",
-        unset="those that this machine trusts",
+        "CA certificates for verifying nodes and clients",
+        unset="the system CAs",
         protects=True,
     )
-    """A PEM file; it holds two CAs while one replaces the other."""
+    """A PEM file. Include both CAs during a rotation."""
 
     tls_client_auth: str = option(
         "tls-client-auth",
         one_of("none", "optional", "required"),
         "WHEN",
         "none",
-        "whether clients need a certificate, at all ports: none, optional or required",
+        "client certificate policy for all ports: none, optional or required",
         protects=True,
     )
-    """Nodes always show their certificates to each other, whatever this is set to."""
+    """Nodes always present certificates to each other, regardless of this setting."""
 
     tls_mode: str = option(
         "tls-mode",
         one_of("require", "prefer"),
         "MODE",
         "require",
-        "whether connections need TLS: require, or prefer while a cluster changes to TLS",
+        "TLS policy: require, or prefer while migrating a cluster to TLS",
     )
-    """With `prefer`, all ports accept connections with and without TLS, and nodes that cannot be
-    dialled with TLS are dialled without. An attacker on the network can then read and change the
-    data; so use it only while a cluster changes to TLS."""
+    """With `prefer`, all ports also accept plaintext, and peer connections fall back to it. A
+    network attacker can then read and modify data, so use it only during a migration."""
 
     def plainness(self) -> str:
         """A warning if this node has TLS, but also accepts connections without; empty otherwise."""

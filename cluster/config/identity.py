@@ -19,19 +19,20 @@ class IdentityOptions:
         path,
         "FILE",
         None,
-        "identities and their permissions: tokens, certificate names, the secret of the nodes",
+        "identity file with tokens, certificate names, permissions and the node secret",
         unset="no access control",
         protects=True,
     )
-    """TOML file, see docs/security.md. If unset, anyone who can reach a port may do everything."""
+    """A TOML file; see docs/security.md. Without it, anyone who can reach a port has full
+    access."""
 
     allowed_hosts: tuple[str, ...] = option(
         "allowed-host",
         host,
         "NAME",
         None,
-        "host name at which browsers may use the HTTP port anonymously; repeatable",
-        unset="the node's own, and private names",
+        "host name allowed in anonymous browser requests; repeatable",
+        unset="the node's own names and private names",
         repeatable=True,
         empty=(),
     )
@@ -39,6 +40,5 @@ class IdentityOptions:
 
     insecure: bool = switch(
         "insecure",
-        "confirm that other machines may use this node without access control; silences the "
-        "warning",
+        "silence the warning about remote access without access control",
     )

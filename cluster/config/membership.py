@@ -20,14 +20,14 @@ class MembershipOptions:
         one_of("swim", "static"),
         "NAME",
         "swim",
-        "which members are alive: those that answer probes (swim), or all connected ones (static)",
+        "failure detector: swim (probes) or static (connection state)",
     )
     """With `swim`, members probe each other, and requests avoid a member that no prober can reach.
     With `static`, every connected member counts as alive. Use the same on all nodes; otherwise
     those with `static` are simply never suspected."""
 
     probe_interval_s: float = seconds(
-        "probe-interval", "50ms", "1m", "1s", "pause between two probes of other members"
+        "probe-interval", "50ms", "1m", "1s", "interval between probes of other members"
     )
     """An unreachable member is suspected after at most as many intervals as there are members, and
     usually far sooner. It is declared dead at least four intervals later."""
@@ -37,17 +37,16 @@ class MembershipOptions:
         "10ms",
         "1m",
         "500ms",
-        "time without an answer after which other members probe, too",
+        "time to wait for a probe reply before asking other members to probe",
     )
-    """After twice this time without any answer, the member is suspected. At most
-    `--probe-interval`."""
+    """A member is suspected after twice this time. It must not exceed `--probe-interval`."""
 
     probe_sample: int = count(
         "probe-sample",
         "0",
         str(MEMBERS_MAX),
         "0",
-        "random members to probe in each interval; 0: one, going through all in rotation",
+        "number of random members to probe per interval; 0: one, round-robin",
     )
     """A member is never suspected just because it was not probed."""
 
@@ -58,6 +57,5 @@ class MembershipOptions:
         "never",
         "remove members that were unreachable for this long, unless data would be lost",
     )
-    """Other nodes take over the replicas of a removed member, and it is no longer in the ring when
-    it comes back. So choose a time that is longer than any repair after which a machine returns
-    under the same name."""
+    """Other nodes take over its replicas, and it does not rejoin the ring automatically. Choose a
+    time longer than any expected machine repair."""

@@ -20,23 +20,22 @@ class MemoryOptions:
         either({"0": 0}, between(size_bytes, "64KiB", "1024GiB")),
         "SIZE",
         "0",
-        "memory for records; 0: as much as the container has",
+        "memory limit for records; 0: the container's limit",
     )
-    """Keys and values count, and 145 to 153 bytes for each record. The process takes more: see
-    docs/operating/sizing.md. At least 16 times `--value-max`. With 0 the node evicts nothing, and
-    refuses writes shortly before its memory runs out."""
+    """This covers keys, values and 145 to 153 bytes of overhead per record; the process uses more
+    (see docs/operating/sizing.md). It must be at least 16 times `--value-max`. With 0, the node
+    rejects writes shortly before memory runs out instead of evicting."""
 
     eviction: str = option(
         "eviction",
         one_of("lfu", "none"),
         "NAME",
         "lfu",
-        "keys to evict when --memory-max is reached: lfu (least used) or none (refuse writes)",
+        "eviction policy at --memory-max: lfu (least frequently used) or none (reject writes)",
     )
-    """`lfu` evicts the least popular of a sample of records. With `none`, writes that need more
-    memory fail with `StoreFull`. If `lfu` is given without `--memory-max`, the node takes the
-    highest limit that fits its container, also if that is resized. With neither option, it evicts
-    nothing."""
+    """`lfu` chooses from a sample of records. With `none`, writes that need more memory fail with
+    `StoreFull`. An explicit `lfu` without `--memory-max` derives the limit from the container and
+    follows resizes. If neither option is set, nothing is evicted."""
 
     is_memory_max_derived: bool = False
     """Whether `--memory-max` was not given, and follows the container's limit. It is no option."""
@@ -46,10 +45,10 @@ class MemoryOptions:
         either({"0": 0}, between(size_bytes, "1KiB", "1024GiB")),
         "SIZE",
         "0",
-        "memory kept for all clients; 0: what the records leave, up to 2GiB",
+        "memory budget for all clients; 0: whatever records leave free, up to 2GiB",
     )
-    """Transactions, subscriptions, unfinished commands, and unread answers and messages count. If
-    they need more, the clients that hold the most are refused or disconnected."""
+    """This covers transactions, subscriptions, partial commands, and unread replies and messages.
+    When it runs out, the largest consumers are rejected or disconnected."""
 
     @property
     def evicts_above(self) -> int:

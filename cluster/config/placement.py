@@ -16,24 +16,24 @@ REPLICATION_FACTOR_MAX: Final = 16
 class PlacementOptions:
     """The number of replicas, and this node's share of them."""
 
-    TITLE: ClassVar[str] = "Replicas and their placement"
+    TITLE: ClassVar[str] = "Replica placement"
 
     replication_factor: int = count(
-        "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "replicas of every key"
+        "replication-factor", "1", str(REPLICATION_FACTOR_MAX), "3", "number of replicas per key"
     )
-    """Each replica is on another node, so a cluster with fewer than N nodes has fewer replicas. A
-    quorum is a majority of the replicas. The handshake refuses nodes with another factor."""
+    """A node holds at most one replica of a key, so smaller clusters have fewer. A quorum is a
+    majority of the replicas. Nodes with a different factor are rejected."""
 
     virtual_nodes: int = option(
         "virtual-nodes",
         between(power_of_two, str(VIRTUAL_NODES_MIN), str(VIRTUAL_NODES_MAX)),
         "N",
         str(VIRTUAL_NODES_DEFAULT),
-        "partitions of the whole cluster, a power of two",
+        "number of partitions in the cluster; a power of two",
     )
-    """256 to 65,536, and the same on all nodes. The shares of the nodes are even within 5 %, as
-    long as each node holds a few dozen partitions. That number is the partitions times the
-    replication factor, divided by the nodes."""
+    """It ranges from 256 to 65,536 and must match on all nodes. Keys are balanced within 5 % if
+    each node holds a few dozen partitions (partitions times replication factor, divided by
+    nodes)."""
 
     zone: str = option(
         "zone",

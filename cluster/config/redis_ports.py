@@ -37,7 +37,7 @@ def _event_letters(text: str) -> str:
 class RedisOptions:
     """The ports for clients of Redis, and how these clients are served."""
 
-    TITLE: ClassVar[str] = "Clients of Redis"
+    TITLE: ClassVar[str] = "Redis clients"
 
     resp: str | None = option(
         "resp",
@@ -47,7 +47,7 @@ class RedisOptions:
         "address of the cache port, for Redis clients that only need a large cache",
         unset="off",
     )
-    """It needs the extra `redis`."""
+    """Requires the `redis` extra."""
 
     resp_ordered: str | None = option(
         "resp-ordered",
@@ -57,52 +57,50 @@ class RedisOptions:
         "address of the ordered port, which Redis applications use",
         unset="off",
     )
-    """Each of its 16 databases behaves as one Redis does, with transactions, scripts and blocking
-    pops on any keys. Metrics, identities, backups and the cache port number these databases 16 to
-    31. It needs the extra `redis`."""
+    """Its 16 databases support transactions, scripts and blocking pops on any keys. Metrics,
+    identities, backups and the cache port number them 16 to 31. Requires the `redis` extra."""
 
     resp_master: str = option(
         "resp-master",
         name,
         "NAME",
         "mymaster",
-        "name of the master for clients of Redis that use this node as a sentinel",
+        "master name reported to Redis Sentinel clients",
     )
 
-    resp_spread: bool = switch("resp-spread", "as a sentinel, spread clients over all nodes")
-    """Give it to all nodes, and only if every client can reach the Redis ports of each."""
+    resp_spread: bool = switch("resp-spread", "distribute Sentinel clients across all nodes")
+    """Set it on all nodes, and only if every client can reach every node's Redis ports."""
 
     resp_request_max_bytes: int = size(
         "resp-request-max",
         "1MiB",
         "64GiB",
         "512MiB",
-        "most memory for one Redis command or transaction",
+        "memory limit for one Redis command or transaction",
     )
-    """The limit is never below 256 times `--value-max`. It also limits the subscriptions and the
-    watched keys of a connection, and the commands that wait at the node."""
+    """It is never less than 256 times `--value-max`. It also limits each connection's subscriptions
+    and watched keys, and the node's buffered commands."""
 
     resp_redeliver: str = option(
         "resp-redeliver",
         one_of("kombu", "all", "none"),
         "WHICH",
         "kombu",
-        "which popped jobs to put back if the node of their worker dies: kombu, all or none",
+        "which popped jobs to requeue if their worker's node dies: kombu, all or none",
     )
-    """A job is put back if the node died before the worker went on with it. It may then be
-    delivered twice, but is not lost with the node. `kombu` means only the queues of kombu and
-    Celery, which expect that."""
+    """A job is requeued if the node dies before the worker has moved on, so it may be delivered
+    twice instead of being lost. `kombu` covers only kombu and Celery queues, which expect this."""
 
     notify_keyspace_events: str | None = option(
         "notify-keyspace-events",
         either(OFF, _event_letters),
         "LETTERS",
         None,
-        "keyspace events of ordered databases, in the letters of Redis, such as KEA",
+        "keyspace event flags for ordered databases, as in Redis, such as KEA",
         unset="off",
     )
-    """Give all nodes the same letters. If a client sends `CONFIG SET notify-keyspace-events`, the
-    cluster stores that setting, and uses it instead."""
+    """Use the same flags on all nodes. `CONFIG SET notify-keyspace-events` overrides them
+    cluster-wide."""
 
     @property
     def resp_addresses(self) -> dict[PortKind, str]:

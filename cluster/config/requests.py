@@ -21,16 +21,16 @@ class RequestOptions:
     TITLE: ClassVar[str] = "Requests and frames"
 
     request_timeout_s: float = seconds(
-        "request-timeout", "1ms", "1h", "2s", "time limit of one HTTP request or Redis command"
+        "request-timeout", "1ms", "1h", "2s", "timeout for an HTTP request or Redis command"
     )
-    """Requests of the Python client and of `hypercache` carry a deadline of their own."""
+    """The Python client and the CLI set their own deadlines."""
 
     read_consistency: Level = option(  # noqa: RUF009 - makes an attrs field, not a value
         "read-consistency",
         choice(Level),
         "LEVEL",
         "QUORUM",
-        "level of Redis reads, and of HTTP reads that name none",
+        "default consistency level for Redis and HTTP reads",
     )
     """The Python client has its own default. With `ONE`, Redis clients begin as `READONLY`."""
 
@@ -39,9 +39,9 @@ class RequestOptions:
         choice(Level),
         "LEVEL",
         "QUORUM",
-        "level of writes at the cache port, and of HTTP writes and deletes that name none",
+        "default consistency level for cache port and HTTP writes, including deletes",
     )
-    """Requests with a condition are always `LINEARIZABLE`."""
+    """Conditional requests are always `LINEARIZABLE`."""
 
     value_max_bytes: int = size(
         "value-max",
@@ -50,34 +50,32 @@ class RequestOptions:
         "1MiB",
         "largest value that clients can store",
     )
-    """It is counted as the client has encoded it. Larger ones are refused with `ValueTooLarge`;
-    those that nodes hold already stay."""
+    """It applies to the encoded size. Larger writes fail with `ValueTooLarge`, but existing values
+    are kept."""
 
     ordered_steps_max: int = count(
         "ordered-steps-max",
         "1000",
         "10000000000",
         "10000000",
-        "most steps of a transaction, command or script in an ordered database",
+        "step limit for a transaction, command or script in an ordered database",
     )
-    """A step is a row or KiB that is read or written, or 50 instructions of Lua. The setting of the
-    database's leader applies."""
+    """A step is one row or KiB read or written, or 50 Lua instructions. The leader's setting
+    applies."""
 
     ordered_bytes_max: int = size(
         "ordered-bytes-max",
         "1MiB",
         "1GiB",
         "512MiB",
-        "most bytes of a transaction in an ordered database",
+        "size limit for a transaction in an ordered database",
     )
-    """The limit applies separately to its writes, its answers, the reads of one command, and the
-    memory of Lua."""
+    """It applies separately to writes, replies, each command's reads, and Lua memory."""
 
     script_steps_max: int = count(
-        "script-steps-max", "1000", "200000", "20000", "most steps of a script at the cache port"
+        "script-steps-max", "1000", "200000", "20000", "step limit for a script on the cache port"
     )
-    """It applies to databases 0 to 15 of that port. Such a script holds up its node, with the
-    default for at most 0.1 s."""
+    """Scripts in databases 0 to 15 of that port block the node, by default for at most 0.1 s."""
 
     frame_max_bytes: int = size(
         "frame-max",
@@ -91,12 +89,12 @@ class RequestOptions:
     """Nothing larger is ever read or allocated. At least twice `--value-max`."""
 
     clock_offset_max_ms: int = milliseconds(
-        "clock-offset-max", "1ms", "1h", "500ms", "how far the clock of another node may be ahead"
+        "clock-offset-max", "1ms", "1h", "500ms", "how far ahead another node's clock may be"
     )
     """Beyond that, its stamps are refused. A client's clock may be ahead by half as much."""
 
-    no_hedging: bool = switch("no-hedging", "do not ask a further replica when a read is slow")
-    """A read then asks another replica only when it resends its first message, after 200 ms."""
+    no_hedging: bool = switch("no-hedging", "do not query an extra replica when a read is slow")
+    """Reads then try another replica only when they are resent, after 200 ms."""
 
     codec: str = option(
         "codec",
@@ -105,14 +103,13 @@ class RequestOptions:
         "msgpack",
         "encoding of frames to peers: msgpack or json",
     )
-    """On connections that it has accepted, a node answers in the encoding of the other side."""
+    """On incoming connections, a node replies in the other side's encoding."""
 
     compression: str = option(
         "compression",
         one_of("none", "zstd"),
         "NAME",
         "none",
-        "compression of frames, if the other side supports it: none or zstd",
+        "frame compression, if the other side supports it: none or zstd",
     )
-    """Frames of 1 KiB and more are compressed if that makes them smaller. It costs CPU time, and
-    saves network time."""
+    """Frames of at least 1 KiB are compressed if that makes them smaller."""

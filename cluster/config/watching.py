@@ -22,22 +22,26 @@ class WatchingOptions:
         "write the actor trace log to this file",
         unset="memory only",
     )
-    """`python -m actors` reads it. Without it, there is only the flight recorder in memory."""
+    """Read it with `python -m actors`. Otherwise only the in-memory flight recorder is kept."""
 
     trace_sample: float = option(
         "trace-sample",
         between(number, "0", "1"),
         "SHARE",
         "1.0",
-        "share of requests written to --trace",
+        "fraction of requests written to --trace",
     )
     """0 to 1. Requests are chosen by a hash of their trace id, so that all nodes choose the same.
     Slow and failed calls are always written."""
 
     trace_max_bytes: int = size(
-        "trace-max", "1MiB", "1024GiB", "4GiB", "room for --trace; the oldest records are dropped"
+        "trace-max",
+        "1MiB",
+        "1024GiB",
+        "4GiB",
+        "disk space limit for --trace; the oldest records are dropped",
     )
-    """The file is renamed when it has a quarter of this size, and three such files are kept."""
+    """The file is rotated at a quarter of this size, and three old files are kept."""
 
     otlp: str | None = option(
         "otlp",
@@ -47,15 +51,14 @@ class WatchingOptions:
         "send spans to the OpenTelemetry collector at this URL, such as http://collector:4318",
         unset="no spans",
     )
-    """Spans of traced requests, and of the node's own work, go there by OTLP over HTTP. It needs
-    the extra `otel`."""
+    """Request and background spans are exported using OTLP over HTTP. Requires the `otel` extra."""
 
     otlp_sample: float = option(
         "otlp-sample",
         between(number, "0", "1"),
         "SHARE",
         "0.01",
-        "share of requests to trace if their client does not trace them",
+        "fraction of requests to trace if the client does not trace them",
     )
     """Requests that a client traces are always included; see `--otlp`."""
 
@@ -65,15 +68,15 @@ class WatchingOptions:
     """The CPU and wall time of the longest steps are in the metrics."""
 
     chaos: bool = switch("chaos", "allow fault injection at run time; for tests only")
-    """Faults affect the network, the clock, the event loop and single actors. Without it, the code
-    for faults affects nothing."""
+    """Faults can target the network, the clock, the event loop and individual actors. Without this
+    flag, the fault injection code is inactive."""
 
     log_level: str = option(
         "log-level",
         one_of("debug", "info", "warning", "error", warn="warning"),
         "LEVEL",
         "info",
-        "lowest level of log lines: debug, info, warning or error",
+        "minimum log level: debug, info, warning or error",
     )
 
     log_format: str = option(
@@ -81,5 +84,5 @@ class WatchingOptions:
         one_of("text", "json"),
         "FORMAT",
         "text",
-        "format of log lines: text or json",
+        "log format: text or json",
     )

@@ -58,28 +58,28 @@ def _key(text: str) -> tuple[Parameter, Parameter]:
     encoded = {**BASE64, "minLength": 4}
     return (
         Parameter("key", text, schema={"type": "string", "minLength": 1, "maxLength": 1024}),
-        Parameter("key_b64", "the key in base64, in place of `key`", schema=encoded),
+        Parameter("key_b64", "base64-encoded alternative to `key`", schema=encoded),
     )
 
 
-_LIMIT: Final = _whole("limit", "most rows", 1, ROWS_MAX)
+_LIMIT: Final = _whole("limit", "maximum number of rows", 1, ROWS_MAX)
 _DATABASE: Final = attrs.evolve(
     _whole("database", "an ordered database", DATABASES[0], DATABASES[-1]), required=True
 )
-_CURSOR: Final = Parameter("cursor", "where to continue; from the page before")
+_CURSOR: Final = Parameter("cursor", "the cursor from the previous page")
 _PREFIX: Final = (
-    Parameter("prefix", "only keys that begin with this"),
+    Parameter("prefix", "only keys with this prefix"),
     Parameter("prefix_b64", "the prefix in base64", schema=BASE64),
 )
 _FORCE: Final = Parameter("force", "accept the consequences", "boolean")
 _NAMES: Final = {"type": "array", "items": {"type": "string", "minLength": 1}}
 _CHANGE: Final = (
     Parameter("join", "nodes that join the ring", schema=_NAMES),
-    Parameter("leave", "nodes that leave it", schema=_NAMES),
-    Parameter("remove", "dead nodes to remove from it", schema=_NAMES),
+    Parameter("leave", "nodes that leave the ring", schema=_NAMES),
+    Parameter("remove", "dead nodes to remove from the ring", schema=_NAMES),
     Parameter("replace", "maps each old node to the new one that takes its place", "object"),
     Parameter("weights", "weights by node; null: the node's own --weight", "object"),
-    Parameter("accept_data_loss", "go on even if writes may be lost", "boolean"),
+    Parameter("accept_data_loss", "proceed even if writes may be lost", "boolean"),
     _FORCE,
 )
 
@@ -93,11 +93,11 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "record": _key("the key, percent-encoded"),
     "keys": (
         _CURSOR,
-        _whole("limit", "most keys", 1, LONG_PAGE_KEYS_MAX),
+        _whole("limit", "maximum number of keys", 1, LONG_PAGE_KEYS_MAX),
         *_PREFIX,
         Parameter("match", "only keys that match this glob: * ? [a-z]"),
         Parameter("match_b64", "the glob in base64", schema=BASE64),
-        Parameter("claims", "also absent keys whose value a client is loading", "boolean"),
+        Parameter("claims", "include missing keys that a client is loading", "boolean"),
     ),
     "key_counts": (
         _whole("partition", "the first one that is counted", 0, NUMBER_MAX),
@@ -120,9 +120,9 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "trace": (
         Parameter("chain", "the trace id of the request, in hexadecimal", required=True),
         _whole(
-            "since_ms", "also the node's own delays from this wall clock time on", 0, NUMBER_MAX
+            "since_ms", "include the node's own delays from this wall-clock time", 0, NUMBER_MAX
         ),
-        _whole("until_ms", "up to which time these delays are included", 0, NUMBER_MAX),
+        _whole("until_ms", "include those delays until this time", 0, NUMBER_MAX),
     ),
     "events": (Parameter("after", "only events with a greater number", "integer"),),
     "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX),),
@@ -134,7 +134,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "large_keys": (_LIMIT,),
     "sequence": (
         Parameter("chain", "the trace id of a client's request, in hexadecimal"),
-        *_key("a key: the node reads it, and shows this request"),
+        *_key("read this key and show the resulting request"),
     ),
     "publish": (
         Parameter("channel", "the channel of a message without a number", schema=BASE64),

@@ -25,9 +25,7 @@ ROOT: Final = Path("/")
 
 def show_cpu_time(registry: Registry) -> None:
     """Publish the CPU time and the busy time in the metrics of a node."""
-    registry.counter(CPU_SECONDS, "CPU time of the process, with all its threads.").follow(
-        time.process_time
-    )
+    registry.counter(CPU_SECONDS, "Process CPU time across all threads.").follow(time.process_time)
     registry.counter(
         BUSY_SECONDS,
         "Time in which the node worked or waited for a core. With a CPU quota, at least its CPU "

@@ -83,9 +83,7 @@ def leave_alone() -> None:
 @contextlib.contextmanager
 def collector_watched(registry: Registry) -> Iterator[None]:
     """In the block, collections skip existing objects and are timed, and full ones are rare."""
-    longest = registry.gauge(
-        PAUSE_MAX, "The longest collection of garbage so far; everything waits meanwhile."
-    ).labels()
+    longest = registry.gauge(PAUSE_MAX, "Longest garbage collection pause.").labels()
     began_s = 0.0
     full_collections = FullCollections(time.process_time)
 

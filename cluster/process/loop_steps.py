@@ -42,7 +42,7 @@ class _StepWatch(trio.abc.Instrument):
             STEP_CPU, "CPU time of the steps that took a millisecond or more (--watch-steps)."
         ).labels()
         self._cpu_max = registry.gauge(
-            STEP_CPU_MAX, "The most CPU time that a step of the event loop took (--watch-steps)."
+            STEP_CPU_MAX, "Maximum CPU time of an event loop step (--watch-steps)."
         ).labels()
         self._wall_max = registry.gauge(
             STEP_MAX, "The longest step of the event loop, preemption included (--watch-steps)."

@@ -84,7 +84,7 @@ class KeyspaceEvents:
         self._checked_at = -inf
         self._cut_off: Final = node.registry.counter(
             "hypercache_dist_resp_event_subscribers_cut_off_total",
-            "Subscribers that were disconnected, since they might have missed keyspace events.",
+            "Subscribers disconnected because they may have missed keyspace events.",
             ("reason",),
         )
 

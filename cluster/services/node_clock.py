@@ -64,8 +64,8 @@ class NodeClock:
         self._unsure_since: float | None = None
         registry.gauge(
             "hypercache_dist_clock_offset_seconds",
-            "How far this machine's clock is ahead of the time that most members agree on. From"
-            " half of --clock-offset-max on, the node uses their time.",
+            "How far the local clock is ahead of the majority. At half of --clock-offset-max, the "
+            "node switches to the majority's time.",
         ).follow(lambda: self._time.ahead_ms() / 1000)
 
     # ------------------------------------------------------------------ what others tell

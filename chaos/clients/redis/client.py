@@ -221,7 +221,7 @@ class RedisClient(RecordingClient):
     async def incr(self, key: str, ttl_s: float | None = None) -> None:
         """Add to a key that is absent or holds a number of `new_number`.
 
-        Only an absent key gets the time to live.
+        The TTL applies only to a new key.
         """
         if ttl_s is not None:
             await self._incr_in_window(key, ttl_s)

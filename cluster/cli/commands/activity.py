@@ -42,7 +42,7 @@ def add_commands(commands: Commands) -> None:
             type=checked(between(whole, "1", str(LIMIT_MAX))),
             default=LIMIT,
             metavar="N",
-            help=f"most rows (default: {LIMIT})",
+            help=f"maximum number of rows (default: {LIMIT})",
         )
 
 

@@ -69,13 +69,15 @@ OFFSET_MAX: Final = 1 << 62
 def add_commands(commands: Commands) -> None:
     """Add the commands."""
     export = commands.add("export", _export, without_level="it reads each key at QUORUM")
-    export.add_argument("file", type=checked(path), metavar="FILE", help="- is standard output")
+    export.add_argument(
+        "file", type=checked(path), metavar="FILE", help="output file, or - for standard output"
+    )
     export.add_argument(
         "--format",
         type=checked(one_of(*FORMATS)),
         metavar="FORMAT",
         help=f"{', '.join(FORMATS)}: binary or JSON Lines, with or without gzip "
-        f"(default: by the ending of FILE, else {BINARY})",
+        f"(default: from FILE's extension, or {BINARY})",
     )
     export.add_argument("--force", action="store_true", help="replace FILE if it exists")
     export.add_argument(
@@ -91,13 +93,13 @@ def add_commands(commands: Commands) -> None:
         "file",
         type=checked(path),
         metavar="SOURCE",
-        help="an export or JSON Lines, which may be compressed with gzip; - is standard input; or "
+        help="an export or JSON Lines file, optionally gzipped; - for standard input; or "
         "redis://[USER:PASSWORD@]HOST[:PORT][/DATABASE]",
     )
     load.add_argument(
         "--skip-existing",
         action="store_true",
-        help="keep the present values; keys that were deleted since the export still come back",
+        help="keep existing values; keys deleted since the export are still restored",
     )
     load.add_argument(
         "--database",
@@ -109,14 +111,15 @@ def add_commands(commands: Commands) -> None:
     load.add_argument(
         "--ordered",
         action="store_true",
-        help="store each Redis database under the same number at the ordered port (--resp-ordered)",
+        help="import each Redis database under the same number on the ordered port "
+        "(--resp-ordered)",
     )
     load.add_argument(
         "--from-byte",
         type=checked(between(whole, "0", str(OFFSET_MAX))),
         metavar="N",
         default=0,
-        help="continue an interrupted import at the place that it named",
+        help="resume an interrupted import at the offset it reported",
     )
 
     restore = commands.add("restore", _restore, without_level="it writes each key at LINEARIZABLE")
@@ -125,8 +128,7 @@ def add_commands(commands: Commands) -> None:
         type=checked(path),
         metavar="DIR",
         nargs="+",
-        help="a --data-dir, or a copy of its .old files; if several have a key, its newest state "
-        "counts",
+        help="a --data-dir or a copy of its .old files; the newest state of each key wins",
     )
     restore.add_argument(
         "--snapshots",
@@ -138,10 +140,10 @@ def add_commands(commands: Commands) -> None:
         "--to-file",
         type=checked(path),
         metavar="FILE",
-        help="write the keys into a new export instead, and leave the cluster alone",
+        help="write the keys to an export file instead of the cluster",
     )
     for each in (export, load, restore):
-        text = "only keys that begin with this string"
+        text = "only keys with this prefix"
         each.add_argument("--prefix", type=unquoted, metavar="TEXT", default=b"", help=text)
 
 

@@ -32,7 +32,7 @@ KEYS_AT_ONCE: Final = 1000
 """Keys from standard input that are requested together."""
 NEVER: Final = "never"
 """Stands for a key without expiry, as a time to live and in the output of `ttl`."""
-HAS_STAMP: Final = "only if it has this stamp, as `get --json` shows it"
+HAS_STAMP: Final = "only if the key has this stamp, as shown by `get --json`"
 ORDERED_STAY: Final = (
     "the ordered Redis databases (--resp-ordered, or 16 to 31) stay as they are; to empty one, "
     "send it FLUSHDB with a Redis client"
@@ -63,7 +63,7 @@ def add_commands(commands: Commands) -> None:
         "pairs",
         metavar="KEY=VALUE",
         nargs="+",
-        help="- reads them from standard input, one per line",
+        help="use - to read them from standard input, one per line",
     )
     _add_ttl(mset, "expire after this time (default: never)")
 
@@ -96,12 +96,12 @@ def _add_clear(commands: Commands) -> None:
     clear.add_argument(
         "--prefix",
         metavar="TEXT",
-        help="only keys that begin with this string; redis-db2: is database 2 of the cache port",
+        help="only keys with this prefix; redis-db2: selects database 2 of the cache port",
     )
     clear.add_argument(
         "--all",
         action="store_true",
-        help="every key, also in databases 0 to 15 of the cache port, but no ordered database",
+        help="all keys, including cache port databases 0 to 15 but not ordered databases",
     )
 
 
@@ -125,7 +125,10 @@ def _add_atomic(commands: Commands) -> None:
 
 def _add_keys(command: Command) -> None:
     command.add_argument(
-        "keys", metavar="KEY", nargs="+", help="- reads them from standard input, one per line"
+        "keys",
+        metavar="KEY",
+        nargs="+",
+        help="use - to read them from standard input, one per line",
     )
 
 

@@ -32,7 +32,7 @@ def add_commands(commands: Commands) -> None:
     drain.add_argument(
         "--force",
         action="store_true",
-        help="immediately, even if keys become unavailable or are lost",
+        help="stop immediately, even if keys become unavailable or are lost",
     )
 
 

@@ -38,7 +38,7 @@ def add_commands(commands: Commands) -> None:
         "nodes",
         metavar="NODE",
         nargs="+",
-        help="their ids; for weight, write n1=2.0, or just n1 to use the --weight of that node",
+        help="node ids; for weight, n1=2.0, or just n1 to use that node's --weight",
     )
     plan.add_argument(
         "--with",
@@ -51,18 +51,16 @@ def add_commands(commands: Commands) -> None:
     plan.add_argument(
         "--commit",
         action="store_true",
-        help="begin the change, and wait until all replicas have moved",
+        help="start the change and wait until all replicas have moved",
     )
-    plan.add_argument(
-        "--wait", action="store_true", help="if it cannot begin now, wait until it can"
-    )
+    plan.add_argument("--wait", action="store_true", help="wait until the change can start")
     plan.add_argument(
         "--accept-data-loss",
         action="store_true",
         help="remove nodes even if this loses writes that only they have",
     )
     plan.add_argument(
-        "--force", action="store_true", help="accept fewer replicas, or too little memory"
+        "--force", action="store_true", help="accept fewer replicas or insufficient memory"
     )
     commands.add("cancel", _cancel, without_level=NO_LEVEL)
 

@@ -59,9 +59,11 @@ def add_commands(commands: Commands) -> None:
         type=unquoted,
         metavar="TEXT",
         default=b"",
-        help="only keys that begin with this string",
+        help="only keys with this prefix",
     )
-    keys.add_argument("--match", metavar="GLOB", default="", help="only keys like this: * ? [a-z]")
+    keys.add_argument(
+        "--match", metavar="GLOB", default="", help="only keys matching this glob: * ? [a-z]"
+    )
     keys.add_argument(
         "--limit",
         type=checked(between(whole, "1", str(KEYS_LIMIT_MAX))),

@@ -69,14 +69,14 @@ def add_commands(commands: Commands) -> None:
         type=checked(_scopes),
         metavar="SCOPES",
         default=["read", "write"],
-        help=f"scopes of the identity: {_KNOWN}, with commas between them (default: read,write)",
+        help=f"comma-separated scopes: {_KNOWN} (default: read,write)",
     )
     token.add_argument(
         "--prefix",
         action="append",
         metavar="TEXT",
         default=[],
-        help="only keys that begin with this string; repeatable (default: all keys)",
+        help="only keys with this prefix; repeatable (default: all keys)",
     )
     token.add_argument(
         "--expires",

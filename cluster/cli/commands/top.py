@@ -46,9 +46,9 @@ _LOCAL_MODES: Final = 3
 def add_commands(commands: Commands) -> None:
     """Add the command."""
     top = commands.add("top", _top, without_level=EACH_BY_ITSELF)
-    top.add_argument("--once", action="store_true", help="print it once and end, as in a pipe")
+    top.add_argument("--once", action="store_true", help="print once and exit, as when piped")
     top.add_argument(
-        "--sort", choices=SORTS, default="node", help="what the nodes are sorted by (default: node)"
+        "--sort", choices=SORTS, default="node", help="column to sort nodes by (default: node)"
     )
 
 

@@ -132,7 +132,7 @@ class TrioDriver:
         """Return the time `timeout_s` seconds from now, on the client's clock.
 
         Raises:
-            WrongContext: trio does not run here.
+            WrongContext: trio is not running.
         """
         self._notice_fork()
         try:

@@ -50,8 +50,8 @@ class AtomicCache(DataCache):
     ) -> Stamp | None:
         """Store a value if the key is absent; returns its stamp, or None if the key exists.
 
-        A value of up to 128 bytes may be a lock, so a full node spares it, unless
-        such values take more than a tenth of its memory.
+        Values of up to 128 bytes may be locks, so they are protected from eviction, up to 10 % of a
+        node's memory.
 
         Args:
             key: `str` or `bytes`.
@@ -126,22 +126,20 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> int:
-        """Add to the integer that a key holds; returns the sum.
+        """Atomically increment an integer and return the result.
 
-        An absent key counts as 0. Digits that were stored as a string or bytes count as their
-        number, and the key holds an integer afterwards. After a `Timeout` it is unknown whether the
-        amount was added.
+        A missing key counts as 0, and digits stored as a string or bytes are converted to an
+        integer. After a `Timeout`, the increment may or may not have been applied.
 
         Args:
             key: `str` or `bytes`.
-            amount: an integer of 64 bits; may be negative.
-            ttl: seconds until the key expires if it was absent; None: it never expires. A key that
-                exists keeps its expiry.
+            amount: a signed 64-bit integer.
+            ttl: seconds until a new key expires; None: never. An existing key keeps its expiry.
             timeout: seconds.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
-            InvalidValue: the amount is not an integer of 64 bits, or the ttl is not allowed.
+            InvalidValue: the amount is not a 64-bit integer, or the ttl is invalid.
             WrongValue: the value is not an integer, was stored with a serializer, or the sum has
                 more than 64 bits.
         """
@@ -159,7 +157,7 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> int:
-        """Subtract from the integer that a key holds; returns the result, which may be negative.
+        """Atomically decrement an integer and return the result, which may be negative.
 
         This is `incr` with the opposite amount, and has the same arguments and errors.
         """
@@ -174,21 +172,19 @@ class AtomicCache(DataCache):
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         keep_ttl: bool = False,
     ) -> T:
-        """Replace a key's value by what a function makes of it; returns the new value.
+        """Atomically apply a function to a key's value, and return the new value.
 
-        No concurrent change is lost: if another client changes the key meanwhile, the function is
-        called again with the newer value. So the function should have no side effects.
+        If another client changes the key concurrently, the function is called again with the newer
+        value, so it should have no side effects.
 
         Args:
             key: `str` or `bytes`.
-            function: takes the current value, or None if the key is absent, and returns the new
-                one. It is a plain function, not an async one.
+            function: a synchronous function from the current value (None if absent) to the new one.
             ttl: seconds until the new value expires; None: it never expires, even if the old value
                 did.
-            timeout: seconds during which further attempts are made; also the limit for each request
-                to the nodes.
-            keep_ttl: whether a key that exists keeps its expiry, so that `ttl` is only for an
-                absent one.
+            timeout: seconds to keep retrying; also the timeout for each request.
+            keep_ttl: whether an existing key keeps its expiry, so that `ttl` applies only to new
+                keys.
 
         Raises:
             Contended: other clients changed the key at every attempt. Nothing was written.
@@ -261,7 +257,7 @@ class AtomicCache(DataCache):
         *,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, int]:
-        """Add to the integers that several keys hold, each in a step of its own; returns the sums.
+        """Increment several integers, each atomically on its own, and return the results.
 
         Raises:
             InvalidKey: one of the keys is not valid, or is given twice; nothing was added.

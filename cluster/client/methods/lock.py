@@ -41,12 +41,12 @@ if TYPE_CHECKING:
 
 @attrs.frozen
 class Lock:
-    """A lock that this client has taken.
+    """A lock acquired by this client.
 
     Attributes:
-        name: of the lock.
-        token: higher than the tokens of all earlier holders. Tokens have the same order as bytes
-            and as strings.
+        name: the lock's name.
+        token: a fencing token, higher than those of all earlier holders. Tokens sort the same as
+            bytes and as strings.
     """
 
     name: Key

@@ -36,25 +36,25 @@ class Sample:
     process of its own.
 
     Attributes:
-        number: the wall clock at its end, in steps since the epoch.
-        seconds: the time that it covers; longer than a step after a pause of the process.
-        requests: requests of clients that were coordinated and answered, and reads at ONE.
+        number: the sample's end time, in steps since the epoch.
+        seconds: its duration, which exceeds one step after a process pause.
+        requests: completed coordinated requests and reads at ONE.
         failures: how many of them failed.
         direct_reads: reads on the direct path: each is counted by a majority of the replicas.
         direct_writes: writes on the direct path: each is counted by all replicas.
         hits: keys that were read and had a value.
         misses: keys that were read and had none.
         evicted: records evicted.
-        repaired: records that a replica lacked, and got by a read or a comparison of replicas.
-        hints: hints that wait for peers, at its end.
-        memory_bytes: memory of the records at its end.
+        repaired: records fixed by read repair or anti-entropy.
+        hints: pending hints at the end of the sample.
+        memory_bytes: record memory at the end of the sample.
         latency: time from reading a request to answering it, unless it was refused as unavailable.
-        busy: the share of the time in which the node was busy; of several, that of the busiest.
+        busy: fraction of time spent busy; the maximum if nodes are combined.
         cpu_s: CPU time of the process.
-        resident_bytes: resident memory of the process at its end.
+        resident_bytes: resident memory at the end of the sample.
         shed: requests that were refused as overloaded.
-        waits: how long requests waited before the node began to serve them.
-        syncs: how long the disk took for the syncs of the journal.
+        waits: request queueing time.
+        syncs: journal sync latency.
     """
 
     number: int

@@ -259,16 +259,15 @@ class KeptBytes:
         """Publish the budget and its use in the metrics of a node."""
         registry.gauge(
             "hypercache_dist_client_memory_bytes",
-            "Memory kept for clients: their unfinished commands, transactions, subscriptions, and "
-            "the answers and messages that they have not read; also the cached pages and large "
-            "commands of ordered databases.",
+            "Client memory: partial commands, transactions, subscriptions, unread replies and "
+            "messages, and ordered databases' cached pages and large commands.",
         ).follow(lambda: self.used_bytes)
         registry.gauge(
-            "hypercache_dist_client_memory_limit_bytes", "Most memory that is kept for clients now."
+            "hypercache_dist_client_memory_limit_bytes", "Current client memory budget."
         ).follow(self.budget)
         losses = registry.counter(
             "hypercache_dist_client_memory_losses_total",
-            "Refusals and closed connections for lack of memory for clients, by what was held.",
+            "Rejections and disconnects caused by the client memory budget.",
             ("kind",),
         )
         for kind in (*map(str, Held), _TRANSFER):

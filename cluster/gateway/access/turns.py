@@ -42,7 +42,7 @@ SAMPLED_EVERY: Final = 17
 
 CLIENTS_FULL: Final = (
     "hypercache_dist_clients_full_total",
-    "How often a client had to wait because its identity had reached its limit in flight.",
+    "Times a client waited because its identity reached its in-flight limit.",
 )
 
 
@@ -105,20 +105,19 @@ class ClientTurns:
         self._log: Final = ThrottledLog()
         waits = registry.histogram(
             WAIT_SECONDS,
-            "How long requests waited before this node began to serve them; a sample of one in 17.",
+            "Request queueing time, sampled one in 17.",
             ("port",),
         )
         shed = registry.counter(
             SHED_TOTAL,
-            "Requests that were refused as overloaded, since they had waited too long.",
+            "Requests shed after queueing too long.",
             ("port",),
         )
         self._waits: Final = {port: waits.labels(port) for port in PORTS}
         self._shed: Final = {port: shed.labels(port) for port in PORTS}
         self._paused_s: Final = registry.counter(
             "hypercache_dist_client_pauses_seconds_total",
-            "Time for which connections of clients waited while the node served other clients, "
-            "added up.",
+            "Total time that client connections waited while other clients were served.",
         ).labels()
 
     async def wait(self, account: FairAccount, place: LinePlace, *, is_again: bool = False) -> None:

@@ -36,7 +36,7 @@ class FrontDoorMetrics:
         connections.follow(open_peers, "peer")
         failed = registry.counter(
             "hypercache_dist_connections_failed_total",
-            "Connections at the port of --bind that ended before the handshake.",
+            "Connections to the --bind port that closed before the handshake.",
             ("reason",),
         )
         for reason, counter in transport.turned_away.items():
@@ -44,13 +44,13 @@ class FrontDoorMetrics:
         self.silent: Final = failed.labels("silent")
         self._refused: Final = registry.counter(
             "hypercache_dist_handshakes_refused_total",
-            "Clients and nodes that were refused with a reason: another cluster name, a node id"
-            " in use, no capacity.",
+            "Handshakes rejected, for example for a wrong cluster name, duplicate node id or lack "
+            "of capacity.",
             ("kind",),
         )
         self.cut_off: Final = registry.counter(
             "hypercache_dist_clients_cut_off_total",
-            "Clients disconnected because too many replies waited for them.",
+            "Clients disconnected because their reply queue overflowed.",
         ).labels()
 
     def refused(self, hello: Hello) -> None:

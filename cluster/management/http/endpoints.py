@@ -57,15 +57,15 @@ def _order(path: str, summary: str, topic: str) -> Endpoint:
 
 _CONSISTENCY: Final = Parameter(
     "consistency",
-    "how many replicas have to answer; if missing or empty, as the node is configured",
+    "consistency level; the node's default if omitted or empty",
     schema={"enum": ["ONE", "QUORUM", "ALL", "LINEARIZABLE", ""]},
 )
 _SECONDS: Final = {"minimum": 0.001, "maximum": 3_153_600_000}
 _TTL: Final = Parameter(
-    "ttl", "seconds until it expires; if missing, never", schema={"type": "number", **_SECONDS}
+    "ttl", "TTL in seconds; no expiry if omitted", schema={"type": "number", **_SECONDS}
 )
 _TTL_OR_NULL: Final = Parameter(
-    "ttl", "seconds until it expires; null: never", schema={"type": ["number", "null"], **_SECONDS}
+    "ttl", "TTL in seconds; null for no expiry", schema={"type": ["number", "null"], **_SECONDS}
 )
 _KEY: Final = {"$ref": "#/components/schemas/Key"}
 _KEYS: Final = Parameter(
@@ -92,23 +92,23 @@ _IF_NONE_MATCH: Final = Parameter(
     place="header",
 )
 _DATABASE: Final = Parameter(
-    "database", "the number of a Redis database", schema={"type": "integer", "minimum": 0}
+    "database", "Redis database number", schema={"type": "integer", "minimum": 0}
 )
 _IN_DATABASE: Final = (
     _DATABASE,
-    Parameter("key", "a key, without the prefix of its database"),
-    Parameter("key_b64", "the key in base64, in place of `key`", schema=BASE64),
+    Parameter("key", "the key, without its database prefix"),
+    Parameter("key_b64", "base64-encoded alternative to `key`", schema=BASE64),
 )
 
 ENDPOINTS: Final = (
-    Endpoint("/healthz", "The process runs."),
+    Endpoint("/healthz", "Liveness check."),
     Endpoint(
         "/readyz",
-        "This node serves; 503 with the reason otherwise.",
+        "Readiness check; returns 503 with a reason if not ready.",
         parameters=(
             Parameter(
                 "quorum",
-                "with 1, it also has to reach a quorum for at least half of the keys",
+                "if 1, also require a quorum for at least half of the keys",
                 schema={"type": "integer", "minimum": 0, "maximum": 1},
             ),
         ),
@@ -124,12 +124,12 @@ ENDPOINTS: Final = (
     _question("/cluster/partitions", "The ring, with the owners of each partition.", "partitions"),
     _question(
         "/cluster/overview",
-        "The whole cluster: what is wrong and what to do, the members, the last ten minutes.",
+        "Cluster overview: findings, advice, members and the last ten minutes.",
         "overview",
     ),
     Endpoint(
         "/cluster/events",
-        "Events of this node as server-sent events, beginning with earlier ones.",
+        "This node's past and future events, as server-sent events.",
         parameters=ARGUMENTS["events"],
         content=CONTENT_TYPE,
         failures=(400,),
@@ -140,7 +140,7 @@ ENDPOINTS: Final = (
     _question("/dist/hints", "The hints that this node keeps for unreachable peers.", "hints"),
     _question(
         "/dist/report",
-        "All that a live view shows of this node: status, members, ring, hints, the last minutes.",
+        "This node's status, members, ring, hints and recent history, for live views.",
         "report",
     ),
     _question(
@@ -150,11 +150,11 @@ ENDPOINTS: Final = (
     ),
     _question(
         "/dist/hot_keys",
-        "The keys that clients use most at this node, estimated from a sample.",
+        "This node's most frequently used keys, based on sampling.",
         "hot_keys",
     ),
     _question("/dist/large_keys", "The largest records of this node.", "large_keys"),
-    _question("/dist/databases", "The ordered databases that were used.", "databases"),
+    _question("/dist/databases", "The ordered databases in use.", "databases"),
     _question(
         "/dist/queues", "The longest queues of the databases that this node leads.", "queues"
     ),
@@ -164,41 +164,40 @@ ENDPOINTS: Final = (
         "The clients that send this node the most requests.",
         "busiest_clients",
     ),
-    _question("/dist/config", "Every option of this node.", "config"),
+    _question("/dist/config", "This node's configuration.", "config"),
     Endpoint(
         "/dist/faults",
-        "Injects faults into this node; only if it was started with --chaos.",
+        "Injects faults into this node; requires --chaos.",
         "faults",
         failures=(400, 413),
         method="POST",
         body=None,
     ),
-    _order("/dist/sync", "Compares replicas with all peers now, and repairs what differs.", "sync"),
+    _order("/dist/sync", "Compares and repairs replicas with all peers now.", "sync"),
     _order(
         "/dist/drain",
-        "Shuts this node down cleanly, as SIGTERM does, if the others can do without it, or if "
-        "`force` is set.",
+        "Shuts this node down cleanly, like SIGTERM, if that is safe or `force` is set.",
         "drain",
     ),
     _order(
         "/dist/acknowledge_loss",
-        "Ends this node's report that writes may be lost, and answers with their span of time.",
+        "Clears this node's possible data loss report and returns its time window.",
         "acknowledge_loss",
     ),
     _order(
         "/dist/plan",
-        "The effects of a ring change: replicas that move, and the load of each node.",
+        "Previews a ring change: replica moves and the resulting load per node.",
         "plan",
     ),
     _order(
         "/dist/commit",
-        "Begins a ring change. Arguments and answer are those of a plan, with the plan's `epoch`.",
+        "Starts a ring change. Takes a plan's arguments and `epoch`, and returns the plan.",
         "change",
     ),
     _order("/dist/cancel", "Cancels the current ring change; the ring stays as it was.", "cancel"),
     Endpoint(
         "/internal/get",
-        "This node's replica of a key: the raw value; for debugging.",
+        "The raw value in this node's replica, for debugging.",
         parameters=ARGUMENTS["record"],
         content=ANY,
         failures=(400, 404),
@@ -206,25 +205,25 @@ ENDPOINTS: Final = (
     _question("/internal/keys", "A page of this node's own keys.", "keys"),
     _question(
         "/internal/merkle",
-        "Digests of this node's replicas, by which nodes compare them.",
+        "The digests used to compare this node's replicas.",
         "merkle",
     ),
-    _question("/actors", "The tree of actors: states, queues, times.", "actors"),
-    _question("/actors/trace", "The trace records in memory of one request.", "trace"),
+    _question("/actors", "The actor tree with states, queues and timings.", "actors"),
+    _question("/actors/trace", "The in-memory trace records for one request.", "trace"),
     _question(
         "/actors/sequence",
-        "One request on its way through all nodes, as a sequence diagram.",
+        "A sequence diagram of one request across all nodes.",
         "sequence",
     ),
     Endpoint(
         "/v1/cache",
-        "A page of the keys of the cluster, and the nodes that have not answered.",
+        "Lists a page of keys, and any nodes that did not respond.",
         parameters=tuple(each for each in ARGUMENTS["keys"] if each.name != "claims"),
         failures=(400, 503),
     ),
     Endpoint(
         "/v1/get_many",
-        "The values of several keys, each with its own result.",
+        "Reads several keys; each has its own result.",
         body=(_KEYS, _CONSISTENCY),
         failures=(400, 413, 503),
         method="POST",
@@ -245,14 +244,14 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/cache/{key}",
-        "The value of a key of the cluster, as it is; 304 if the client has it already.",
+        "Returns a key's raw value, or 304 if not modified.",
         parameters=(_CONSISTENCY, _IF_MATCH, _IF_NONE_MATCH),
         content=ANY,
         failures=(304, 400, 404, 412, 503),
     ),
     Endpoint(
         "/v1/cache/{key}",
-        "Sets a key of the cluster to the body.",
+        "Stores the request body under a key.",
         parameters=(
             _TTL,
             _CONSISTENCY,
@@ -266,7 +265,7 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/cache/{key}",
-        "Deletes a key of the cluster.",
+        "Deletes a key.",
         parameters=(_CONSISTENCY, _IF_MATCH, _IF_NONE_MATCH),
         failures=(400, 412, 503),
         method="DELETE",
@@ -274,14 +273,14 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/incr/{key}",
-        "Adds `amount` (1) to the integer that a key holds; `ttl` is for a key that was absent.",
-        body=(Parameter("amount", "what to add; 1 if it is missing", "integer"), _TTL_OR_NULL),
+        "Increments a counter; `ttl` applies only to a new key.",
+        body=(Parameter("amount", "the increment (default: 1)", "integer"), _TTL_OR_NULL),
         failures=(400, 409, 413, 503),
         method="POST",
     ),
     Endpoint(
         "/v1/touch/{key}",
-        "Lets a key live for `ttl` more seconds at least.",
+        "Extends a key's TTL to at least `ttl` seconds.",
         body=(
             Parameter("ttl", "seconds", required=True, schema={"type": "number", **_SECONDS}),
             _CONSISTENCY,
@@ -292,8 +291,7 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/expire/{key}",
-        "Lets a key expire in `ttl` seconds, whether that is sooner or later than before; null: "
-        "never.",
+        "Sets or removes a key's TTL.",
         body=(attrs.evolve(_TTL_OR_NULL, required=True), _CONSISTENCY),
         failures=(400, 404, 413, 503),
         method="POST",
@@ -301,11 +299,11 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/browse/keys",
-        "For the console: a page of the keys of a database, or of all, by database.",
+        "For the console: a page of keys from one or all databases.",
         parameters=(
             _DATABASE,
-            Parameter("search", "the beginning of the keys, or a glob"),
-            Parameter("cursor", "where to continue; from the page before"),
+            Parameter("search", "a key prefix or glob"),
+            Parameter("cursor", "the cursor from the previous page"),
         ),
         failures=(400, 503),
     ),
@@ -318,14 +316,14 @@ ENDPOINTS: Final = (
     ),
     Endpoint(
         "/v1/browse/value",
-        "For the console: a value as people read it, and its source for an edit.",
+        "For the console: a value in readable and editable forms.",
         parameters=_IN_DATABASE,
         failures=(400, 404, 503),
     ),
     Endpoint(
         "/v1/browse/change",
-        "For the console: edits a value and keeps its type and expiry, sets its expiry, or deletes "
-        "it.",
+        "For the console: edits a value (keeping its type and expiry), sets its expiry, or "
+        "deletes it.",
         body=(
             *_IN_DATABASE,
             Parameter("stamp", "edit or delete only if the value still has this stamp"),
@@ -337,5 +335,5 @@ ENDPOINTS: Final = (
         method="POST",
         status=204,
     ),
-    Endpoint("/openapi.json", "This description."),
+    Endpoint("/openapi.json", "The OpenAPI description."),
 )

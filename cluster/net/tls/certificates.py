@@ -81,7 +81,7 @@ class Certificates:
 
     def add_metrics(self, registry: Registry) -> None:
         """Add metrics: when the certificate expires, and how many hosts connect without TLS."""
-        text = "When the certificate of this node expires, in seconds since the epoch."
+        text = "Unix time at which this node's certificate expires."
         registry.gauge(EXPIRY, text).labels().follow(lambda: self.current.ends_at_s)
         if self.plain is not None:
             self.plain.add_metrics(registry)

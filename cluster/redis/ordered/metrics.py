@@ -7,68 +7,68 @@ from cluster.core.telemetry.metrics import CounterRow, Registry
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.sending.sender import DatabaseSender
 
-_FAILED: Final = "ordered_failures", "Transactions of this node's clients that have failed, by how."
-_PAGES: Final = "ordered_pages", "Pages of ordered databases that this node has handled."
+_FAILED: Final = "ordered_failures", "Failed transactions from this node's clients."
+_PAGES: Final = "ordered_pages", "Ordered database pages handled."
 _AHEAD: Final = (
     "ordered_large_answers",
-    "Large answers to writes that this node has sent ahead of their commit, by how they were kept.",
+    "Large write replies sent ahead of their commit.",
 )
 _ROWS: Final[Mapping[str, CounterRow]] = {
     "transactions": (
         "ordered_transactions",
-        "Transactions, pipelines and single commands of this node's clients in ordered databases.",
+        "Ordered transactions, pipelines and single commands from this node's clients.",
     ),
     "unavailable": (*_FAILED, "outcome", "unavailable"),
     "unknown": (*_FAILED, "outcome", "unknown"),
     "overdue": (
         "ordered_overdue",
-        "Writes of this node's clients that have waited beyond their deadline for their outcome.",
+        "Client writes that waited past their deadline for an outcome.",
     ),
-    "commits": ("ordered_commits", "Commits of this node as the leader of ordered databases."),
+    "commits": ("ordered_commits", "Commits made as an ordered database leader."),
     "takeovers": (
         "ordered_takeovers",
-        "Times that this node has become the leader of an ordered database.",
+        "Times this node became an ordered database leader.",
     ),
     "relayed": (
         "ordered_relayed",
-        "Messages that this node has relayed between a leader and a node.",
+        "Messages relayed between a leader and another node.",
     ),
     "repeats": (
         "ordered_repeats",
-        "Repeated batches that this node has answered without executing them again.",
+        "Retried batches answered without executing them again.",
     ),
     "answers_held": (*_AHEAD, "kept", "held"),
     "answers_stored": (*_AHEAD, "kept", "stored"),
     "script_digests": (
         "ordered_script_digests",
-        "Scripts that this node has sent to a leader as a digest, without their source.",
+        "Scripts sent to a leader by digest only.",
     ),
     "script_misses": (
         "ordered_script_misses",
-        "Batches that this node has sent again, since the leader had evicted one of their scripts.",
+        "Batches resent because the leader had evicted a script.",
     ),
     "slices": (
         "ordered_slices",
-        "Slices in which this node has executed long commands and scripts.",
+        "Time slices spent executing long commands and scripts.",
     ),
     "checkpoints": (
         "ordered_checkpoints",
-        "Times that this node has written recent commits into pages.",
+        "Checkpoints of recent commits into pages.",
     ),
     "pages_loaded": (*_PAGES, "action", "loaded"),
     "pages_written": (*_PAGES, "action", "written"),
     "pages_removed": (*_PAGES, "action", "removed"),
     "page_reads_repeated": (
         "ordered_page_reads_repeated",
-        "Reads of pages that were repeated at a majority, since the nearest replica lacked one.",
+        "Page reads retried at a majority because the nearest replica lacked a page.",
     ),
     "refused_full": (
         "ordered_refused_full",
-        "Commands of ordered databases that this node has refused for lack of memory.",
+        "Ordered database commands rejected for lack of memory.",
     ),
     "refused_backlog": (
         "ordered_refused_backlog",
-        "Transactions that this node has refused, since too many bytes were waiting for leaders.",
+        "Transactions rejected because too many bytes were queued for leaders.",
     ),
     "memory_waits": (
         "ordered_memory_waits",
@@ -76,23 +76,23 @@ _ROWS: Final[Mapping[str, CounterRow]] = {
     ),
     "redelivered": (
         "ordered_redelivered",
-        "Popped elements that this node has put back, since their clients may not have got them.",
+        "Popped elements requeued because the client may not have received them.",
     ),
     "record_checks": (
         "ordered_record_checks",
-        "Times that this node has asked a node whether its workers failed to record their tasks.",
+        "Queries to other nodes about tasks that their workers did not record.",
     ),
     "events": (
         "ordered_events",
-        "Keyspace events that this node has committed and sent to all nodes.",
+        "Keyspace events committed and sent to all nodes.",
     ),
     "event_overflows": (
         "ordered_event_overflows",
-        "Commits of this node that had too many keyspace events to send them.",
+        "Commits with too many keyspace events to send.",
     ),
     "unprotected_pops": (
         "ordered_unprotected_pops",
-        "Elements popped by this node's clients that only `--resp-redeliver all` would put back.",
+        "Popped elements that only `--resp-redeliver all` would requeue.",
     ),
 }
 
@@ -108,9 +108,9 @@ def show(
 
     registry.follow(counts, _ROWS)
     gauge("led", "Ordered databases that this node leads.", lambda each: each.leader is not None)
-    gauge("blocked", "Blocking pops of this node's clients that wait.", lambda each: each.blocked)
+    gauge("blocked", "Blocking pops currently waiting on this node.", lambda each: each.blocked)
     gauge(
         "damaged",
-        "Ordered databases that this node leads, and of which pages are lost.",
+        "Ordered databases led by this node that have lost pages.",
         lambda each: each.leader is not None and bool(each.leader.damage),
     )

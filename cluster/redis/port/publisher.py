@@ -138,7 +138,7 @@ class Publisher:
         self._owners = set[str]()
         self._resent: Final = node.registry.counter(
             "hypercache_dist_resp_resent_batches_total",
-            "Batches of published messages that a node has not confirmed in time.",
+            "Pub/sub batches that a peer did not acknowledge in time.",
         ).labels()
         self._checked_at = -inf
         """When this node last had all messages that a majority knew of."""

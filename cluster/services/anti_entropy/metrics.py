@@ -21,7 +21,7 @@ _BYTES: Final = (
     "direction",
 )
 _OF_RESULTS: Final = {
-    "divergent": ("repair_divergent_keys", "Keys of which a comparison found an outdated replica."),
+    "divergent": ("repair_divergent_keys", "Keys for which a comparison found a stale replica."),
     "pulled": (*_KEYS, "in"),
     "pushed": (*_KEYS, "out"),
     "bytes_in": (*_BYTES, "in"),
@@ -36,8 +36,8 @@ class AntiEntropyMetrics:
     def __init__(self, registry: Registry, gap_s: Callable[[], float]) -> None:
         self._clean: Final = registry.counter(
             "hypercache_dist_repair_clean_total",
-            "Comparisons with a peer that found no difference. While nobody writes, no other "
-            "counter of repair rises.",
+            "Comparisons that found no difference. This is the only repair counter that increases "
+            "when idle.",
         ).labels()
         self._sessions: Final = registry.counter(
             "hypercache_dist_repair_sessions_total",
@@ -46,7 +46,7 @@ class AntiEntropyMetrics:
         )
         self._cut_off: Final = registry.counter(
             "hypercache_dist_repair_cut_off_total",
-            "Comparisons that did not finish: the peer was lost, restarted, refused or late.",
+            "Comparisons aborted by a peer's failure, restart, refusal or timeout.",
         ).labels()
         self._seconds: Final = registry.histogram(
             "hypercache_dist_repair_session_seconds", "Duration of a comparison, including repair."
@@ -58,7 +58,7 @@ class AntiEntropyMetrics:
         ).labels()
         self.refused: Final = registry.counter(
             "hypercache_dist_repair_refused_total",
-            "Answers of peers that did not fit the question, and invalid reports.",
+            "Mismatched peer replies and invalid reports.",
         ).labels()
         registry.gauge(
             "hypercache_dist_repair_gap_seconds",

@@ -15,11 +15,11 @@ ROUND_TRIPS_MAX: Final = 8
 """Number of probes of which the shortest counts. The first ones wait for new connections."""
 
 _COUNTERS: Final = {
-    "probes_answered": ("heartbeat_successes", "Probes that were answered."),
-    "probes_failed": ("heartbeat_failures", "Probes that were not answered in time."),
+    "probes_answered": ("heartbeat_successes", "Successful probes."),
+    "probes_failed": ("heartbeat_failures", "Probes that timed out."),
     "probes_void": (
         "heartbeats_void",
-        "Failed probes that do not count: pause of this node, restart or refutation.",
+        "Failed probes ignored because of a local pause, restart or refutation.",
     ),
     "probes_indirect": (
         "heartbeats_indirect",
@@ -29,20 +29,20 @@ _COUNTERS: Final = {
     "refutations": ("refutations", "Suspicions of this node that it refuted."),
     "news_refused": (
         "gossip_refused",
-        "Gossip that cannot be true. Does not rise in a healthy cluster.",
+        "Invalid gossip. Does not increase in a healthy cluster.",
     ),
     "news_unknown": ("gossip_unknown", "Gossip about members that this node does not know yet."),
     "messages_sent": (
         "gossip_sent_messages",
-        "Messages sent to other failure detectors; about 2 a second when idle.",
+        "Failure detector messages sent; about 2 per second when idle.",
     ),
     "messages_received": (
         "gossip_received_messages",
-        "Messages received from other failure detectors.",
+        "Failure detector messages received.",
     ),
     "bytes_sent": (
         "gossip_sent_bytes",
-        "Upper bound of the bytes sent to other failure detectors; about 75 a second when idle.",
+        "Upper bound on failure detector bytes sent; about 75 per second when idle.",
     ),
 }
 
@@ -75,23 +75,23 @@ class DetectorMetrics:
             ("state",),
         )
         self._probe_times: Final = registry.histogram(
-            "hypercache_dist_probe_seconds", "How long members took to answer a probe."
+            "hypercache_dist_probe_seconds", "Probe latency."
         ).labels()
         crashes = registry.gauge(
             "hypercache_dist_member_recent_crashes",
-            "How often a member has come back without a clean shutdown in the last 15 minutes.",
+            "A member's unclean restarts in the last 15 minutes.",
             ("node",),
         )
         self.crashes: Final = RecentGauge(crashes, CRASHES_S, now)
         late_probes = registry.gauge(
             "hypercache_dist_member_recent_late_probes",
-            "Probes of the last 5 minutes that a member has answered only after a repeated ping.",
+            "Probes in the last 5 minutes that succeeded only after a retry.",
             ("node",),
         )
         self._late_probes: Final = RecentGauge(late_probes, LATE_PROBES_S, now)
         queued_probes = registry.gauge(
             "hypercache_dist_member_recent_queued_probes",
-            "Probes of the last minute that were delayed by large messages to or from a member.",
+            "Probes in the last minute that were delayed by large messages.",
             ("node",),
         )
         self._queued_probes: Final = RecentGauge(queued_probes, QUEUED_PROBES_S, now)
@@ -129,12 +129,12 @@ class DetectorMetrics:
         registry.follow(swim.counters, _COUNTERS)
         registry.gauge(
             "hypercache_dist_local_health",
-            "How unhealthy this node finds itself, from 0 (healthy) to 8. The higher, the later"
-            " it suspects others.",
+            "Local health score, from 0 (healthy) to 8. Higher scores delay suspecting other "
+            "nodes.",
         ).follow(lambda: members.health.score)
         registry.gauge(
             "hypercache_dist_membership_version",
-            "Rises with each change of what this node knows about members.",
+            "Increases with each change to this node's membership view.",
         ).follow(lambda: members.version)
         seen = registry.gauge(
             "hypercache_dist_members", "Other members as this node sees them.", ("state",)

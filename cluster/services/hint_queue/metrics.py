@@ -14,14 +14,14 @@ _BY_LABEL: Final = {
     "failed": (
         "hint_batches_failed",
         (
-            "Batches of hints that a peer refused or did not acknowledge. They are sent again, "
-            "unless it refused them for good."
+            "Hint batches rejected or not acknowledged. They are resent unless the rejection is "
+            "permanent."
         ),
         "node",
     ),
     "dropped": (
         "hints_dropped",
-        "Hints dropped; comparisons of replicas repair what they were for.",
+        "Hints dropped, leaving the repair to anti-entropy.",
         "reason",
     ),
 }
@@ -42,7 +42,7 @@ class HintMetrics:
             "Partitions marked for comparison because their hints were dropped.",
         ).labels()
         self._held: Final = registry.gauge(
-            f"{_PREFIX}hints", "Hints that wait for a peer.", ("node",)
+            f"{_PREFIX}hints", "Hints pending for a peer.", ("node",)
         )
         registry.gauge(f"{_PREFIX}hints_bytes", "Estimated memory of all hints.").follow(
             lambda: float(hints.size_bytes)

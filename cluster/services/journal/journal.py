@@ -160,18 +160,18 @@ class Journal(Behaviour[ToJournal]):
         ).follow(lambda: int(options.is_damaged))
         registry.gauge(
             "hypercache_dist_journal_set_aside_bytes",
-            "Size of the files with records that were set aside.",
+            "Size of quarantined journal files.",
         ).follow(lambda: upkeep.set_aside_bytes)
         self._written: Final = registry.counter(
             "hypercache_dist_journal_written_bytes_total", "Bytes written to the journal."
         ).labels()
         self._sync_s: Final = registry.histogram(
             "hypercache_dist_journal_sync_seconds",
-            "How long the disk took for a sync of the journal.",
+            "Journal sync latency.",
         ).labels()
         self._failed: Final = registry.counter(
             "hypercache_dist_journal_failures_total",
-            "How often the disk of the journal has failed.",
+            "Journal disk failures.",
         ).labels()
 
     def _behind_s(self) -> float:

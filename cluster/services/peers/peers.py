@@ -134,7 +134,7 @@ class Peers(Behaviour[PeersMessage]):
         )
         registry.counter(
             "hypercache_dist_introductions_refused_total",
-            "Descriptions of members that were malformed, from the future, or too many.",
+            "Member announcements rejected as malformed, future-dated or too numerous.",
         ).follow(lambda: 0 if self._members is None else self._members.refused)
         self._members: PeerDirectory | None = None
         self._options: LinkOptions | None = None

@@ -15,21 +15,18 @@ class Traffic:
         frames = ("frames", "Frames by direction.", "kind", kind, "direction")
         size = (
             "frame_bytes",
-            "Bytes of frames, without the framing of websockets.",
+            "Frame bytes, excluding websocket overhead.",
             "kind",
             kind,
             "direction",
         )
-        heartbeats = "Frames sent with messages of the failure detector only."
-        dropped = (
-            "Messages dropped because there was no connection. Those that need an answer are "
-            "sent again."
-        )
+        heartbeats = "Frames sent that contained only failure detector messages."
+        dropped = "Messages dropped while disconnected. Those that need a reply are resent."
         overflowed = (
-            "Messages dropped because too many bytes were waiting for a slow peer. Those that need "
-            "an answer are sent again."
+            "Messages dropped because a slow peer's buffer was full. Those that need a reply are "
+            "resent."
         )
-        replaced = "Dialled connections that were replaced because only a new one worked."
+        replaced = "Unresponsive outgoing connections replaced by working ones."
         series = registry.counters(
             {
                 "frames_out": (*frames, "out"),
@@ -59,7 +56,7 @@ class Traffic:
         self.protocol_errors: Final = series["errors"]
         self.peer_bytes: Final = registry.counter(
             "hypercache_dist_peer_bytes_total",
-            "Bytes of frames to and from each peer, before compression.",
+            "Frame bytes exchanged with each peer, before compression.",
             ("node", "direction"),
         )
         self.batch: Final = registry.histogram(

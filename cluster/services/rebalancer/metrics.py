@@ -10,7 +10,7 @@ _COUNTERS: Final = {
     "keys": ("transfer_keys", "Records pulled from other nodes."),
     "bytes": ("transfer_bytes", "Bytes of keys and records pulled from other nodes."),
     "pages": ("transfer_pages", "Pages pulled from other nodes."),
-    "retries": ("transfer_retries", "Pages requested again because no answer came."),
+    "retries": ("transfer_retries", "Page requests retried after a timeout."),
     "failures": ("transfer_failures", "Pages that were refused, malformed or could not be merged."),
     "throttled": (
         "transfer_throttled",
@@ -26,10 +26,10 @@ class RebalancerMetrics:
         registry.follow(pulls.counters, _COUNTERS)
         self.seconds: Final = registry.histogram(
             "hypercache_dist_transfer_seconds",
-            "Duration of recoveries, until all replicas were here.",
+            "Time taken to recover all replicas.",
         ).labels()
         registry.gauge(
             "hypercache_dist_transfer_left_seconds",
-            "Estimated time until all missing replicas are here; it grows while no data arrives. "
-            "0: unknown or none missing.",
+            "Estimated time until all missing replicas arrive; grows while stalled. 0: unknown or "
+            "none missing.",
         ).follow(left_s)

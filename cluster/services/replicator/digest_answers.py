@@ -177,11 +177,11 @@ class DigestAnswers:
         )
         registry.gauge(
             "hypercache_dist_tombstone_bytes",
-            "Memory of tombstones and markers of expired keys; see --tombstone-bytes-max.",
+            "Memory used by tombstones and expiry markers; see --tombstone-bytes-max.",
         ).follow(lambda: table.marker_bytes)
         registry.gauge(
             "hypercache_dist_registers_retired",
-            "Deleted or expired keys of level LINEARIZABLE that are not purged yet.",
+            "Deleted or expired LINEARIZABLE keys not yet purged.",
         ).follow(lambda: table.retired_registers.count)
         registry.follow(self.purge.counters, _PURGED)
 

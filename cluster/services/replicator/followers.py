@@ -73,7 +73,7 @@ class Followers:
         ).labels()
         self._dropped: Final = registry.counter(
             "hypercache_dist_followers_dropped_total",
-            "Clients that get no more invalidations because they read too slowly.",
+            "Clients unsubscribed from invalidations for reading too slowly.",
         ).labels()
 
     def follow(self, ctx: Context[_Tell | _Gone], message: Followed) -> None:

@@ -51,10 +51,7 @@ _DELAYED: Final = {
 _REFUSED: Final = {
     "refusals": (
         "full_refusals",
-        (
-            "Writes refused because --memory-max was reached; also those of other nodes, which "
-            "send them again."
-        ),
+        ("Writes rejected at --memory-max, including peer writes, which are retried."),
     )
 }
 
@@ -115,7 +112,7 @@ class MemoryManager:
             "Records in memory, including those of deleted and expired keys.",
         ).follow(lambda: len(table))
         registry.gauge(
-            "hypercache_dist_memory_bytes", "Memory of the records, as counted for --memory-max."
+            "hypercache_dist_memory_bytes", "Record memory counted against --memory-max."
         ).follow(lambda: table.held_bytes)
         registry.gauge(
             "hypercache_dist_memory_limit_bytes", "Value of --memory-max; 0: no limit."

@@ -65,7 +65,7 @@ FREE_PAUSE_BUSY_S: Final = 0.01
 _COUNTERS: Final = {
     "copies_dropped": (
         "copies_dropped",
-        "Replicas of partitions that were dropped because they have moved to other nodes.",
+        "Partition replicas dropped after moving to other nodes.",
     ),
     "copies_without_all_owners": (
         "copies_without_all_owners",
@@ -73,11 +73,11 @@ _COUNTERS: Final = {
     ),
     "copies_superseded": (
         "copies_superseded",
-        "Replicas that were discarded and pulled again, since the others had gone on without them.",
+        "Replicas discarded and fetched again because the other owners had continued without them.",
     ),
     "copies_too_large": (
         "copies_too_large",
-        "Replicas on the disk that were discarded, since only the other nodes have room for them.",
+        "On-disk replicas discarded because only other nodes have room for them.",
     ),
 }
 
@@ -146,8 +146,8 @@ class ReplicaRecovery:
         self._show_replicas()
         self._lost: Final = node.registry.counter(
             "hypercache_dist_possible_data_loss_total",
-            "Partitions of this node that count towards quorums again although writes may be lost: "
-            "too many of their nodes had restarted at once.",
+            "Partitions returned to service despite possible write loss, after too many owners "
+            "restarted at once.",
         ).labels()
         self._show_loss()
         self._has_begun_wait = False
@@ -174,20 +174,21 @@ class ReplicaRecovery:
         registry = self._node.registry
         registry.gauge(
             "hypercache_dist_partitions_recovering",
-            "Partitions whose replicas this node is recovering, so that they do not count towards "
-            "quorums; all, while it has no ring.",
+            "Partitions being recovered, which do not count towards quorums; all of them if the "
+            "node has no ring.",
         ).follow(lambda: self.voting.recovering_count)
         registry.gauge(
             "hypercache_dist_partitions_unsynced",
-            "Partitions that this node will hold after the ring change, and has not pulled yet.",
+            "Partitions still to be fetched for the current ring change.",
         ).follow(lambda: self.voting.unsynced_count)
         registry.gauge(
             "hypercache_dist_stray_write_bytes",
-            "Memory of the records that this node has set aside as a founder, or still passes on.",
+            "Memory used by records that this bootstrap node has quarantined or is still "
+            "forwarding.",
         ).follow(lambda: self._table.aside_bytes)
         registry.gauge(
             "hypercache_dist_partitions_without_quorum",
-            "Partitions whose keys cannot be read or written at QUORUM now, as this node sees it.",
+            "Partitions currently unavailable at QUORUM, as seen by this node.",
         ).follow(self._without_quorum)
         registry.follow(self.recovery.counters, _COUNTERS)
 
@@ -197,12 +198,11 @@ class ReplicaRecovery:
         judge = self.recovery.judge
         registry.gauge(
             "hypercache_dist_possible_data_loss_from_timestamp_seconds",
-            "Writes from this time on may be lost; 0: there is no loss, or its beginning is "
-            "unknown.",
+            "Start of the possible data loss window; 0: no loss, or unknown start.",
         ).follow(lambda: judge.loss.from_ms / 1000 if judge.loss else 0)
         registry.gauge(
             "hypercache_dist_possible_data_loss_until_timestamp_seconds",
-            "Writes up to this time may be lost; 0: there is no loss, or it was acknowledged.",
+            "End of the possible data loss window; 0: no loss, or acknowledged.",
         ).follow(lambda: judge.loss.until_ms / 1000 if judge.loss else 0)
 
     # ------------------------------------------------------------------ the disk

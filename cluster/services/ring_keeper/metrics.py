@@ -22,7 +22,8 @@ class RingKeeperMetrics:
             "hypercache_dist_ring_epoch", "Epoch of the current ring; 0: the node has none."
         ).follow(epoch)
         registry.gauge(
-            "hypercache_dist_ring_members", "Members of the current ring, whether they run or not."
+            "hypercache_dist_ring_members",
+            "Members of the current ring, including those that are down.",
         ).follow(member_count)
         registry.gauge(
             "hypercache_dist_ring_confirmed",
@@ -31,10 +32,10 @@ class RingKeeperMetrics:
         ).follow(lambda: int(is_confirmed()))
         registry.gauge(
             "hypercache_dist_members_void",
-            "Ring members whose replicas are void, since they have been away for long.",
+            "Ring members excluded (void) after a long absence.",
         ).follow(void_count)
         self.voided: Final = registry.counter(
-            "hypercache_dist_members_voided_total", "Times that a ring member has become void."
+            "hypercache_dist_members_voided_total", "Times a ring member was excluded (void)."
         ).labels()
         self.conflicts: Final = registry.counter(
             "hypercache_dist_ring_conflicts_total",

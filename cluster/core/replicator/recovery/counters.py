@@ -13,8 +13,7 @@ class RecoveryCounters:
         transfer_partitions_same: partitions not sent because the other node already has the same
             records.
         transfer_refused: requests for pages, and relayed pages, that were refused.
-        transfer_relayed: requests for pages, and their answers, that were passed on between two
-            nodes whose link is broken.
+        transfer_relayed: page requests and replies relayed around a broken link.
         transfer_records_invalid: pulled pages that were not merged because of malformed records.
         transfer_records_skewed: pulled pages that were not merged because of stamps too far ahead.
         warm_bits_told: messages to peers about partitions being recovered and known boots.
@@ -22,15 +21,14 @@ class RecoveryCounters:
             exist.
         copies_dropped: partitions whose replica was dropped because the ring gives them to other
             nodes.
-        copies_superseded: replicas that were discarded, since the other replicas had gone on
-            without them.
+        copies_superseded: replicas discarded because the other owners had continued without them.
         copies_too_large: replicas on the disk that were discarded, since only the other nodes have
             room for them.
         copies_without_all_owners: replicas that were recovered while other replicas were absent.
-        stray_writes_passed_on: writes that this node took while it ran as a separate cluster, and
-            has since written to a majority of their replicas.
-        stray_writes_given_up: writes that this node took, or may have taken, while it ran as a
-            separate cluster, and could not pass on within an hour.
+        stray_writes_passed_on: writes accepted while running as a separate cluster, and since
+            forwarded to a majority.
+        stray_writes_given_up: writes possibly accepted while running as a separate cluster, and not
+            forwarded within an hour.
     """
 
     transfer_pages_given: int = 0

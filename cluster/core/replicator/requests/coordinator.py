@@ -798,14 +798,14 @@ class Coordinator:
         """Current quantities, by name.
 
         Returns:
-            writes_waiting: client writes that wait now until eviction has freed memory.
+            writes_waiting: client writes currently waiting for eviction.
             requests_pending: requests that are pending now.
             rounds_write: rounds of writes in progress now.
             rounds_read: rounds of reads in progress now.
             rounds_register: rounds at `LINEARIZABLE` in progress now.
             registers_busy: keys with a proposal now.
             register_promises: open promises of this node.
-            read_repairs_waiting: read repairs that wait for their batch now.
+            read_repairs_waiting: read repairs currently waiting for a batch.
             peers_slow: peers that are asked last now.
             sessions: client sessions that the node knows now.
         """

@@ -103,7 +103,7 @@ class HttpServer:
             "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
         ).labels("http").follow(lambda: len(self._connections))
         self._ended: Final = registry.counter(
-            CONNECTIONS_TOTAL, "HTTP connections that have ended, by how.", ("outcome",)
+            CONNECTIONS_TOTAL, "Closed HTTP connections.", ("outcome",)
         )
 
     @property

@@ -67,7 +67,7 @@ class LocalReads:
         self._has_work = trio.Event()
         reads = registry.counter(
             OWN_READS_TOTAL,
-            "Keys that Redis clients wanted from the replica at their node.",
+            "Keys that Redis clients requested from the local replica.",
             ("outcome",),
         )
         self._answered, self._behind = reads.labels("answered"), reads.labels("unsure")

@@ -29,7 +29,7 @@ class Activity:
         self._peak_bytes = 0
         self._reset = Counter[str]()
         """The totals at the last CONFIG RESETSTAT."""
-        sent = node.registry.counter(COMMANDS_TOTAL, "Commands that clients of Redis have sent.")
+        sent = node.registry.counter(COMMANDS_TOTAL, "Redis commands received.")
         sent.follow(lambda: self.commands)
 
     async def run(self) -> NoReturn:

@@ -42,7 +42,7 @@ class RefusalLog:
         )
         self._times: Final = node.registry.gauge(
             "hypercache_dist_resp_refused_timestamp_seconds",
-            "When such a Redis command was last refused, in seconds since the epoch.",
+            "Unix time at which this Redis command was last refused.",
             ("command", "reason"),
         )
 

@@ -130,7 +130,7 @@ class Transactions:
         self._has_warned = False
         self._ended: Final = registry.counter(
             TRANSACTIONS_TOTAL,
-            "Transactions of Redis clients, by the keys that they use and how they ended.",
+            "Redis transactions.",
             ("scope", "outcome"),
         )
 
