@@ -176,7 +176,7 @@ class TraceLog:
             anchor_s: Wall clock minus trio clock, by which files of several nodes are merged.
         """
         if not 0 <= prefix <= PREFIX_MAX:
-            raise ValueError(f"a trace prefix is 0 to {PREFIX_MAX}, not {prefix}")
+            raise ValueError(f"a trace prefix must be 0 to {PREFIX_MAX}, not {prefix}")
         if capacity < 1:
             raise ValueError(f"a trace ring holds at least one record, not {capacity}")
         self.node = node

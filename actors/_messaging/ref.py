@@ -123,7 +123,9 @@ class Ref(Generic[M_contra]):
             ActorStopped: If the actor has ended.
         """
         if ACTIVE.get().blocks is not None:
-            raise OfferInHandler(f"a handler may not wait for room at {self.path}; use tell")
+            raise OfferInHandler(
+                f"a handler must not wait for mailbox space at {self.path}; use tell"
+            )
         await trio.lowlevel.checkpoint()
         mailbox = self._recipient.mailbox
         while not self._recipient.post(message, cause, chain, offered=True):

@@ -131,7 +131,7 @@ class Context(Generic[M_contra]):
         # A helper runs beside any message that the actor handles by now.
         slot = None if envelope is None or ACTIVE.get() is not self._active else envelope[5]
         if slot is None or slot.taken or slot.answered:
-            raise NotAnAsk(f"{self.path} handles no ask that waits for an answer")
+            raise NotAnAsk(f"{self.path} is not handling an ask that awaits an answer")
         return slot
 
     # Timers, helpers, watches.

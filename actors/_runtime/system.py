@@ -164,7 +164,7 @@ class ActorSystem:
             StartFailed: If an actor could not start; the ones before it have been stopped.
             RestartLimit: If crashes went over the limit of the root group.
         """
-        assert not self._has_run, "an actor system runs once: its cells have ended"
+        assert not self._has_run, "an actor system can run only once, and this one has stopped"
         self._has_run = True
         self.trace.bind_clock(trio.lowlevel.current_clock().current_time)
         async with trio.open_nursery() as nursery:
@@ -274,5 +274,8 @@ def join(parent: str, name: str) -> str:
     if not name:
         return parent
     if NAME.fullmatch(name) is None:
-        raise ValueError(f"an actor's name is 1 to 128 of A-Z a-z 0-9 . _ : @ [ ] -, not {name!r}")
+        raise ValueError(
+            "an actor name must be 1 to 128 characters from A-Z a-z 0-9 . _ : @ [ ] -, not "
+            f"{name!r}"
+        )
     return f"{parent}/{name}"

@@ -206,7 +206,7 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
     if not (isinstance(node, str) and isinstance(boot_id, int) and isinstance(anchor_s, float)):
         raise TraceFormatError(f"{name}: the header lacks node, boot_id or anchor_s")
     if not -TIME_MAX_S < anchor_s < TIME_MAX_S:
-        raise TraceFormatError(f"{name}: the anchor {anchor_s} is no time")
+        raise TraceFormatError(f"{name}: the anchor {anchor_s} is not a time")
     return TraceHeader(node, boot_id, anchor_s, raw.get("sample", 1) != 1, "keys" in raw)
 
 

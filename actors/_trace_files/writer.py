@@ -80,7 +80,7 @@ class TraceWriter:
                 one is begun. With 0, the trace ends when the file is full.
         """
         if not 0.0 <= sample <= 1.0:
-            raise ValueError(f"a sample is a share from 0 to 1, not {sample}")
+            raise ValueError(f"the sample rate must be from 0 to 1, not {sample}")
         self.path = Path(path)
         self.written = 0
         self.dropped = 0
@@ -221,7 +221,10 @@ class TraceWriter:
         packed = b"".join(map(self._packer.pack, records))
         if len(packed) > self._bytes_left:
             if self._bytes_left:
-                _LOG.warning("the trace %s is at its limit: the rest is not written", self.path)
+                _LOG.warning(
+                    "the trace %s reached its size limit: further records are not written",
+                    self.path,
+                )
             self._bytes_left = 0
             self.dropped += count
             return b""
@@ -351,7 +354,7 @@ def _lock(file: io.FileIO) -> None:
     try:
         fcntl.flock(file, fcntl.LOCK_EX | fcntl.LOCK_NB)
     except BlockingIOError:
-        raise OSError(errno.EBUSY, "another process writes its trace there") from None
+        raise OSError(errno.EBUSY, "another process is writing its trace there") from None
     except OSError as error:  # a file system without locks
         _LOG.debug("%s is not locked: %s", file.name, error)
 

@@ -21,7 +21,7 @@ def parse(argv: list[str] | None = None) -> argparse.Namespace:
     args = parser.parse_args(argv)
     args.chains = () if args.chain is None else ids_of(args.chain)
     if args.chain is not None and not args.chains:
-        parser.error(f"argument --chain: {args.chain!r:.80} is no id: ids are hexadecimal")
+        parser.error(f"argument --chain: {args.chain!r:.80} is not an id: ids are hexadecimal")
     _check_view(parser, args)
     args.files = [file for name in args.files for file in _files_named(parser, name)]
     return args
@@ -109,11 +109,13 @@ def _wall_s(text: str) -> float:
     try:
         time = dt.datetime.fromisoformat(text)
     except ValueError:
-        raise argparse.ArgumentTypeError(f"{text!r:.80} is no time like 2026-05-17T03:10") from None
+        raise argparse.ArgumentTypeError(
+            f"{text!r:.80} is not a time like 2026-05-17T03:10"
+        ) from None
     return time.replace(tzinfo=time.tzinfo or dt.UTC).timestamp()
 
 
 def _count(text: str) -> int:
     if text.isascii() and text.isdigit() and 1 <= int(text[:7]) <= COUNT_MAX:
         return int(text)
-    raise argparse.ArgumentTypeError(f"{text!r} is no number from 1 to {COUNT_MAX:,}")
+    raise argparse.ArgumentTypeError(f"{text!r} is not a number from 1 to {COUNT_MAX:,}")

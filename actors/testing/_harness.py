@@ -89,7 +89,7 @@ class Harness(Generic[M]):
             HarnessError: If no such timer is set.
         """
         if key not in self.world.timers:
-            raise HarnessError(f"no timer {key!r}; set are {list(self.world.timers)}")
+            raise HarnessError(f"no timer {key!r}; active timers: {list(self.world.timers)}")
         _, message = self.world.timers.pop(key)
         self._handle(message, 0, None)
 
@@ -107,7 +107,7 @@ class Harness(Generic[M]):
                 elif outcome.error is not None:
                     raise outcome.error
                 return
-        raise HarnessError(f"no helper {name!r}; running are {self.tasks}")
+        raise HarnessError(f"no helper {name!r}; running helpers: {self.tasks}")
 
     # The recorded calls of the behaviour.
 

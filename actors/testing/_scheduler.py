@@ -34,8 +34,8 @@ def seeded_scheduler(seed: int) -> Iterator[None]:
     flag = getattr(trio_run, _FLAG, None)
     if not isinstance(generator, random.Random) or not isinstance(flag, bool):
         raise RuntimeError(  # noqa: TRY004  # nobody passed a wrong type: trio has changed
-            f"no run can be repeated with trio {trio.__version__}: it has moved what orders its "
-            f"tasks ({_RUN_MODULE}.{_GENERATOR} and .{_FLAG}). Install an earlier trio for "
+            f"runs are not reproducible with trio {trio.__version__}: its scheduler internals "
+            f"have moved ({_RUN_MODULE}.{_GENERATOR} and .{_FLAG}). Install an earlier trio for "
             "simulations and tests under virtual time"
         )
     state = generator.getstate()

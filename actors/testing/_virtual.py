@@ -201,7 +201,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         """Count the passes of trio's loop at one time, to detect tasks or timers that spin."""
         self._passes += 1
         if self._passes == SPIN_PASSES:
-            what = f"no rest at {self._now:.6f} s in {SPIN_PASSES} passes of the loop"
+            what = f"still busy at {self._now:.6f} s after {SPIN_PASSES} passes of the event loop"
             self._fail_once(Spinning(f"{what}:\n{describe_tasks()}"))
 
     # Called by the simulated world.

@@ -69,8 +69,8 @@ def check(
         is_later = first.entered_s < second.asked_s or not (allowed_s or is_in_doubt)
         if second.token == first.token or (is_later and second.token < first.token):
             text = (
-                f"the token of a lock did not rise: {first} with {first.token}, and {second} with "
-                f"{second.token}."
+                f"a lock's fencing token did not increase: {first} with {first.token}, and "
+                f"{second} with {second.token}."
             )
             found.setdefault(FENCING, Violation(FENCING, text, name, second.entered_s))
     return list(found.values())

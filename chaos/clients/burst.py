@@ -89,9 +89,9 @@ class BurstPlan:
     def __attrs_post_init__(self) -> None:
         for name, given, known in (("ways", self.ways, WAYS), ("mix", self.mix, KINDS)):
             if not given or not {*given} <= {*known}:
-                raise ScenarioError(f"burst: {name} knows {', '.join(known)}, not {given!r:.80}")
+                raise ScenarioError(f"burst: {name} accepts {', '.join(known)}, not {given!r:.80}")
         if min(self.callers, self.calls, self.waves) < 1:
-            raise ScenarioError("burst: callers, calls and waves are at least 1")
+            raise ScenarioError("burst: callers, calls and waves must be at least 1")
 
 
 def meeting_keys(plan: BurstPlan, key: str) -> list[str]:

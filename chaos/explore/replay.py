@@ -18,7 +18,9 @@ def make_world(setup: Setup | str = "", *more: Callable[[World], WorldPart]) -> 
     setup = Setup.parse(setup) if isinstance(setup, str) else setup
     names = list(filter(None, setup.parts.split(",")))
     if not PARTS.keys() >= set(names):
-        raise ScheduleError(f"{setup.parts!r} names an unknown part: choose of {', '.join(PARTS)}")
+        raise ScheduleError(
+            f"{setup.parts!r} names an unknown part: choose from {', '.join(PARTS)}"
+        )
     return World(setup, [Invariants, Health, *(PARTS[name] for name in names), *more])
 
 

@@ -51,7 +51,9 @@ class Setup:
             options = {name: int(told.pop(name)) for name in list(told) if name not in fields}
             return cls(**told, options=options)
         except ValueError as error:
-            raise ScheduleError(f"{text!r} is no setup: write it as `nodes=4 ring=123`") from error
+            raise ScheduleError(
+                f"{text!r} is not a valid setup: write it as `nodes=4 ring=123`"
+            ) from error
 
     def __str__(self) -> str:
         told = attrs.asdict(self, recurse=False, filter=lambda field, value: value != field.default)

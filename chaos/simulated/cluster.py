@@ -153,7 +153,7 @@ class Life:
         assert family is not None, f"the node has no metric {name}"
         total = 0.0
         for values, series in family.series.items():
-            assert not isinstance(series, Histogram), f"{name} is no number"
+            assert not isinstance(series, Histogram), f"{name} is not a number"
             if labels.items() <= dict(zip(family.label_names, values, strict=True)).items():
                 total += series.value
         return total
@@ -380,7 +380,7 @@ class SimulatedCluster:
             except NodeFailed as error:
                 life.failure = error
         if life.is_wanted and self._on_end is not None:
-            self._on_end(name, life.failure or NodeFailed("it stopped, and nobody had asked it to"))
+            self._on_end(name, life.failure or NodeFailed("it stopped unexpectedly"))
         life.ended_s = self.clock.current_time()
         life.ended.set()
 

@@ -274,7 +274,7 @@ class SimulatedWorld(World):
             replicator = life.node.system.ref("replicator")
             held = await replicator.ask(GetRecord(key.encode()), timeout_s=ASK_TIMEOUT_S)
         except (AskError, NoSuchActor) as error:
-            raise InternalError(f"{node} does not tell its record of {key}: {error}") from error
+            raise InternalError(f"{node} did not report its record of {key}: {error}") from error
         if held is None or records.is_expired(held, life.node.wall_ms()):
             return None
         is_marker = records.expiry_of(held) and not records.has_value(held)
@@ -305,7 +305,7 @@ class SimulatedWorld(World):
         for name in self.up():
             held = await replicator_counters(self.cluster.lives[name])
             if held is None:
-                raise InternalError(f"{name} does not tell its counters")
+                raise InternalError(f"{name} did not report its counters")
             work = work_of(held | counters_in(self.cluster.lives[name]))
             flat |= {f"{name} {counter}": value for counter, value in work.items()}
         return flat

@@ -166,7 +166,7 @@ def _losses(played: Played) -> list[Violation]:
     if not lost or run.majority_crashes:
         return []
     partitions = counted(lost, "partition")
-    text = f"nodes count {partitions} that may have lost data, though a majority remembered"
+    text = f"nodes count {partitions} that may have lost data, though a majority kept its data"
     return [Violation(DURABILITY, text, at_s=run.duration_s)]
 
 

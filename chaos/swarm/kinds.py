@@ -543,7 +543,7 @@ def chosen_kinds(text: str) -> tuple[str, ...]:
     for word in words:
         name = word.lstrip("+-")
         if name not in KINDS:
-            raise ValueError(f"there is no kind of fault {name!r}; there are {', '.join(KINDS)}")
+            raise ValueError(f"unknown fault kind {name!r}; choose from {', '.join(KINDS)}")
         if word.startswith("-"):
             chosen.discard(name)
         else:

@@ -82,7 +82,7 @@ def summary_lines(
     """Summarise a batch in a few lines."""
     results = tally.results
     if not results:
-        return ["no seed was played"]
+        return ["no seed was run"]
     runs = len(results)
     busy_s = sum(each.took_s for each in results)
     failed = len(tally.failed)
@@ -102,7 +102,7 @@ def summary_lines(
     )
     if tally.checked_twice:
         twice = counted(tally.checked_twice, "seed")
-        lines.append(f"{twice} played twice, {len(tally.races)} differed")
+        lines.append(f"{twice} run twice, {len(tally.races)} differed")
     if quiet:
         text = f"fewer than {QUIET_OPERATIONS} operations succeeded under faults"
         lines.append(f"too quiet ({text}): {_seeds([each.seed for each in quiet])}")

@@ -64,7 +64,7 @@ def _act(arguments: argparse.Namespace) -> int:
     except UnknownName as error:
         return _refuse(str(error))
     if arguments.jobs is not None and arguments.jobs < 1:
-        return _refuse(f"--jobs: at least 1, not {arguments.jobs}")
+        return _refuse(f"--jobs: must be at least 1, not {arguments.jobs}")
     if len(cells) == 1:
         why = bad_paths(arguments)
         return _refuse(why) if why else _play_one(cells[0], arguments.trace, arguments.report)

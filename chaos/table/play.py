@@ -217,7 +217,7 @@ async def _demand_whole(case: Case, load: ThinLoad) -> bool:
     until_s = world.now_s() + WHOLE_S
     while why := "; ".join(await world.why_unwell()) or await load.why_unreadable("ALL"):
         if world.now_s() >= until_s:
-            text = f"the cluster is not whole {WHOLE_S:g} s after the last fault: {why}"
+            text = f"the cluster has not recovered {WHOLE_S:g} s after the last fault: {why}"
             world.found([Violation(WHOLE_AGAIN, text, at_s=world.now_s())])
             return False
         await world.sleep(LOOK_S)

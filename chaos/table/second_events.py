@@ -223,7 +223,7 @@ async def _drain_other(case: Case, load: ThinLoad) -> None:
     why = await load.why_unreadable(within_s=UPSET_S - TIMEOUT_S)
     has_sick_node_crashed = any(from_s >= since_s for from_s, _ in case.upsets)
     if why and not has_sick_node_crashed:
-        text = f"drain has stopped {case.other}, but the other nodes cannot do without it: {why}"
+        text = f"drain has stopped {case.other}, but the other nodes still need it: {why}"
         world.found([Violation(NO_WORSE_THAN_DEAD, text, at_s=since_s, nodes=(case.other,))])
     await world.restart(case.other)
     if not world.has_disks:

@@ -60,7 +60,7 @@ def select(names: Names, known: Sequence[str]) -> Selection:
     """
     patterns = _patterns(names)
     if not patterns:
-        raise UnknownName("no name at all: name a node, a client or a pattern like n*")
+        raise UnknownName("no name given: name a node, a client or a pattern like n*")
     for pattern in patterns:
         if pattern not in _OPEN_PATTERNS and not any(fnmatchcase(each, pattern) for each in known):
             there = ", ".join(known)
@@ -75,5 +75,5 @@ def _patterns(names: Any) -> tuple[str, ...]:
     given = list(names) if isinstance(names, Iterable) else [names]
     for each in given:
         if not isinstance(each, str):
-            raise UnknownName(f"a name is text like 'n1', not {each!r:.80}")
+            raise UnknownName(f"a name must be a string like 'n1', not {each!r:.80}")
     return tuple(sorted(given))

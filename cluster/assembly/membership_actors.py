@@ -111,8 +111,8 @@ def _saved_cluster_ids(wiring: Wiring, journal: FoundJournal) -> ClusterIds:
     if has_moved and ring is not None and len(ring.everyone()) > 1:
         wiring.say(
             "info" if config.has_seeds else "warning",
-            "--data-dir: it was written at another address, and may be a copy. So this node finds "
-            "the other members only by --seed: its own, or theirs",
+            "--data-dir: it was written at another address, and may be a copy. This node "
+            "therefore finds other members only through its own --seed or theirs",
         )
     return journal.cluster_ids.cluster_ids
 

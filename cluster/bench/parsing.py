@@ -27,7 +27,9 @@ def whole(minimum: int, maximum: int, text: str) -> int:
     """Parse a whole number within these limits."""
     is_number = text.isascii() and text.isdigit()
     if not (is_number and minimum <= int(text) <= maximum):
-        raise argparse.ArgumentTypeError(f"{text!r} is no whole number of {minimum} to {maximum:,}")
+        raise argparse.ArgumentTypeError(
+            f"{text!r} is not a whole number from {minimum} to {maximum:,}"
+        )
     return int(text)
 
 
@@ -40,7 +42,7 @@ def program(text: str) -> str:
     """Parse the name or path of a program."""
     found = shutil.which(with_home(text))
     if found is None:
-        raise argparse.ArgumentTypeError(f"{text!r} is no program")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a program")
     return found
 
 
@@ -52,7 +54,7 @@ def seconds(text: str) -> float:
         number = math.nan
     if not 0 < number <= SECONDS_MAX:
         raise argparse.ArgumentTypeError(
-            f"{text!r} is no time above 0 up to {SECONDS_MAX:g} seconds"
+            f"{text!r} is not a duration above 0 and up to {SECONDS_MAX:g} seconds"
         )
     return number
 
@@ -66,5 +68,5 @@ def address(text: str) -> str:
     """Parse a host and a port."""
     host, colon, port = text.rpartition(":")
     if not (host and colon and port.isascii() and port.isdigit() and 0 < int(port) <= PORT_MAX):
-        raise argparse.ArgumentTypeError(f"{text!r} is no address like 127.0.0.1:7946")
+        raise argparse.ArgumentTypeError(f"{text!r} is not an address like 127.0.0.1:7946")
     return text

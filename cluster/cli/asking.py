@@ -223,7 +223,7 @@ async def first_answer(
         )
     message = f"no node answers; {reasons}"
     if is_silence(reasons):
-        message += "; start one (hypercache dev), or name one that runs with --target"
+        message += "; start one (hypercache dev), or specify a running one with --target"
     raise Unavailable(message)
 
 

@@ -61,7 +61,7 @@ def _tls_context(options: ClientOptions) -> ssl.SSLContext | None:
     if options.tls_ca is None:
         if options.tls_cert or options.tls_key:
             flag = "--tls-cert" if options.tls_cert else "--tls-key"
-            raise ConfigError(f"{flag}: needs --tls-ca, the authorities of the nodes, or system")
+            raise ConfigError(f"{flag}: needs --tls-ca, either the CA file of the nodes or system")
         return None
     if options.tls_key and not options.tls_cert:
         raise ConfigError("--tls-key: needs --tls-cert, the certificate that it belongs to")

@@ -115,10 +115,10 @@ def typed(name: str, content: Any) -> Any:
     """Make a value from the name of its type, and its text or members; or raise `ValueError`."""
     if name == CACHED_RESULT:
         raise ValueError(
-            "it holds objects that a cached function has returned; only that can read it"
+            "it holds objects that a cached function has returned; only that function can read it"
         )
     if name not in _READERS:
-        raise ValueError(f"the type {name!r:.80} is none of {', '.join(_READERS)}")
+        raise ValueError(f"the type {name!r:.80} is not one of {', '.join(_READERS)}")
     if type(content) is not (list if name.endswith("set") else str):
         raise ValueError(f"a {name} is not made of {type(content).__name__}")
     try:

@@ -103,7 +103,9 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
         try:
             data = key.encode()
         except UnicodeEncodeError:
-            raise InvalidKey("a key has no UTF-8 form: it holds half of a surrogate pair") from None
+            raise InvalidKey(
+                "a key cannot be encoded as UTF-8: it contains an unpaired surrogate"
+            ) from None
     elif type(key) is bytes:
         data = key
     elif isinstance(key, str | bytes):
@@ -139,8 +141,9 @@ def _warn_of_key_type(name: str, *, is_enum: bool) -> None:
     import logging  # noqa: PLC0415 - seldom needed
 
     logging.getLogger("cluster.client").warning(
-        "a key or name of type %s is stored as its str(), so it is another key or lock than the "
-        "text that it equals: pass %s in all programs, or its str() to keep the stored keys",
+        "a key or name of type %s is stored as its str(), so it names a different key or lock "
+        "than the string that it equals: pass %s in all programs, or its str() to keep the stored "
+        "keys",
         name,
         "its .value" if is_enum else "that text",
     )
@@ -155,7 +158,7 @@ def encode_prefix(prefix: Key, name: str = "a prefix") -> bytes:
     try:
         return b"" if type(prefix) in (str, bytes) and not prefix else encode_key(prefix)
     except InvalidKey as error:
-        raise InvalidKey(f"{name} is written like a key, or is empty: {error}") from None
+        raise InvalidKey(f"{name} must be a valid key or empty: {error}") from None
 
 
 def keys_of_batch(method: str, keys: Iterable[K]) -> list[K]:
@@ -187,8 +190,8 @@ def pairs_of_batch(method: str, items: Mapping[K, V]) -> Mapping[K, V]:
     if hasattr(items, "keys") and hasattr(items, "values"):
         return items
     raise InvalidValue(
-        f"{method} takes a dict from keys to values, not {type(items).__name__}"
-        f"{_unawaited(items)}; make one of pairs by dict(pairs)"
+        f"{method} takes a dict from keys to values, not "
+        f"{type(items).__name__}{_unawaited(items)}; convert pairs with dict(pairs)"
     )
 
 
@@ -252,7 +255,8 @@ def ttl_to_ms(ttl: Duration | None, name: str = "a ttl") -> int:
     if (seconds := seconds_of(ttl)) is not ttl:
         return ttl_to_ms(seconds, name)
     raise InvalidValue(
-        f"{name} is seconds above 0 up to {TTL_S_MAX}, or None, not {ttl!r:.{_SHOWN_CHARS}}"
+        f"{name} must be a positive number of seconds up to {TTL_S_MAX}, or None, not "
+        f"{ttl!r:.{_SHOWN_CHARS}}"
     )
 
 
@@ -267,7 +271,8 @@ def check_timeout(timeout: Duration, name: str = "a timeout") -> float:
     if (seconds := seconds_of(timeout)) is not timeout:
         return check_timeout(seconds, name)
     raise InvalidValue(
-        f"{name} is seconds above 0 up to {TIMEOUT_S_MAX:.0f}, not {timeout!r:.{_SHOWN_CHARS}}"
+        f"{name} must be a positive number of seconds up to {TIMEOUT_S_MAX:.0f}, not "
+        f"{timeout!r:.{_SHOWN_CHARS}}"
     )
 
 
@@ -282,7 +287,7 @@ def check_level(level: Consistency | str) -> Consistency:
     if isinstance(level, str) and level in Consistency.__members__:
         return Consistency[level]
     known = ", ".join(f"Consistency.{name}" for name in Consistency.__members__)
-    raise InvalidValue(f"consistency is one of {known}, not {level!r:.{_SHOWN_CHARS}}")
+    raise InvalidValue(f"consistency must be one of {known}, not {level!r:.{_SHOWN_CHARS}}")
 
 
 class ValueCodec:
@@ -384,7 +389,7 @@ def check_amount(amount: int) -> int:
     amount = plain_number(amount)
     if type(amount) is int and -AMOUNT_LIMIT <= amount < AMOUNT_LIMIT:
         return amount
-    raise InvalidValue(f"an amount is an integer of 64 bits with a sign, not {amount!r:.80}")
+    raise InvalidValue(f"the amount must be a signed 64-bit integer, not {amount!r:.80}")
 
 
 def body_of_amount(amount: int) -> bytes:
@@ -404,7 +409,7 @@ def amount_of(data: bytes) -> int:
         _let_interruptions_pass(error)
         amount = None
     if type(amount) is not int:
-        raise ProtocolError("a node answered with a sum that is no integer")
+        raise ProtocolError("a node answered with a sum that is not an integer")
     return amount
 
 
@@ -416,7 +421,7 @@ def has_stamp(stamp: object) -> bytes:
     """
     if isinstance(stamp, bytes) and len(stamp) == STAMP_BYTES:
         return STAMP_FOLLOWS + stamp
-    raise InvalidValue(f"what is expected is a Stamp, as set and get_entry give it, not {stamp!r}")
+    raise InvalidValue(f"expected must be a Stamp, as returned by set and get_entry, not {stamp!r}")
 
 
 def record_of(body: bytes) -> bytes:
@@ -521,8 +526,8 @@ def _cannot_encode(value: Any, error: Exception) -> str:
         return f"a value of type {type(value).__name__} cannot be stored: await it first"
     return (
         f"a value of type {type_name(value)} cannot be stored: {error}{_advice(value, error)}; "
-        "store bytes, str or what msgpack carries (None, bool, int, float, str, bytes, list, "
-        "dict), a date, time, Decimal, UUID or set, or give `connect` a serializer"
+        "store bytes, str or a msgpack type (None, bool, int, float, str, bytes, list, dict), a "
+        "date, time, Decimal, UUID or set, or give `connect` a serializer"
     )
 
 
@@ -535,7 +540,7 @@ def _advice(value: Any, error: Exception) -> str:
     if hasattr(type(value), "__dataclass_fields__"):
         return " (store dataclasses.asdict of it)"
     if type(value).__module__ == "numpy" and hasattr(value, "tolist"):
-        return " (store its tolist(), which has the types of Python)"
+        return " (store its tolist(), which returns built-in Python types)"
     base = next((each for each in _BASES if isinstance(value, each)), None)
     if base is None or type(value) is base:
         return ""

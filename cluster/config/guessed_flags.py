@@ -61,7 +61,7 @@ def mistakes_in(words: Sequence[str], options: Sequence[Option]) -> list[str]:
     """Return the advice for each guessed flag in a command line."""
     found: list[str] = []
     if words and words[0].endswith((".toml", ".conf")) and not words[0].startswith("-"):
-        found.append("a file of options needs its flag: use --config FILE")
+        found.append("a configuration file needs a flag: use --config FILE")
     for at, word in enumerate(words):
         if not word.startswith("-"):
             continue

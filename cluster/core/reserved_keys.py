@@ -32,8 +32,8 @@ OTHER_DATABASE: Final = re.compile(rb"redis-db(1[0-5]|[1-9]):|" + SCRIPT_KEY.pat
 _OF_REDIS: Final = b"redis-"
 
 WHY_CLOSED: Final = (
-    "keys that begin with \\xffordered: are the storage of the ordered databases: use these by the "
-    "Redis port, as databases 16 to 31"
+    "keys that begin with \\xffordered: are the storage of the ordered databases: access them "
+    "through the Redis port, as databases 16 to 31"
 )
 
 DATABASES: Final = range(16, 32)

@@ -136,8 +136,8 @@ def check_node_id(node_id: str) -> NodeId:
     """
     if type(node_id) is not str or _NODE_ID.fullmatch(node_id) is None:
         raise InvalidNodeIdError(
-            f"a node id has 1 to {NODE_ID_CHARS_MAX} letters, digits, '.', '_', ':' or '-', "
-            f"unlike {node_id!r:.80}"
+            f"a node id must have 1 to {NODE_ID_CHARS_MAX} letters, digits, '.', '_', ':' or '-', "
+            f"not {node_id!r:.80}"
         )
     return node_id
 

@@ -70,7 +70,7 @@ class Arguments:
         try:
             return base64.b64decode(self.text(encoded), validate=True)
         except ValueError:
-            raise InvalidValue(f"{self.topic}: {encoded} is no base64") from None
+            raise InvalidValue(f"{self.topic}: {encoded} is not valid base64") from None
 
     def key(self) -> bytes:
         """The key of a record: `key`, or `key_b64`."""
@@ -117,7 +117,9 @@ class Arguments:
             parts = [each.partition("=") for each in self.text(name).split(",")]
             value = {left: right if equals else None for left, equals, right in parts}
             if len(value) < len(parts):
-                raise InvalidValue(f"{self.topic}: {name} says two things of one name")
+                raise InvalidValue(
+                    f"{self.topic}: {name} has more than one value for the same name"
+                )
         what = "an object by name, or text such as a=1,b=2"
         return self._converted(name, value, dict[Name, Any], what)
 
@@ -125,7 +127,7 @@ class Arguments:
         number = self._converted(name, self.given.get(name, default), kind, f"a number of {what}")
         lowest, highest = bounds
         if not lowest <= number <= highest:
-            raise InvalidValue(f"{self.topic}: {name} is a number of {what}")
+            raise InvalidValue(f"{self.topic}: {name} must be a number of {what}")
         return number
 
     def _converted(self, name: str, value: Any, kind: type[T], what: str) -> T:
@@ -133,7 +135,7 @@ class Arguments:
         try:
             return structure(_CONVERTER, value, kind)
         except (ValueError, OverflowError):
-            raise InvalidValue(f"{self.topic}: {name} is {what}") from None
+            raise InvalidValue(f"{self.topic}: {name} must be {what}") from None
 
     def as_scalars(self) -> dict[str, Any]:
         """The same arguments without lists and objects, which a connection cannot carry."""
@@ -144,7 +146,7 @@ class Arguments:
         """The possible values of a trace id, in any form that is displayed; likeliest first."""
         ids = ids_of(self.text(name))
         if not ids:
-            raise InvalidValue(f"{self.topic}: {name} is a hexadecimal id of up to 16 digits")
+            raise InvalidValue(f"{self.topic}: {name} must be a hexadecimal id of up to 16 digits")
         return ids
 
 

@@ -89,7 +89,7 @@ class _Connected(Generic[C]):
             async with self._connect_lock:
                 waiting.deadline = inf
                 if self._nursery is None:
-                    raise Unavailable("this node starts or stops; try again")
+                    raise Unavailable("this node is starting or stopping; try again")
                 connected: C | None = self._connected
                 if connected is None:
                     self._connected = connected = await self._nursery.start(self._connect)

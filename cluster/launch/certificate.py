@@ -35,5 +35,5 @@ async def make_certificate(directory: Path) -> TlsFiles:
         raise ConfigError(f"cannot run openssl, which makes certificates: {error}") from None
     except subprocess.CalledProcessError as error:
         last = error.stderr.decode(errors="replace").strip().rpartition("\n")[2]
-        raise ConfigError(f"openssl could make no certificate: {last:.200}") from None
+        raise ConfigError(f"openssl could not create a certificate: {last:.200}") from None
     return files

@@ -21,10 +21,10 @@ def parse_address(text: str) -> tuple[str, int]:
     """
     match = _BRACKETED.fullmatch(text) or _PLAIN.fullmatch(text)
     if match is None or len(match["host"].removesuffix(".")) > HOST_CHARS_MAX:
-        raise ValueError(f"an address is host:port or [ipv6]:port, not {text!r:.300}")
+        raise ValueError(f"an address must be host:port or [ipv6]:port, not {text!r:.300}")
     port = int(match["port"])
     if port > PORT_MAX:
-        raise ValueError(f"a port is 0 to {PORT_MAX}, not {port}")
+        raise ValueError(f"a port must be 0 to {PORT_MAX}, not {port}")
     # Few resolvers know `localhost` with a dot at the end, so leave it out.
     host = "localhost" if match["host"].lower() == "localhost." else match["host"]
     return host, port

@@ -125,7 +125,8 @@ class DiallerHandshake:
 
         if not is_sealed(welcome, self._transcript, self._keys):
             return (
-                "it accepted this node without knowing the secret, so it is no node of this cluster"
+                "it accepted this node without knowing the secret, so it is not a node of this "
+                "cluster"
             )
         return ""
 

@@ -130,7 +130,7 @@ async def accept_handshake(
             raise HandshakeRefused(f"refused {who:.80} at {where:.80}: {answer.reason}")
         connection.limit_frames(None)
         return hello, answer, codec
-    raise ConnectionLost(f"{connection.remote} did not say Hello within {timeout_s:g} s")
+    raise ConnectionLost(f"{connection.remote} did not send Hello within {timeout_s:g} s")
 
 
 async def _expected(connection: Connection, codec: Codec, frame: bytes, kind: type[T]) -> T:

@@ -105,7 +105,7 @@ def exact(value: Any, kind: type[T]) -> T:
 def _finite(value: Any, kind: type[float]) -> float:
     number = exact(value, kind)
     if not math.isfinite(number):
-        raise FieldError(f"{number} is no finite number")
+        raise FieldError(f"{number} is not a finite number")
     return number
 
 

@@ -43,7 +43,7 @@ def parse_toml(text: str) -> dict[str, Any]:
         line = min(line, last_line)
         why = _PLACE.sub("", str(error))
         foreign = _TYPED_ELSEWHERE.search(text.split("\n")[line - 1])
-        hint = f"; type it anew: it has a {_name_of(foreign[0])}" if foreign else ""
+        hint = f"; retype it: it contains a {_name_of(foreign[0])}" if foreign else ""
         raise TomlError(line, _CLEARER.get(why, why) + hint) from None
     except RecursionError:
         raise TomlError(0, "it is nested too deep") from None
@@ -54,4 +54,4 @@ def parse_toml(text: str) -> dict[str, Any]:
 
 
 def _name_of(character: str) -> str:
-    return unicodedata.name(character, "character that nobody sees").lower()
+    return unicodedata.name(character, "non-printing character").lower()

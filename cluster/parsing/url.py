@@ -49,7 +49,7 @@ def cluster_url(text: str) -> ClusterUrl:
     """
     scheme, _, rest = text.strip().partition("://")
     if scheme.lower() not in _IS_ENCRYPTED:
-        raise ValueError("a URL begins with hypercache://, or for TLS with hypercaches://")
+        raise ValueError("a URL must begin with hypercache://, or for TLS with hypercaches://")
     if "://" in rest:
         raise ValueError("one URL names all nodes, as in hypercache://n1:7946,n2:7946")
     place, _, query = rest.partition("?")
@@ -64,7 +64,7 @@ def cluster_url(text: str) -> ClusterUrl:
     if url.token == "":
         raise ValueError("the URL has an @, but no token before it")
     if query and not url.is_encrypted:
-        raise ValueError("a URL with files for TLS begins with hypercaches://")
+        raise ValueError("a URL with files for TLS must begin with hypercaches://")
     if url.tls_key and not url.tls_cert:
         raise ValueError("tls_key in the URL needs tls_cert, the certificate that it belongs to")
     return url
@@ -75,8 +75,8 @@ def _address(text: str) -> str:
         return host_fixed_port(text if re.search(r":\d+$", text) else f"{text}:{PORT_DEFAULT}")
     except ValueError:
         raise ValueError(
-            "the nodes in a URL are host or host:port, with commas between them and no path "
-            "behind them; in a token, write ? as %3F"
+            "the nodes in a URL must be a comma-separated list of host or host:port, without a "
+            "path; in a token, write ? as %3F"
         ) from None
 
 
@@ -86,11 +86,11 @@ def _files(query: str) -> dict[str, str]:
         name, _, value = parameter.partition("=")
         if name not in _FILES or name in files:
             raise ValueError(
-                f"the parameters of a URL are {', '.join(_FILES)}, each at most once; "
-                "a token stands before the nodes and an @, with ? written as %3F"
+                f"the parameters of a URL are {', '.join(_FILES)}, each at most once; a token "
+                "goes before the nodes, followed by an @, with ? written as %3F"
             )
         try:
             files[name] = path(unquote(value))
         except ValueError:
-            raise ValueError(f"{name} in the URL is no file path") from None
+            raise ValueError(f"{name} in the URL is not a file path") from None
     return files

@@ -84,12 +84,12 @@ def size_bytes(text: str) -> int:
     if unit.lower() in {"k", "m", "g", "t"}:
         prefix = unit.upper()
         raise ValueError(
-            f"{text!r:.80} can mean two sizes; write {prefix}iB for powers of 1024, {prefix}B of "
-            "1000"
+            f"{text!r:.80} is ambiguous; write {prefix}iB for powers of 1024, {prefix}B for "
+            "powers of 1000"
         )
     if match is None or unit.lower() not in _BYTES:
         raise ValueError(
-            f"{text!r:.80} is no size; write a number and B, KiB, MiB or GiB, as in 64KiB"
+            f"{text!r:.80} is not a size; write a number and B, KiB, MiB or GiB, as in 64KiB"
         )
     size = float(number) * _BYTES[unit.lower()]
     if not size.is_integer():
@@ -122,7 +122,7 @@ def number(text: str) -> float:
     except ValueError:
         value = math.nan
     if not math.isfinite(value):
-        raise ValueError(f"{text!r:.80} is no number")
+        raise ValueError(f"{text!r:.80} is not a number")
     return value
 
 
@@ -142,7 +142,7 @@ def power_of_two(text: str) -> int:
     """Parse a whole number that is a power of two."""
     value = whole(text)
     if value & (value - 1) or not value:
-        raise ValueError(f"{text!r:.80} is no power of two, such as 256, 1024 or 4096")
+        raise ValueError(f"{text!r:.80} is not a power of two, such as 256, 1024 or 4096")
     return value
 
 
@@ -212,7 +212,7 @@ def check_one_meaning(text: str, literal: str) -> None:
     """
     if with_home(text) != text and os.path.lexists(literal):
         raise ValueError(
-            f"{text!r:.80} can mean two places; write {with_home(text)} for the home directory, or "
+            f"{text!r:.80} is ambiguous; write {with_home(text)} for the home directory, or "
             f"{os.path.abspath(literal)} for what exists under this name"  # noqa: PTH100 - a text
         )
 
@@ -273,14 +273,14 @@ def host(text: str) -> str:
 def http_url(text: str) -> str:
     """Check the URL of a service, without a query. Returns it without a slash at the end."""
     if not _URL.fullmatch(text):
-        raise ValueError(f"{text!r:.80} is no URL; write http://host:port or https://host:port")
+        raise ValueError(f"{text!r:.80} is not a URL; write http://host:port or https://host:port")
     return text.rstrip("/")
 
 
 def host_fixed_port(text: str) -> str:
     """Check an address that others dial: like `host_port`, but port 0 is refused."""
     if port_of(host_port(text)) == 0:
-        raise ValueError(f"{text!r:.80} has port 0, which nobody can dial")
+        raise ValueError(f"{text!r:.80} has port 0, which cannot be connected to")
     return text
 
 

@@ -210,7 +210,7 @@ def count_dropped(registry: Registry) -> None:
 
 
 def _tell_gap(where: str, lines: int) -> None:
-    logger.warning("{} lacks {} lines: they could not be written in time", where, lines)
+    logger.warning("{} is missing {} lines: they could not be written in time", where, lines)
 
 
 def _occupy_standard_descriptors() -> None:

@@ -35,5 +35,5 @@ async def notify(state: bytes) -> None:
             with trio.fail_after(SEND_TIMEOUT_S):
                 await sender.sendto(state, address)
     except (OSError, trio.TooSlowError) as error:
-        reason = getattr(error, "strerror", None) or "it takes no message"
+        reason = getattr(error, "strerror", None) or "it is not accepting messages"
         logger.warning("cannot send {} to the service manager: {}", state.decode(), reason)

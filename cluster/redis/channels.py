@@ -51,11 +51,11 @@ ORIGINS_MAX: Final = 1_024
 as many, so that it reports none that others have forgotten."""
 
 TOO_SLOW: Final = (
-    "it read the messages of its channels too slowly, and too many waited: let it read faster; "
-    f"if clients lack room, {REMEDY}"
+    "it read its channel messages too slowly and too many were queued: make it read faster; if "
+    f"client memory is exhausted, {REMEDY}"
 )
-MISSED: Final = "this node has missed messages of channels"
-OVERTAKEN: Final = "a message of channels has reached this node after a later one"
+MISSED: Final = "this node has missed channel messages"
+OVERTAKEN: Final = "a channel message reached this node out of order"
 
 
 class ChannelListener:

@@ -122,8 +122,8 @@ class TokenCredential:
         if not self._is_mutual:
             return ""
         return (
-            f"node {welcome.node_id} has not asked who this is, so nothing shows that it is of the "
-            "cluster that knows the token (mutual_auth)"
+            f"node {welcome.node_id} did not request authentication, so there is no proof that it "
+            "belongs to the cluster that knows the token (mutual_auth)"
         )
 
 
@@ -178,7 +178,7 @@ def check_token(token: Any) -> None:
     if type(token) is not str or not 0 < len(token) <= TOKEN_CHARS_MAX:
         raise ConfigError(f"a token is a string of 1 to {TOKEN_CHARS_MAX} characters")
     if not token.isprintable() or " " in token:
-        raise ConfigError("a token has no blanks and line breaks: strip it after reading")
+        raise ConfigError("a token must not contain spaces or line breaks: strip it after reading")
 
 
 def transcript_of(hello: Hello, challenge: Challenge) -> Transcript:

@@ -215,7 +215,7 @@ async def test_a_full_buffer_and_a_full_file_drop_and_count(tmp_path, caplog):
         5,
     )  # with the note about the dropped ones
     assert (small_file.written, small_file.dropped) == (0, 15)
-    assert caplog.text.count(f"{tmp_path / 'b'} is at its limit") == 1
+    assert caplog.text.count(f"{tmp_path / 'b'} reached its size limit") == 1
     with TraceReader(tmp_path / "a") as reader:
         last = list(reader)[-1]
     assert (last.kind, last.type, last.outcome) == ("note", "records dropped", "5")
@@ -282,7 +282,7 @@ async def test_two_traces_never_share_a_file(tmp_path):
     async with trio.open_nursery() as nursery:
         await nursery.start(TraceWriter(tmp_path / "a", trace, threads=False).run)
         trace.append(record(trace))
-        with pytest.raises(OSError, match="another process writes"):
+        with pytest.raises(OSError, match="another process is writing"):
             await TraceWriter(tmp_path / "a", log(), threads=False).run()
         nursery.cancel_scope.cancel()
     with TraceReader(tmp_path / "a") as reader:
@@ -337,7 +337,7 @@ def test_a_sample_is_a_share_of_the_chains_and_the_same_everywhere():
     assert all(sampled(chain, 1.0) for chain in chains)
     assert not any(sampled(chain, 0.0) for chain in chains)
     assert sampled(0, 0.0), "0 stands for no chain, and passes any sample"
-    with pytest.raises(ValueError, match="share"):
+    with pytest.raises(ValueError, match="sample rate"):
         TraceWriter("x", log(), sample=1.1)
 
 
@@ -389,7 +389,7 @@ def test_bad_files_are_named(tmp_path):
     header = {"format": "actors-trace", "version": 2}
     assert_refused(msgpack.packb(header), "version 2 of the format")
     header |= {"version": 1, "node": "n1", "boot_id": 1, "anchor_s": 1e300}
-    assert_refused(msgpack.packb(header), "the anchor 1e\\+300 is no time")
+    assert_refused(msgpack.packb(header), "the anchor 1e\\+300 is not a time")
     assert_refused(msgpack.packb(header | {"node": 3}), "lacks node")
     start_of_huge_map = b"\xdf\x00\x10\x00\x00"
     assert_refused(start_of_huge_map + b"\x01" * 200_000, "not a trace file")

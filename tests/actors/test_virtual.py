@@ -72,7 +72,7 @@ def test_the_scheduler_is_restored():
 @pytest.mark.parametrize(("where", "name"), [(trio_run, "_r"), (_scheduler, "_RUN_MODULE")])
 def test_a_trio_whose_order_cannot_be_seeded_is_refused_with_the_reason(monkeypatch, where, name):
     monkeypatch.setattr(where, name, "trio.moved")
-    with pytest.raises(RuntimeError, match=r"no run can be repeated with trio \d"):
+    with pytest.raises(RuntimeError, match=r"runs are not reproducible with trio \d"):
         run_virtual(trio.sleep, 1)
 
 
@@ -170,7 +170,7 @@ def test_tasks_that_spin_are_found(monkeypatch):
         while True:
             await trio.lowlevel.checkpoint()
 
-    with pytest.raises(Spinning, match="no rest at 0"):
+    with pytest.raises(Spinning, match="still busy at 0"):
         run_virtual(main)
 
 
@@ -180,7 +180,7 @@ def test_a_timer_that_is_always_due_spins_too(monkeypatch):
             await trio.lowlevel.current_clock().alarm().wait(1.0)
 
     monkeypatch.setattr("actors.testing._virtual.SPIN_PASSES", 100)
-    with pytest.raises(Spinning, match="no rest at 1"):
+    with pytest.raises(Spinning, match="still busy at 1"):
         run_virtual(main)
 
 

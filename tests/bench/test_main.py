@@ -55,7 +55,7 @@ def test_a_running_cluster_is_measured_without_the_yardstick():
     ("arguments", "part"),
     [
         ("--in-flight 0", "--in-flight"),
-        ("--in-flight 1.5", "'1.5' is no whole number"),
+        ("--in-flight 1.5", "'1.5' is not a whole number"),
         ("--batch 10001", "--batch"),
         ("--batch x", "--batch"),
         ("--value-size -1", "--value-size"),

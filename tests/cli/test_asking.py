@@ -127,7 +127,10 @@ async def test_without_a_ring_no_node_can_say(command):
 @pytest.mark.parametrize(
     ("reason", "advice"),
     [
-        ("connection refused", "; start one (hypercache dev), or name one that runs with --target"),
+        (
+            "connection refused",
+            "; start one (hypercache dev), or specify a running one with --target",
+        ),
         ("it requires a client certificate, and none was sent", ""),
     ],
 )

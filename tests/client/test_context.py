@@ -22,7 +22,7 @@ async def wait_for(call) -> None:
 
 def test_under_asyncio_connect_says_what_to_do():
     with pytest.raises(
-        WrongContext, match=r"asyncio runs: use `async with cluster\.client\.asyncio"
+        WrongContext, match=r"asyncio is running: use `async with cluster\.client\.asyncio"
     ):
         asyncio.run(enter())
 
@@ -30,7 +30,7 @@ def test_under_asyncio_connect_says_what_to_do():
 def test_without_an_event_loop_connect_says_what_to_do():
     coroutine = enter()
     with pytest.raises(
-        WrongContext, match=r"no event loop runs: use `with cluster\.client\.blocking"
+        WrongContext, match=r"no event loop is running: use `with cluster\.client\.blocking"
     ):
         coroutine.send(None)
 

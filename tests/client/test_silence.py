@@ -43,7 +43,7 @@ def test_one_timeout_is_enough_for_all_calls_of_a_page(ask, timeout_s, direct):
     errors = [operation.outcomes[0] for operation in operations]
     assert isinstance(errors[0], Timeout)
     assert isinstance(errors[-1], Unavailable)
-    assert "too few nodes have answered" in str(errors[-1])
+    assert "too few nodes have responded" in str(errors[-1])
 
 
 def test_pages_do_not_wait_either_once_the_connections_are_given_up():

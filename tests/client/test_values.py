@@ -244,7 +244,7 @@ def test_lists_that_are_only_announced_take_no_memory():
 def test_a_sum_that_is_no_integer_is_a_mistake_of_the_node(body):
     """The bodies are invalid msgpack, empty msgpack, a text, True, and the string "5"."""
     assert amount_of(rec.make(STAMP, b"\x03\x05")) == 5
-    with pytest.raises(ProtocolError, match="no integer"):
+    with pytest.raises(ProtocolError, match="not an integer"):
         amount_of(rec.make(STAMP, body))
 
 
@@ -310,11 +310,11 @@ async def test_an_argument_of_the_wrong_type_is_refused_with_a_hint():
     for refused, words in [
         (lambda: keys_of_batch("get_many", 5), "get_many takes a list of keys, not int"),
         (lambda: keys_of_batch("get_many", forgotten), "not coroutine .await it first"),
-        (lambda: pairs_of_batch("set_many", [("a", 1)]), r"not list; make one .* dict.pairs"),
+        (lambda: pairs_of_batch("set_many", [("a", 1)]), r"not list; .* dict.pairs"),
         (lambda: pairs_of_batch("set_many", "ab"), "takes a dict from keys to values, not str"),
         (lambda: encode_key(forgotten), "await it first"),
         (lambda: codec.encode(forgotten), "cannot be stored: await it first"),
-        (lambda: ttl_to_ms(timedelta(0)), "above 0"),
+        (lambda: ttl_to_ms(timedelta(0)), "positive"),
         (lambda: check_timeout(timedelta(days=2)), "up to 86400"),
         (lambda: check_level("MOST"), "Consistency.ONE, Consistency.QUORUM"),
     ]:

@@ -29,7 +29,7 @@ async def test_a_client_whose_task_has_ended_is_unavailable():
     async with trio.open_nursery() as nursery:
         await nursery.start(client.run)
         nursery.cancel_scope.cancel()
-    with pytest.raises(Unavailable, match="starts or stops"):
+    with pytest.raises(Unavailable, match="is starting or stopping"):
         await client.driver()
 
 

@@ -33,5 +33,5 @@ def test_the_line_and_the_cause_are_named(text, line, why):
     ],
 )
 def test_a_typographic_or_invisible_character_is_named_in_the_error(text, name):
-    with pytest.raises(TomlError, match=f"type it anew: it has a {name}"):
+    with pytest.raises(TomlError, match=f"retype it: it contains a {name}"):
         parse_toml(text)

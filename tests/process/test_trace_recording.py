@@ -123,6 +123,6 @@ async def test_two_earlier_traces_are_kept_and_failed_starts_do_not_push_out_a_c
 async def test_the_file_of_a_running_node_is_not_taken_away(tmp_path):
     path = tmp_path / "n1.trace"
     async with recording(str(path), TraceLog("n1", prefix=1), 1.0, Registry(), threads=False):
-        with pytest.raises(NodeFailed, match="another process writes"):
+        with pytest.raises(NodeFailed, match="another process is writing"):
             await boot(path, 2, chain=7)
     assert boots_in(tmp_path) == {"n1.trace": 0}

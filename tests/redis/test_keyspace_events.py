@@ -116,7 +116,7 @@ async def test_other_databases_refuse_events_and_count_that():
     async with redis_cluster(1, **ORDERED_PORT) as cluster:
         writer = await at(cluster, "n1", f"{SET} KEA")
         assert "Invalid event class character" in await writer(f"{SET} Q")
-        assert "where it is started" in await writer(f"{SET} KA maxmemory 1")
+        assert "at startup" in await writer(f"{SET} KA maxmemory 1")
         say = await at(cluster, "n1", port=PortKind.ALL)
         assert await say(GET) == {NAME: b""}
         assert "needs an ordered database" in await say(f"{SET} KEA")

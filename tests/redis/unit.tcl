@@ -33,7 +33,7 @@ lappend ::skiptests {/increase dirty}
 # It turns answers off by CLIENT REPLY, and would wait for ever behind the error.
 lappend ::skiptests {/^PubSubShard with CLIENT REPLY}
 set ::test_server_fd none
-set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|options of a node are set|nodes do not track}
+set ::missing {[Uu]nknown (Redis )?command|unknown subcommand|needs an ordered database|node options are set|nodes do not track}
 
 # These tests look at what their woken pops have done, but never wait for the answers of these pops.
 # A woken pop is a step of its own here, so each of their pushes waits until no pop is left.

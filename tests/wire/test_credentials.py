@@ -58,7 +58,7 @@ def test_a_token_is_covered_where_others_can_read_it():
 def test_a_client_may_insist_that_nodes_know_its_token():
     assert TokenCredential(new_nonce, "a-token").objection(welcome()) == NO_OBJECTION
     insists = TokenCredential(new_nonce, "Bearer a-token", is_mutual=True)
-    assert "has not asked who this is" in insists.objection(welcome())
+    assert "did not request authentication" in insists.objection(welcome())
     transcript, challenge = talked(insists)
     proof, keys = insists.prove(transcript, challenge, "127.0.0.1:1")
     assert keys == (digest_of("a-token"),)
@@ -124,7 +124,7 @@ def test_a_function_gives_a_token_for_each_connection():
         _, keys = credential.prove(*talked(credential), "127.0.0.1:1")
         assert keys == (digest_of(expected),)
     assert credential.prove(*talked(credential), "127.0.0.1:1") == (Proof(), ())
-    for said in ("no blanks", "is a string", "StopIteration"):
+    for said in ("must not contain spaces or", "is a string", "StopIteration"):
         with pytest.raises(HandshakeRefused, match=said):
             credential.prove(*talked(credential), "127.0.0.1:1")
     with pytest.raises(HandshakeRefused, match="SystemExit"):

@@ -173,8 +173,8 @@ def _unexplained_gap(gap: _Gap, unknown: Sequence[Operation]) -> Contradiction:
     begun = [one for one in unknown if one.invoke_s <= gap.until_s]
     start = "the counter began at 0" if gap.after is None else done(gap.after)
     text = (
-        f"{start}, and {done(gap.before)}: nobody is known who can have added {gap.amount} in "
-        f"between and had begun by {moment(gap.until_s)}."
+        f"{start}, and {done(gap.before)}: no known operation could have added {gap.amount} in "
+        f"between and started by {moment(gap.until_s)}."
     )
     neighbours = [gap.before] if gap.after is None else [gap.after, gap.before]
     return Contradiction(text, [*neighbours, *begun[-_UNKNOWN_SHOWN:]])

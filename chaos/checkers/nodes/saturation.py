@@ -41,8 +41,8 @@ def check_deaths(declared: Mapping[str, int], ended: int, at_s: float) -> list[V
     return [
         Violation(
             SATURATION,
-            f"{node} took a running node for dead: it has seen {counted(count, 'death')}, "
-            f"but {counted(ended, 'node has', 'nodes have')} ended.",
+            f"{node} declared a running node dead: it has seen {counted(count, 'death')}, but "
+            f"{counted(ended, 'node has', 'nodes have')} ended.",
             at_s=at_s,
             nodes=(node,),
         )

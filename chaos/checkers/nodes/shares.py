@@ -100,7 +100,7 @@ def check(changes: Sequence[Planned], end: AtRest) -> list[Violation]:
         found = changes[number].before if number < len(changes) else end.replicas
         if found not in (change.after, change.before):
             planned = _listed(change.after)
-            text = f"planned were the replicas {planned}, and there are {_listed(found)}."
+            text = f"the planned replicas were {planned}, but the actual ones are {_listed(found)}."
             return [Violation(PLANNED_SHARES, text, at_s=end.at_s)]
         if found == change.after:
             weights.update(change.weights)
@@ -148,7 +148,7 @@ def _moved(dropped_min: Replicas, dropped_max: Replicas, end: AtRest) -> list[Vi
         if not dropped_min[node] <= count <= dropped_max[node]:
             planned = " to ".join(map(str, sorted({dropped_min[node], dropped_max[node]})))
             replicas = counted(count, "replica", "replicas")
-            text = f"{node} has let go of {replicas}, and planned were {planned}."
+            text = f"{node} released {replicas}, but the plan expected {planned}."
             found.append(Violation(PLANNED_MOVES, text, at_s=end.at_s, nodes=(node,)))
     return found
 

@@ -34,5 +34,5 @@ def check(
             moved.append(f"{name} by {step:g}")
     if not moved:
         return []
-    text = f"while nobody asked for anything, these counters moved: {', '.join(moved)}."
+    text = f"these counters changed while the cluster was idle: {', '.join(moved)}."
     return [Violation(IDLE_SILENCE, text, at_s=at_s)]

@@ -243,7 +243,10 @@ class _Queue:
             already_waiting = [last_to_end[first - 1]] if first else []
             for pop in already_waiting + blocking[first:stop]:
                 if pop.complete_s > max(from_s, pop.invoke_s) + WAKE_S:
-                    text = f"{pop.name} slept beside {element} for more than {WAKE_S:g} s"
+                    text = (
+                        f"{pop.name} stayed blocked although {element} was available for more "
+                        f"than {WAKE_S:g} s"
+                    )
                     yield contradiction(QUEUES, text, push, pop, taker)
 
 

@@ -29,7 +29,7 @@ _SEEN: Final = "{later} read what {earlier} appended to {key}"
 _MISSED: Final = "{earlier} read {key} without what {later} appended"
 _BEHIND: Final = "{later} appended to {key} after {earlier}"
 _ANSWERED: Final = "{earlier} was answered before {later} was sent"
-_PIPELINE: Final = "{earlier} stands before {later} in a pipeline"
+_PIPELINE: Final = "{earlier} precedes {later} in a pipeline"
 
 
 @attrs.frozen

@@ -62,8 +62,8 @@ def _deleted(conflict: Conflict) -> Violation:
 def _ended(write: Operation, read: Operation) -> Violation:
     """The violation of a read or touch that found the value of a set after its expiry."""
     text = (
-        f"{answer_of(read)}, {begun(read)} at {moment(read.invoke_s)}; "
-        f"{asked(write)}, with {write.ttl_s} s to live, acknowledged at "
-        f"{moment(write.complete_s)}, was over, and no touch explains that it still lives."
+        f"{answer_of(read)}, {begun(read)} at {moment(read.invoke_s)}; {asked(write)}, with "
+        f"{write.ttl_s} s to live, acknowledged at {moment(write.complete_s)}, had expired, and "
+        "no touch explains why it still exists."
     )
     return Violation.by(NO_RESURRECTION, text, read, (write, read))

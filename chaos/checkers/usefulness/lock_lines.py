@@ -46,8 +46,8 @@ def check(name: str, waits: Sequence[Wait], slow_s: float, released_s: float) ->
         return []
     waiting = sum(wait.from_s <= deadline_s < wait.until_s for wait in waits)
     text = (
-        f"a holder kept a lock for {slow_s:g} s, until {moment(released_s)}. Its line has not "
-        f"ended by {moment(deadline_s)}, with {counted(waiting, 'caller')} in it, though callers "
-        f"need the lock only {BUSY_SHARE:.0%} of the time."
+        f"a holder kept a lock for {slow_s:g} s, until {moment(released_s)}. Its wait queue had "
+        f"not drained by {moment(deadline_s)}, with {counted(waiting, 'caller')} in it, though "
+        f"callers need the lock only {BUSY_SHARE:.0%} of the time."
     )
     return [Violation(LOCK_LINES, text, name, deadline_s)]

@@ -94,7 +94,7 @@ def _violation(name: str, failures: Sequence[UnservedCall]) -> Violation:
     begin_s, _ = first.span
     _, end_s = failures[-1].span
     text = (
-        f"{counted(len(failures), 'call')} failed beside enough healthy replicas, from "
+        f"{counted(len(failures), 'call')} failed despite enough healthy replicas, from "
         f"{moment(begin_s)} to {moment(end_s)}. The first was {first.what}: {first.error}"
     )
     return Violation(name, text, at_s=begin_s)

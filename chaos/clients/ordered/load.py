@@ -91,11 +91,11 @@ class OrderedPlan:
 
     def __attrs_post_init__(self) -> None:
         if self.database not in DATABASES:
-            raise ScenarioError(f"transactions: {self.database!r:.80} is no ordered database")
+            raise ScenarioError(f"transactions: {self.database!r:.80} is not an ordered database")
         if not (self.mix and self.mix.keys() <= {*CALLS}):
-            raise ScenarioError(f"transactions: mix knows only {', '.join(CALLS)}")
+            raise ScenarioError(f"transactions: mix accepts only {', '.join(CALLS)}")
         if not min(self.clients, self.keys, self.rate, self.timeout_s) > 0:
-            raise ScenarioError("transactions: clients, keys, rate and timeout_s are above 0")
+            raise ScenarioError("transactions: clients, keys, rate and timeout_s must be above 0")
 
 
 class OrderedWorker:

@@ -236,7 +236,7 @@ class Deletes:
         until_s = self._world.now_s() + ROOM_WITHIN_S
         while fault := await self._why_not_kept(cache, values):
             if self._world.now_s() > until_s:
-                self._report(LIVENESS, "", f"deleted keys have not given their room back: {fault}")
+                self._report(LIVENESS, "", f"the memory of deleted keys was not freed: {fault}")
                 return
             await self._world.sleep(ROOM_PAUSE_S)
 

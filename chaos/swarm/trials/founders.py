@@ -68,7 +68,7 @@ async def restart_empty(
             await trio.sleep(rng.uniform(0.0, NOTICED_S))
         lost = sorted(VALUES.keys() - await _keys_at_rest(cluster))
     if lost:
-        text = f"{len(lost)} writes are lost that founders have acknowledged behind a cut"
+        text = f"{len(lost)} writes that bootstrap nodes acknowledged during a partition are lost"
         world.found([Violation(DURABILITY, text, lost[0], world.now_s())])
 
 
@@ -91,13 +91,13 @@ async def stay_away(world: World, rng: random.Random) -> None:
             await cache.delete_many(VALUES)
         await trio.sleep(PURGED_S)
         if (await cluster.ask(others[0], "status"))["tombstone_bytes"]:
-            text = f"deletes are not purged {PURGED_S:g} s after a founder has gone away"
+            text = f"deletes are not purged {PURGED_S:g} s after a bootstrap node went down"
             world.found([Violation(LIVENESS, text, at_s=world.now_s())])
         for direction in cut:
             direction.stop()
         back = sorted(await _keys_at_rest(cluster))
     if back:
-        text = f"{len(back)} deleted keys are back, with a founder that was only away"
+        text = f"{len(back)} deleted keys reappeared when a bootstrap node returned"
         world.found([Violation(NO_RESURRECTION, text, back[0], world.now_s())])
 
 

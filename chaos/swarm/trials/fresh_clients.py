@@ -36,7 +36,7 @@ async def demand_calls_beside_frozen_node(world: World, rng: random.Random) -> N
             await _call_each_kind(client)
         fault.stop()
     calls = world.history.operations[calls_before:]
-    world.found(served_calls.check(calls, f"beside the frozen node {node}"))
+    world.found(served_calls.check(calls, f"while node {node} was frozen"))
 
 
 async def demand_calls_with_lost_frames(world: World) -> None:

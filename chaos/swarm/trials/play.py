@@ -45,7 +45,7 @@ class Trials:
             if not world.violations:
                 await self._play()
         except* ClusterError as errors:
-            text = f"a call fails beside a healthy majority: {_first(errors)}"
+            text = f"a call failed despite a healthy majority: {_first(errors)}"
             world.found([Violation(LIVENESS, text, at_s=world.now_s())])
         if SPARE in plan.kinds:
             world.found(spare_memory.check(world.memory_samples, plan.options["memory_max_bytes"]))

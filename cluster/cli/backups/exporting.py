@@ -71,7 +71,7 @@ def place_in(data: Stored, prefix: bytes) -> Place:
         if isinstance(part, Damage):
             break
         if not is_begun and part.prefix != prefix:
-            raise ConfigError("export: --resume needs the --prefix that it was begun with")
+            raise ConfigError("export: --resume needs the same --prefix as the original export")
         keys += len(part.keys) + sum(each.is_last for each in part.pieces)
         listed.update(part.keys)
         if part.incomplete:

@@ -95,7 +95,9 @@ class RedisCopy:
         sizes = await self._sizes(only)
         if target is not None and len(sizes) > 1:
             used = ", ".join(f"/{each}" for each in sizes)
-            raise ConfigError(f"import: --database needs one source: add to the URL one of {used}")
+            raise ConfigError(
+                f"import: --database needs one source: end the URL with one of {used}"
+            )
         (answer,) = await self._link.ask([(b"PEXPIRETIME", b"")])
         self._has_expiretime = isinstance(answer, int)
         total = sum(sizes.values())
@@ -181,7 +183,7 @@ class RedisCopy:
         if size > bytes_max or not name:
             self._leave_out(key, f"a key has 1 to {bytes_max} bytes, not {size}")
         elif not is_ordered and database_of(name) != self._target:
-            self._leave_out(key, "nodes keep such names for other databases and for scripts")
+            self._leave_out(key, "such names are reserved for other databases and for scripts")
         else:
             return True
         return False
@@ -198,7 +200,9 @@ class RedisCopy:
             elif kind in _VALUE_COMMANDS:
                 kinds[key] = kind
             else:
-                self._leave_out(key, f"nodes have no type {kind.decode(errors='replace')}")
+                self._leave_out(
+                    key, f"nodes do not support the type {kind.decode(errors='replace')}"
+                )
         batch = dict[bytes, bytes]()
         batch_bytes = 0
         sizes = await self._link.ask([(_SIZE_COMMANDS[kind], key) for key, kind in kinds.items()])
@@ -228,7 +232,7 @@ class RedisCopy:
                 question = (b"HPTTL", key, b"FIELDS", b"%d" % len(names), *names)
                 (times,) = await self._link.ask([question])  # refused where no field can expire
                 if isinstance(times, list) and max(times, default=-1) >= 0:
-                    return "some of its fields expire, and here only whole keys do"
+                    return "some of its fields expire, but HyperCache can only expire whole keys"
         return ""
 
     async def _copy_values(self, kinds: dict[bytes, bytes]) -> None:

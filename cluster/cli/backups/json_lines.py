@@ -263,13 +263,13 @@ def _lines(data: Stored, chars_max: int) -> Iterator[tuple[str | None, int]]:
                 yield None if is_long else line, end
                 is_long = False
         except UnicodeDecodeError:
-            raise CoreError(f"it is no {encoding.upper()} after byte {end}") from None
+            raise CoreError(f"it is not valid {encoding.upper()} after byte {end}") from None
 
 
 def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _PieceLine | None:
     """Return the key and record of a line, or its ordered database and piece; None: it is empty."""
     if line is None:
-        raise ValueError("it is longer than that of any value that the nodes store (--value-max)")
+        raise ValueError("it is too long for any value that the nodes accept (--value-max)")
     line = line.removeprefix("\ufeff").rstrip()  # files that were joined have several marks
     if not line:
         return None
@@ -278,14 +278,14 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
         raise ValueError("it begins a list; write one object on each line, as jq -c '.[]' does")
     fields = json.loads(line)
     if type(fields) is not dict or "key" not in fields or "value" not in fields:
-        raise ValueError('it is no object with "key" and "value"')
+        raise ValueError('it is not an object with "key" and "value"')
     database = _database_in(fields.get("database"))
     if fields.get("type") == STRING:
         fields["type"] = "bytes"
     known = ORDERED_FIELDS if database in DATABASES else FIELDS
     for name in fields:
         if name not in known:
-            raise ValueError(f"the field {name!r:.80} is none of {', '.join(known)}")
+            raise ValueError(f"the field {name!r:.80} is not one of {', '.join(known)}")
     key = _bytes(fields["key"], "the key")
     if database in DATABASES:
         return _PieceLine(database, _piece_in(key, fields, _expiry_in(fields, wall_ms)))
@@ -296,7 +296,9 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
 def _database_in(given: Any) -> int:
     text = "0" if given is None else str(given)
     if not text.isdecimal() or int(text) > DATABASES[-1]:
-        raise ValueError(f'"database" is a number from 0 to {DATABASES[-1]}, not {given!r:.80}')
+        raise ValueError(
+            f'"database" must be a number from 0 to {DATABASES[-1]}, not {given!r:.80}'
+        )
     return int(text)
 
 
@@ -311,21 +313,21 @@ def _piece_in(key: bytes, fields: dict[str, Any], expiry_ms: int) -> KeyPiece:
     elif kind == "zset" and type(value) is dict:
         value = [[str(score), name] for name, score in value.items()]
     if type(kind) is not str or type(value) is not list:
-        raise ValueError('in an ordered database, a value whose "type" is not bytes is a list')
+        raise ValueError('in an ordered database, a value whose "type" is not bytes must be a list')
     members: list[Member] = []
     for member in value:
         words = member if type(member) is list else [member]
         members.append([_bytes(word, "a member") for word in words])
     at, length = fields.get("from", 0), fields.get("length", len(members))
     if type(at) is not int or type(length) is not int or not 0 <= length <= WALL_MS_MAX:
-        raise ValueError('"from" and "length" are numbers of members')
+        raise ValueError('"from" and "length" must be member counts')
     last_id = _bytes(fields.get("last_id", ""), '"last_id"')
     return checked(KeyPiece(key, kind, members, length, at, expiry_ms, last_id))
 
 
 def _reason(error: Exception) -> str:
     if isinstance(error, json.JSONDecodeError):
-        return f"it is no whole JSON object (column {error.colno}: {error.msg})"
+        return f"it is not a complete JSON object (column {error.colno}: {error.msg})"
     if isinstance(error, UnicodeError):
         return "it has characters that are not in UTF-8; save the file as UTF-8"
     return "it is nested too deeply" if isinstance(error, RecursionError) else str(error)
@@ -341,7 +343,7 @@ def _body_in(fields: dict[str, Any]) -> bytes:
         return bytes((rec.MSGPACK,)) + packed
     known = (*_ENCODINGS, _PYTHON, *TYPE_NAMES.values())
     if kind not in known:
-        raise ValueError(f"the type {kind!r:.80} is none of {', '.join(known)}")
+        raise ValueError(f"the type {kind!r:.80} is not one of {', '.join(known)}")
     if kind == _PYTHON:
         return ValueCodec().encode(json.loads(json.dumps(value), object_hook=_typed))
     if kind in _ENCODINGS:
@@ -362,7 +364,9 @@ def _collection(kind: str, value: Any) -> Collection:
         value = dict(value) if kind == "hash" else {name: float(score) for score, name in value}
     has_form = type(value) is (list if is_list else dict)
     if not value or not has_form:
-        raise ValueError(f"a {kind} is {'a list' if is_list else 'an object'} that is not empty")
+        raise ValueError(
+            f"a {kind} must be {'a list' if is_list else 'an object'} that is not empty"
+        )
     if is_list:
         members = [_bytes(each, f"a member of a {kind}") for each in value]
         return members if kind == "list" else Set(dict.fromkeys(members))
@@ -374,7 +378,7 @@ def _collection(kind: str, value: Any) -> Collection:
             }
         )
     if any(type(each) not in {int, float} or each != each for each in value.values()):  # noqa: PLR0124 - NaN
-        raise ValueError("the scores of a zset are numbers")
+        raise ValueError("the scores of a zset must be numbers")
     return SortedSet({_bytes(name, "a member"): float(each) for name, each in value.items()})
 
 
@@ -395,7 +399,9 @@ def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
         if at is not None:
             raise ValueError('it has both "expires_at" and "ttl"')
         if type(ttl) not in {int, float} or not 0 < ttl * 1000 <= WALL_MS_MAX - wall_ms():
-            raise ValueError(f'"ttl" is seconds above 0, or -1 or null, not {ttl!r:.80}')
+            raise ValueError(
+                f'"ttl" must be a positive number of seconds, -1 or null, not {ttl!r:.80}'
+            )
         return wall_ms() + max(1, round(float(ttl) * 1000))
     if at is None:
         return 0
@@ -405,7 +411,7 @@ def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:
             at = moment.timestamp() if moment.tzinfo else at
     if isinstance(at, bool) or not isinstance(at, int | float) or not 0 < at <= WALL_MS_MAX / 1000:
         raise ValueError(
-            '"expires_at" is seconds since 1970, a time with its zone such as '
+            '"expires_at" must be seconds since 1970, a timestamp with a time zone such as '
             f'"2030-01-31T12:00:00Z", or null, not {at!r:.80}'
         )
     return max(1, round(float(at) * 1000))

@@ -76,7 +76,7 @@ def _may_share_a_part(piece: KeyPiece) -> bool:
 def lacking_databases(incomplete: Iterable[int]) -> str:
     """Return the line about databases that could not be read; empty if there are none."""
     names = ", ".join(map(str, incomplete))
-    return names and f"ordered database {names} could not be read whole: keys are missing"
+    return names and f"ordered database {names} could not be read completely: keys are missing"
 
 
 async def ask_databases(control: Control) -> Any:

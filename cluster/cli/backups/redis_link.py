@@ -47,7 +47,7 @@ class SourceRefusal:
     text: str
 
 
-TOO_LARGE: Final = SourceRefusal("its value is larger than the nodes store (--value-max)")
+TOO_LARGE: Final = SourceRefusal("its value is larger than the nodes accept (--value-max)")
 
 
 @attrs.frozen
@@ -90,7 +90,7 @@ def parse_url(text: str) -> RedisUrl:
     except ValueError:
         raise ConfigError(
             "import: write the URL as redis://HOST[:PORT][/DATABASE]; USER:PASSWORD and an @ may "
-            "stand before HOST; in a password, write / ? # [ ] as %2F %3F %23 %5B %5D"
+            "precede HOST; in a password, write / ? # [ ] as %2F %3F %23 %5B %5D"
         ) from None
     user, password = unquote(url.username or ""), unquote(url.password or "")
     password = password or query.get("password") or os.environ.get("REDISCLI_AUTH", "")
@@ -127,7 +127,7 @@ def tls_context(files: TlsFiles, query: Mapping[str, str]) -> ssl.SSLContext:
     context = dialling_context(TlsFiles(ca=files.ca) if password else files, "ssl_ca_certs")
     needs = query.get("ssl_cert_reqs", "required").upper().removeprefix("CERT_")  # as Celery's
     if needs not in {"NONE", "OPTIONAL", "REQUIRED"}:
-        raise ConfigError("import: ssl_cert_reqs is none, optional or required")
+        raise ConfigError("import: ssl_cert_reqs must be none, optional or required")
     is_off = query.get("ssl_check_hostname", "").upper() in {"0", "F", "FALSE", "N", "NO"}
     context.check_hostname = needs != "NONE" and not is_off
     context.verify_mode = ssl.VerifyMode[f"CERT_{needs}"]
@@ -243,7 +243,7 @@ def _failures(address: str) -> Iterator[None]:
         with trio.fail_after(SILENCE_S):
             yield
     except trio.TooSlowError:
-        raise Unavailable(f"Redis at {address} has been silent for {SILENCE_S:.0f} s") from None
+        raise Unavailable(f"Redis at {address} has not responded for {SILENCE_S:.0f} s") from None
     except (OSError, trio.BrokenResourceError) as error:
         cause: BaseException = error.__cause__ or error
         while isinstance(cause, BaseExceptionGroup):
@@ -279,7 +279,7 @@ async def linked(url: RedisUrl) -> AsyncIterator[RedisSource]:
             (answer,) = await link.ask([[os.fsencode(word) for word in words]])
             if isinstance(answer, SourceRefusal):
                 why = answer.text.replace(url.password, "***") if url.password else answer.text
-                raise Unauthorized(f"{url.address} does not take user and password: {why}")
+                raise Unauthorized(f"{url.address} rejected the user name and password: {why}")
         yield link
     finally:
         await trio.aclose_forcefully(stream)

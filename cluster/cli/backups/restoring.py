@@ -98,7 +98,7 @@ async def read_set_aside(
             ]
         except NotADirectoryError:
             raise ConfigError(
-                f"restore: {name} is no directory: name a --data-dir; a backup is read by "
+                f"restore: {name} is not a directory: name a --data-dir; a backup is read by "
                 "import --skip-existing"
             ) from None
         except OSError as error:
@@ -106,13 +106,16 @@ async def read_set_aside(
         if not found and snapshots:
             raise ConfigError(f"restore: {name} has no journal: name a copy of a --data-dir")
         if not found:
-            raise ConfigError(f"restore: nothing is set aside in {name}: it has no journal-*.old")
+            raise ConfigError(
+                f"restore: there are no quarantined records in {name}: it has no journal-*.old"
+            )
         journals += found
     clusters = sorted({each.cluster for each in journals} - {""})
     if len(clusters) > 1:
         raise ConfigError(
-            f"restore: the records are of several clusters ({', '.join(clusters)}): copy the files "
-            "of one into another directory; python -m cluster.journal FILE names their cluster"
+            f"restore: the records belong to several clusters ({', '.join(clusters)}): copy the "
+            "files of one into another directory; python -m cluster.journal FILE names their "
+            "cluster"
         )
     locks = [key for key, record in newest.items() if is_lock(key, record)]
     unwanted = [

@@ -47,7 +47,7 @@ def written_value(name: str, content: Any) -> Any:
         ValueError: the type is unknown, or the content has another form; it names the right one.
     """
     if name not in _FORMS:
-        raise ValueError(f"the type {name!r:.80} is none of {', '.join(_FORMS)}")
+        raise ValueError(f"the type {name!r:.80} is not one of {', '.join(_FORMS)}")
     advice = f"it has an invalid {name}: write it like {_FORMS[name]}"
     if name in _PATTERNS and not (type(content) is str and _PATTERNS[name].fullmatch(content)):
         raise ValueError(advice)

@@ -64,10 +64,10 @@ def _ended(shell: Shell, found: "_Found", silent: list[str], replicas: int) -> i
     if found.failure:
         shell.output.remark(f"some of these keys may have been deleted: {found.failure}")
     if len(silent) >= replicas:
-        shell.output.remark("keys may be missing: for some of them no owner has answered")
+        shell.output.remark("keys may be missing: no owner responded for some of them")
         return UNAVAILABLE
     if len(silent) >= quorum(replicas):
-        shell.output.remark("keys whose writes have reached only silent nodes are not listed")
+        shell.output.remark("keys whose writes have reached only unresponsive nodes are not listed")
     if found.failure:
         return UNAVAILABLE
     return DONE if found.keys else NOT_FOUND

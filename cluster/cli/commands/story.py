@@ -49,7 +49,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
         for line in episode_lines(story.episodes):
             shell.output.line(line)
     elif bodies:
-        shell.output.remark("the nodes that answer have decided nothing since they started")
+        shell.output.remark("the responding nodes have recorded no events since they started")
     return DONE if bodies else UNAVAILABLE
 
 

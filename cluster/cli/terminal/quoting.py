@@ -62,8 +62,8 @@ def unquoted(text: str) -> bytes:
         if name[0] == "x" and len(name) > 1:  # a byte, which may be part of a character
             return bytes((int(name[1:], 16),))
         raise ConfigError(
-            rf"{text!r:.80}: \{name} is unknown between $' and '; there are \n \r \t \e \' \\ "
-            r"and \x with two digits"
+            rf"{text!r:.80}: \{name} is not a valid escape between $' and '; use \n \r \t \e \' "
+            r"\\ and \x with two digits"
         )
 
     return _ESCAPE.sub(meaning, os.fsencode(match[1]))

@@ -15,8 +15,8 @@ from cluster.client._interruption import is_of_signal_handler
 ATTRS_HASH: Final = "_attrs_cached_hash"
 """The attribute in which attrs remembers a hash. Keys and stored results leave its value out."""
 REMEMBERS_HASH: Final = (
-    "remembers its hash, or a number for it, which may differ from process to process: let "
-    "`__hash__` compute it each time from the fields"
+    "caches its hash or a number used to compute it, which may differ from process to process: "
+    "let `__hash__` compute it each time from the fields"
 )
 
 _PRIVATE: Final = "__pydantic_private__"

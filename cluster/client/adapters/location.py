@@ -57,7 +57,7 @@ class Location:
         self._reached_by = ("", "")
         self._shared: Final = next((each for each in nodes if isinstance(each, Startable)), None)
         if self._shared is not None and (len(nodes) > 1 or options.get("token") is not None):
-            raise ConfigError("a shared node is the whole location, and has a token of its own")
+            raise ConfigError("a shared node must be the only location, and uses its own token")
         self._client = self._connect(nodes) if self._shared is None else Timeout(_STARTING)
         self._store: Final = FrameworkStore(self._client, options.get("timeout", TIMEOUT_S_DEFAULT))
         self._config_error = ""

@@ -27,7 +27,7 @@ def cache_from(source: CacheSource) -> Any:
     if hasattr(cache, "get_or_load"):
         return cache
     raise InvalidValue(
-        f"a cache is a client that is connected, or a function that returns it, not {cache!r:.80}: "
+        f"the cache must be a connected client or a function that returns one, not {cache!r:.80}: "
         "connect first"
     )
 

@@ -153,7 +153,7 @@ class KeyListing:
                 raise Unavailable("the cluster has no ring yet; hypercache status says why")
             _, partition, _ = place_of(cursor)
             if not 0 <= partition < partitions_of(ring):
-                raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}")
+                raise InvalidValue(f"invalid key listing cursor: {cursor!r:.80}")
             self._ring = ring
             answers = dict[str, Any]()
             share_of_owner = self._limit_max * replicas // len(owners)
@@ -274,4 +274,4 @@ def place_of(cursor: str | None) -> Place:
         partition, key = (position or "0.").split(".")
         return int(prefix_index or "0"), int(partition, base=16), bytes.fromhex(key)
     except ValueError:
-        raise InvalidValue(f"no cursor of a list of keys: {cursor!r:.80}") from None
+        raise InvalidValue(f"invalid key listing cursor: {cursor!r:.80}") from None

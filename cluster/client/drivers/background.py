@@ -36,8 +36,8 @@ def result_of(method: Coroutine[Any, Any, R]) -> R:
         return result
     method.close()
     raise TypeError(
-        "something was awaited that a program without an event loop cannot wait for: loaders and "
-        "other functions that are given to this client are plain ones, without `async`"
+        "cannot await without an event loop: loaders and other functions passed to this client "
+        "must be synchronous, without `async`"
     )
 
 

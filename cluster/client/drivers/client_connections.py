@@ -40,8 +40,8 @@ if TYPE_CHECKING:
     from cluster.wire.formats.frame_compression import FrameCompressor
 
 SESSION_COPIED: Final = (
-    "a copy of this process, as from a snapshot of memory, has used the same session; "
-    "this client begins a new one"
+    "a copy of this process, such as one restored from a memory snapshot, has used the same "
+    "session; this client is starting a new one"
 )
 NEW_CLUSTER: Final = (
     "the cluster of this client does not answer, and its seed %s leads to one that was "

@@ -31,8 +31,8 @@ leader sends.
 """
 
 _INTERRUPTED: Final = (
-    "another thread was interrupted while it worked on the connections that all share; "
-    "whether this took effect is unknown: read it back or repeat it"
+    "another thread was interrupted while it was using the shared connections; whether this took "
+    "effect is unknown: read it back or repeat it"
 )
 
 

@@ -18,9 +18,9 @@ C = TypeVar("C")
 class LoopKind(enum.Enum):
     """The kind of event loop that runs the caller, and how to connect there."""
 
-    TRIO = "trio runs: use `async with cluster.client.connect(...)`"
-    ASYNCIO = "asyncio runs: use `async with cluster.client.asyncio.connect(...)`"
-    NONE = "no event loop runs: use `with cluster.client.blocking.connect(...)`"
+    TRIO = "trio is running: use `async with cluster.client.connect(...)`"
+    ASYNCIO = "asyncio is running: use `async with cluster.client.asyncio.connect(...)`"
+    NONE = "no event loop is running: use `with cluster.client.blocking.connect(...)`"
 
 
 def loop_here() -> LoopKind:

@@ -60,12 +60,10 @@ STALLED_AFTER_S: Final = 0.25
 """Seconds without any progress, although there is work, after which a leader counts as stalled."""
 
 _CLOSED: Final = "the client is closed"
-_FORKED: Final = (
-    "this belongs to the process that this one was forked off from: begin it after the fork"
-)
+_FORKED: Final = "this object belongs to the parent process: create it after the fork"
 _NESTED: Final = (
-    "this client was called in the middle of another call of the same thread, as by a "
-    "signal handler: let the handler only take a note, and call later"
+    "this client was called in the middle of another call in the same thread, for example by a "
+    "signal handler: set a flag in the handler and make the call later"
 )
 
 

@@ -118,7 +118,7 @@ class Connector:
             self._refuse(link, reason)
         elif self._links.may_lead_to_new_home(link.address, welcome.cluster):
             link.offer = welcome
-            link.reason = f"{reason}; the client looks for its own one first"
+            link.reason = f"{reason}; the client looks for its original cluster first"
         else:
             self.ring_conflicts += 1
             link.is_second_way = bool(self._links.up)

@@ -75,7 +75,7 @@ _RESERVED: Final = lease_body(0)
 
 _CLOSED: Final = "its client was closed"
 _DELETED: Final = "somebody deleted it"
-_OVER: Final = "its time was over, as this client stalled"
+_OVER: Final = "it expired because this client stalled"
 
 Decide: TypeAlias = Callable[..., Awaitable[tuple[bytes, bytes | None]]]
 HasWaiter: TypeAlias = Callable[[float], Awaitable[bool]]
@@ -124,7 +124,7 @@ class Lease:
         self._now = driver.now
         self.key: Final = key
         if not ttl_to_ms(ttl_s) or ttl_s < LEASE_S_MIN:
-            raise InvalidValue(f"a lease lasts {LEASE_S_MIN:g} s at least, not {ttl_s!r}")
+            raise InvalidValue(f"a lease must last at least {LEASE_S_MIN:g} s, not {ttl_s!r}")
         self._ttl_s = ttl_s
         self._call_timeout_s = call_timeout_s
         self._body = lease_body(driver.rng.getrandbits(LEASE_OWNER_BITS) or 1)  # 0 is reserved
@@ -220,7 +220,10 @@ class Lease:
             self._in_doubt = False
             return False
         if not self._is_fresh:
-            text = f"nodes answer later than a lease of {self._ttl_s:g} s lasts: let it last longer"
+            text = (
+                f"the nodes take longer to respond than the lease of {self._ttl_s:g} s: use a "
+                "longer lease"
+            )
             raise Timeout(text)
         self.token = Stamp(stamp)
         self._in_doubt = False

@@ -139,7 +139,7 @@ class ResultCodec(LoadCodec):
         self._fits[digest] = fits
 
     def _encode_tree(self, result: Any, bytes_max: float) -> bytes:
-        with _as_invalid_value("it cannot be taken apart and built again"):
+        with _as_invalid_value("it cannot be serialized and reconstructed"):
             tree = take_apart(result, bytes_max)
             check_copy(result, tree.build())
             tree = Tree(list(map(self._identified, tree.forms)), tree.packed)
@@ -175,7 +175,7 @@ class ResultCodec(LoadCodec):
             shown, _, _fingerprint = name.partition("#")
             raise InvalidValue(
                 f"a stored result has the class {shown!r:.200}, which has changed, or which the "
-                "return annotation does not lead to"
+                "return annotation does not refer to"
             )
         return form
 

@@ -133,7 +133,7 @@ class _TreeWriter:
             return value
         if id(value) in self._above:
             raise InvalidValue(
-                f"a value of type {type_name(value)} contains itself: leave out the reference back"
+                f"a value of type {type_name(value)} contains itself: remove the circular reference"
             )
         self._above[id(value)] = value
         tree = self._map_of(value) if kind is dict else self._branch_of(value)

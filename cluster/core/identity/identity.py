@@ -82,8 +82,8 @@ class Identity:
         if not self.scopes.issuperset(needed):
             lacking = [each.value for each in Scope if each in needed and each not in self.scopes]
             raise ForbiddenError(
-                f"{self.name} has no scope {' and no '.join(lacking)}, which this needs; who runs "
-                "the cluster can give it"
+                f"{self.name} has no scope {' and no '.join(lacking)}, which this operation "
+                "requires; ask the cluster administrator to grant it"
             )
         prefixes = self.key_prefixes
         if not prefixes:  # it may use all keys

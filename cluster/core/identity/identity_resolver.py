@@ -31,20 +31,20 @@ VERIFIED_MAX: Final = 10_000
 """Most tokens to remember that a verifier has confirmed."""
 
 NOT_KNOWN: Final = (
-    "this token is not known here: it may be mistyped, of another cluster, or replaced since; ask "
-    "who runs the cluster for a new one (hypercache token makes it)"
+    "this token is not known here: it may be mistyped, from another cluster, or replaced; ask the "
+    "cluster administrator for a new one (hypercache token creates one)"
 )
 SAY_WHO: Final = (
-    "this cluster admits only clients with an identity: show a token (connect(token=...), --token, "
-    "HYPERCACHE_TOKEN, or Authorization: Bearer by HTTP) or a client certificate"
+    "this cluster admits only clients with an identity: provide a token (connect(token=...), "
+    "--token, HYPERCACHE_TOKEN, or Authorization: Bearer over HTTP) or a client certificate"
 )
 SHOW_MEMBERSHIP: Final = (
-    "this cluster takes only nodes that know its secret: start yours with an --auth-file whose "
-    "[peer] secret_file is that of the others"
+    "this cluster accepts only nodes that know its secret: start yours with an --auth-file whose "
+    "[peer] secret_file matches that of the other nodes"
 )
 WRONG_MEMBERSHIP: Final = (
-    "the secret of this node is none that the cluster accepts: [peer] secret_file must hold one "
-    "that the others have, too"
+    "the cluster does not accept this node's secret: [peer] secret_file must contain a secret "
+    "that the other nodes also have"
 )
 _LONG_AGO_MS: Final = 1
 _NO_EXPIRY: Final = 0
@@ -138,13 +138,13 @@ class IdentityResolver:
         found = []
         if rules is not None and rules.admits_old_peers:
             found.append(
-                "nodes without the secret are still let in: remove required = false below [peer] "
-                "once all of them have an --auth-file"
+                "nodes without the secret are still accepted: remove required = false under "
+                "[peer] once all of them have an --auth-file"
             )
         if rules is not None and rules.anonymous is not None and rules.anonymous.is_unrestricted:
             found.append(
-                "whoever shows nothing may still do everything: remove [anonymous] once all "
-                "clients say who they are"
+                "anonymous clients still have full access: remove [anonymous] once all clients "
+                "authenticate"
             )
         return found
 
@@ -246,13 +246,13 @@ class IdentityResolver:
         if rule.expires_ms and wall_ms >= rule.expires_ms:
             if rule is self._verified.get(hint_of(digest)):
                 raise DeniedError(
-                    f"what the verifier said about this token of {rule.identity.name} has expired: "
-                    "connect again, so that it is asked again"
+                    f"the verification of this token of {rule.identity.name} has expired: "
+                    "reconnect to verify it again"
                 )
             raise DeniedError(
-                f"this token of {rule.identity.name} has expired: it was good until "
-                f"{_moment(rule.expires_ms)}, and the clock of this node reads {_moment(wall_ms)}; "
-                "ask who runs the cluster for a new one"
+                f"this token of {rule.identity.name} has expired: it was valid until "
+                f"{_moment(rule.expires_ms)}, and the clock of this node reads "
+                f"{_moment(wall_ms)}; ask the cluster administrator for a new one"
             )
         return rule.identity, rule.expires_ms
 

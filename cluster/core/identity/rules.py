@@ -84,12 +84,12 @@ def parse_secrets(text: str) -> Sequence[str]:
     if not 1 <= len(secrets) <= SECRETS_MAX:
         raise RulesError(
             f"[peer] secret_file: holds {len(secrets)} secrets; 1 to {SECRETS_MAX} are allowed, "
-            "one a line"
+            "one per line"
         )
     if min(map(len, secrets)) < SECRET_CHARS_MIN:
         raise RulesError(
-            f"[peer] secret_file: a secret is shorter than {SECRET_CHARS_MIN} characters, so that "
-            "it could be guessed; make one by: openssl rand -hex 32"
+            f"[peer] secret_file: a secret is shorter than {SECRET_CHARS_MIN} characters and "
+            "could be guessed; generate one with: openssl rand -hex 32"
         )
     return secrets
 

@@ -49,9 +49,11 @@ class ChangeRequest:
         named = [*self.join, *self.leave, *self.remove, *self.weights]
         named += [*self.replace, *self.replace.values()]
         if not named:
-            raise ChangeRefusedError("nothing to change: name a node that is to join, or to leave")
+            raise ChangeRefusedError("nothing to change: name a node to join or leave")
         if twice := {each for each in named if named.count(each) > 1}:
-            raise ChangeRefusedError(f"{listed(twice)}: named twice; one change does one thing")
+            raise ChangeRefusedError(
+                f"{listed(twice)}: named twice; a node can appear only once in a change"
+            )
 
 
 @attrs.frozen(kw_only=True)
@@ -114,17 +116,19 @@ def target_of(ring: RingSpec, request: ChangeRequest, reports: Reports) -> RingT
     members = {each.id: each for each in ring.members}
     for each in (*request.leave, *request.remove, *request.replace, *request.weights):
         if each not in members:
-            raise ChangeRefusedError(f"{each:.80} is no member; these are: {listed(members)}")
+            raise ChangeRefusedError(
+                f"{each:.80} is not a member; the members are: {listed(members)}"
+            )
     away = {each for each in members if each not in reports or reports[each].silent}
     if running := set(request.remove) - away:
         raise ChangeRefusedError(
-            f"{listed(running)} can be reached, and would lose what it alone has: let it leave "
-            f"(hypercache plan leave {min(running)}), or stop it first"
+            f"{listed(running)} is reachable, and data that only it holds would be lost: let it "
+            f"leave (hypercache plan leave {min(running)}), or stop it first"
         )
     if lost := away.intersection(request.leave):
         raise NotNowError(
-            f"{listed(lost)} cannot be reached, and who leaves hands over its replicas: start it "
-            f"again, or give it up (hypercache plan remove {min(lost)})"
+            f"{listed(lost)} cannot be reached, and a leaving node must hand over its replicas: "
+            f"start it again, or remove it (hypercache plan remove {min(lost)})"
         )
     removed = set(request.remove) | away.intersection(request.replace)
     leaving = set(request.leave) | (set(request.replace) - away)
@@ -151,8 +155,8 @@ def _joiner(node: NodeId, members: Collection[NodeId], reports: Reports) -> Ring
     report = reports.get(node)
     if node in members:
         raise ChangeRefusedError(
-            f"{node} is a member already: one that was away is just started again under its name, "
-            "and a new machine needs a --node-id of its own"
+            f"{node} is a member already: restart a returning node under the same name, or give a "
+            "new machine its own --node-id"
         )
     if report is None:
         raise NotNowError(
@@ -168,7 +172,7 @@ def _weighed(member: RingMember, weight: float | None, reports: Reports) -> Ring
         return attrs.evolve(member, weight=weight)
     report = reports.get(member.id)
     if report is None or report.silent:
-        raise NotNowError(f"{member.id} cannot be reached to say its weight: start it again")
+        raise NotNowError(f"{member.id} cannot be reached to report its weight: start it again")
     return attrs.evolve(member, weight=report.running.weight, zone=report.running.zone)
 
 

@@ -97,8 +97,8 @@ def check_ready(ring: RingSpec, epoch: int | None = None, waits_for: Sequence[No
         )
     if epoch not in (None, ring.epoch):
         raise NotNowError(
-            f"the ring has changed since this was planned (epoch {epoch}, now {ring.epoch}): "
-            "plan it anew"
+            f"the ring has changed since this was planned (epoch {epoch}, now {ring.epoch}): plan "
+            "it again"
         )
 
 
@@ -170,16 +170,17 @@ def planning(
     lost = _lost_partitions(changing)
     if lost and not accept_data_loss:
         raise ChangeRefusedError(
-            f"writes may be lost that only {listed(target.removed)} had, in {lost} of "
-            f"{changing.virtual_nodes} partitions: start the dead again under their names (then "
-            "remove them one by one), or take what is left: --accept-data-loss"
+            f"writes that only {listed(target.removed)} had may be lost in {lost} of "
+            f"{changing.virtual_nodes} partitions: restart the dead nodes under the same names "
+            "(then remove them one by one), or continue with the remaining data: "
+            "--accept-data-loss"
         )
     yield
     loads = yield from _loads(changing, reports)
     yield
     costs = _costs(changing, loads, reports)
     if costs and not force:
-        raise ChangeRefusedError(f"{'; '.join(costs)}; if that is fine: --force")
+        raise ChangeRefusedError(f"{'; '.join(costs)}; to proceed anyway, use --force")
     moved = sum(each.receives for each in loads)
     return RingPlan(
         epoch=changing.epoch - 1,
@@ -201,10 +202,11 @@ def _check_target(
     """Refuse a change that changes nothing, cannot be decided, or could not finish."""
     if not target.members:
         raise ChangeRefusedError(
-            "nobody would be left, and all data lost; to end a cluster, stop its nodes"
+            "no members would be left and all data would be lost; to shut down a cluster, stop "
+            "its nodes"
         )
     if target.members == ring.members:
-        raise ChangeRefusedError("nothing would change: the ring is like that already")
+        raise ChangeRefusedError("nothing would change: the ring is already in that state")
     away = {member.id for member in ring.members if _silence(member, reports)}
     reachable = len(ring.members) - len(away)
     if reachable < quorum(len(ring.members)):
@@ -216,8 +218,8 @@ def _check_target(
         if silence := _silence(member, reports):
             other_way = f"; {_giving_up(away, request)}" if member.id in away else ""
             raise NotNowError(
-                f"{member.id} cannot be reached ({silence}), and the change could not end without "
-                f"it: start it again{other_way}"
+                f"{member.id} cannot be reached ({silence}), and the change cannot complete "
+                f"without it: start it again{other_way}"
             )
         if member.is_void:
             raise NotNowError(
@@ -240,8 +242,8 @@ def _check_room(changing: RingView, target: RingTarget, reports: Reports) -> Non
             if target.joining:
                 command = f"replace {each.id} --with {min(target.joining)}"
             raise NotNowError(
-                f"{too_small_text(each.id)}; or stop it, and give it up: "
-                f"hypercache plan {command} --commit"
+                f"{too_small_text(each.id)}; or stop it and remove it: hypercache plan {command} "
+                "--commit"
             )
 
 
@@ -258,11 +260,11 @@ def _giving_up(away: Collection[NodeId], request: ChangeRequest) -> str:
     subject, them = (f"{listed(away)} are", "them") if len(away) > 1 else ("it is", "it")
     if len(request.join) < len(away) and request.replace.keys().isdisjoint(away):
         removing = f"hypercache plan remove {' '.join(lost)} --commit"
-        return f"if {subject} lost for good, remove {them} first: {removing}"
+        return f"if {subject} permanently lost, remove {them} first: {removing}"
     joining = iter(sorted(request.join))
     successors = [request.replace.get(each) or next(joining, "NEW_NODE") for each in lost]
     replacing = f"hypercache plan replace {' '.join(lost)} --with {' --with '.join(successors)}"
-    return f"if {subject} lost for good, replace {them}: {replacing} --commit"
+    return f"if {subject} permanently lost, replace {them}: {replacing} --commit"
 
 
 def _silence(member: RingMember, reports: Reports) -> str:

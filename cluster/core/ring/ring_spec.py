@@ -124,15 +124,15 @@ class RingMember:
             raise InvalidRingError(f"{self.id}: {error}") from None
         if type(self.weight) is not float or not WEIGHT_MIN <= self.weight <= WEIGHT_MAX:
             raise InvalidRingError(
-                f"{self.id}: a weight is a float from {WEIGHT_MIN} to {WEIGHT_MAX}, "
-                f"not {self.weight!r:.80}"
+                f"{self.id}: a weight must be a float from {WEIGHT_MIN} to {WEIGHT_MAX}, not "
+                f"{self.weight!r:.80}"
             )
         if type(self.pause_from_ms) is not int:
             raise InvalidRingError(f"{self.id}: not a time: {self.pause_from_ms!r:.80}")
         if type(self.zone) is not str or _ZONE.fullmatch(self.zone) is None:
             raise InvalidRingError(
-                f"{self.id}: a zone has at most {ZONE_CHARS_MAX} letters, digits, '.', '_', ':' "
-                f"or '-', unlike {self.zone!r:.80}"
+                f"{self.id}: a zone may have at most {ZONE_CHARS_MAX} letters, digits, '.', '_', "
+                f"':' or '-', not {self.zone!r:.80}"
             )
 
     @property

@@ -17,7 +17,7 @@ def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:
     """Name the unreachable nodes that the change waits for, or else those with such disks."""
     if nodes:
         return f"waits for {', '.join(nodes)}, which cannot be reached"
-    return f"waits for the disk of {', '.join(disks)} to take the replicas"
+    return f"waits for the disk of {', '.join(disks)} to store the replicas"
 
 
 def waiting_advice(nodes: Sequence[NodeId]) -> str:
@@ -34,8 +34,8 @@ def waiting_advice(nodes: Sequence[NodeId]) -> str:
 def too_small_text(member: NodeId) -> str:
     """Say that a change needs a full undersized member, and what to do."""
     return (
-        f"{member} has no room for its replicas, and the change could not end without them: start "
-        "it with the --memory-max of the other nodes"
+        f"{member} has no room for its replicas, and the change cannot complete without them: "
+        "start it with the --memory-max of the other nodes"
     )
 
 
@@ -58,7 +58,7 @@ def is_in_pause(member: RingMember, wall_ms: int) -> bool:
 def void_text(member: NodeId) -> str:
     """Say for people what it means that a member is void."""
     return (
-        f"the replicas of {member} are void, so that markers of deleted keys can be purged while "
-        "it is away: its memory and disk no longer help if another node is lost, and it pulls all "
-        "records again when it returns"
+        f"the replicas of {member} are void, so that tombstones can be purged while it is away: "
+        "its memory and disk no longer help if another node is lost, and it pulls all records "
+        "again when it returns"
     )

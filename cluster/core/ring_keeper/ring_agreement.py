@@ -418,27 +418,29 @@ class RingAgreement:
     def _check_disk(self) -> None:
         if self._disk_failure:
             raise ChangeRefusedError(
-                f"the disk of {self._own} cannot take the change "
-                f"({self._disk_failure}): {DISK_ADVICE}, or ask another node"
+                f"the disk of {self._own} cannot store the change ({self._disk_failure}): "
+                f"{DISK_ADVICE}, or ask another node"
             )
 
     def _check_majority(self, ring: RingSpec) -> None:
         reached = {self._own, *self._peers}.intersection(member.id for member in ring.members)
         if not is_majority(ring, reached):
             share = f"{len(reached)} of {len(ring.members)} members"
-            raise ChangeRefusedError(f"{share} can be reached, which is no majority")
+            raise ChangeRefusedError(f"{share} can be reached, which is not a majority")
 
     def _check_releases(self, ring: RingSpec, target: Sequence[RingMember]) -> None:
         """Refuse a change that the release of a reachable node cannot follow."""
         nodes = sorted(self._peers.keys() & {each.id for each in (*ring.members, *target)})
         too_old = ", ".join(node for node in nodes if not self._peers[node].changes_ring)
         if too_old:
-            raise ChangeRefusedError(f"{too_old}: of a release in which rings do not change")
+            raise ChangeRefusedError(
+                f"{too_old}: running a release that does not support ring changes"
+            )
         # A void member has been away for so long that the others go on without its replicas.
         too_old = ", ".join(node for node in nodes if not self._peers[node].knows_void)
         if too_old and any(each.is_void for each in target):
             raise ChangeRefusedError(
-                f"{too_old}: of a release that waits for every owner; upgrade it"
+                f"{too_old}: running a release that waits for every owner; upgrade it"
             )
 
     def _answer_if_decided(self, ring: RingSpec) -> None:

@@ -41,8 +41,8 @@ PLACED_MAX: Final = 8
 """Larger rings that are remembered to have been placed; `placement` keeps more tables than that."""
 
 STARTUP_WAIT: Final = (
-    f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for others that know it from "
-    "before; --bootstrap-expect 1 does without"
+    f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for former peers to connect; "
+    "--bootstrap-expect 1 skips the wait"
 )
 
 

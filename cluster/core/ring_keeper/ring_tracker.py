@@ -194,7 +194,11 @@ class RingTracker:
         expected = self._bootstrap_expect
         if self.view is not None or any(self._has_ring.values()) or len(known) <= max(expected, 1):
             return ""
-        told = f"only {expected} were expected" if expected else "nobody was told to bootstrap one"
+        told = (
+            f"only {expected} were expected"
+            if expected
+            else "no node is configured to bootstrap one"
+        )
         return (
             f"none of {len(known)} nodes that know each other has a ring, and {told}: if these are "
             f"all nodes, start each of them with --bootstrap-expect {len(known)}"
@@ -421,12 +425,12 @@ class RingTracker:
         return (
             f"{member.id} is configured for weight {member.weight} and zone {member.zone!r}, but "
             f"the ring of epoch {self.epoch} has weight {known.weight} and zone {known.zone!r}; "
-            f"if that is to change: hypercache plan weight {member.id} --commit"
+            f"to change that: hypercache plan weight {member.id} --commit"
         )
 
     def _conflict_with(self, sender: NodeId, epoch: int, digest: int) -> str:
         return (
-            f"{sender} has another ring: epoch {epoch}, digest {digest:016x}, "
-            f"not epoch {self.epoch}, digest {self.digest:016x}; the two were founded apart and do "
-            f"not share data"
+            f"{sender} has another ring: epoch {epoch}, digest {digest:016x}, not epoch "
+            f"{self.epoch}, digest {self.digest:016x}; the two were bootstrapped separately and "
+            "do not share data"
         )

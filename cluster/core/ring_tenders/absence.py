@@ -221,7 +221,7 @@ class AbsenceWatch:
         awaited = self._awaited(view, seen).difference(view.removed)
         change = change_without(view, view.void | awaited) if awaited else None
         if change is not None and view.is_changing:
-            return EndChange(f"it cannot end without {', '.join(sorted(awaited))}")
+            return EndChange(f"it cannot complete without {', '.join(sorted(awaited))}")
         holders = {each.id for each in view.members} - view.void - awaited
         if change is None or not all(map(seen.is_whole, holders)):
             return None

@@ -175,7 +175,7 @@ def _position(table: RecordTable, cursor: str) -> tuple[int, bytes]:
         partition = int(number, base=16)
         key = bytes.fromhex(after)
     except ValueError as error:
-        raise InvalidCursorError(f"no cursor of a scan: {cursor!r:.80}") from error
+        raise InvalidCursorError(f"invalid scan cursor: {cursor!r:.80}") from error
     if not dot or not 0 <= partition < table.partitions:
-        raise InvalidCursorError(f"no cursor of a scan of this table: {cursor!r:.80}")
+        raise InvalidCursorError(f"invalid scan cursor for this table: {cursor!r:.80}")
     return partition, key

@@ -66,12 +66,13 @@ UNKNOWN_TOPIC: Final = "an unknown topic"
 """Stands for invented topics in the audit log, which never contains text of a client."""
 
 OLD_CLIENT: Final = (
-    "this cluster admits only clients with an identity, and this client is of a release without "
-    "them: install a newer one, and give it a token"
+    "this cluster admits only clients with an identity, and this client runs a release without "
+    "authentication: install a newer one, and give it a token"
 )
 
 _UNTOLD: Final = (
-    "; if the token is of an identity provider, use TLS, or within one machine write 'Bearer TOKEN'"
+    "; if the token is from an identity provider, use TLS, or within one machine write 'Bearer "
+    "TOKEN'"
 )
 
 
@@ -398,7 +399,9 @@ class AccessControl:
         try:
             principal.check(permission.scopes, keys)
             if permission.keys is Keys.ALL and identity.key_prefixes:
-                raise Forbidden(f"{identity.name} may see some keys only, and this is about all")  # noqa: TRY301 - told below
+                raise Forbidden(  # noqa: TRY301 - told below
+                    f"{identity.name} may access only some keys, but this request covers all keys"
+                )
         except Forbidden:
             self.forbidden(principal, what)
             raise
@@ -442,7 +445,7 @@ def _claim_of_names(names: tuple[str, ...]) -> Claim:
 def _too_many(pause_s: float) -> Overloaded:
     return Overloaded(
         f"too many attempts from your address have failed: wait {pause_s:.0f} s; a token that "
-        "this node knows gets in at any time",
+        "this node knows is always accepted",
         pause_s,
     )
 

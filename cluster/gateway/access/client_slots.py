@@ -45,16 +45,16 @@ class ClientSlots:
             return None
         if len(self._taken) >= self._places:
             return (
-                f"{self._node_id} has {len(self._taken)} clients, as many as fit: ask another "
-                "node, or let this one open more files (ulimit -n)"
+                f"{self._node_id} has {len(self._taken)} clients, the maximum: ask another node, "
+                "or raise this node's open file limit (ulimit -n)"
             )
         name, quota = principal.counts_as, principal.identity.quota
         usage = self._usages.enter(name, quota, self._places)
         if usage is None:
             limit = quota.connections_of(self._places)
             return (
-                f"{name} has {limit} connections to {self._node_id}, as many as it may: "
-                "close some, or ask another node"
+                f"{name} has {limit} connections to {self._node_id}, the maximum allowed: close "
+                "some, or ask another node"
             )
         self._taken[number] = name, InFlight(usage)
         return None

@@ -31,12 +31,12 @@ def exposure(option: str, path: str, *, is_secret: bool = True) -> str:
         if is_replaceable:
             command = f"chmod o-w {shlex.quote(str(folder))}"
         return (
-            f"{option}: every user of this machine can change {path}, and so decide who gets in: "
-            f"{command}"
+            f"{option}: every user of this machine can change {path}, and so control who has "
+            f"access: {command}"
         )
     if is_secret and mode & stat.S_IROTH:
         return (
-            f"{option}: every user of this machine can read {path}, by which others may get in: "
-            f"chmod o-r {shlex.quote(path)}"
+            f"{option}: every user of this machine can read {path}, and could use it to gain "
+            f"access: chmod o-r {shlex.quote(path)}"
         )
     return ""

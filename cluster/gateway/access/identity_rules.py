@@ -205,7 +205,7 @@ def _place(entry: re.Match[str]) -> str:
 def _without_duplicates(what: str, pairs: Sequence[tuple[Any, Any]]) -> dict[Any, Any]:
     found = dict(pairs)
     if len(found) < len(pairs):
-        raise RulesError(f"{what} is there twice; remove one")
+        raise RulesError(f"{what} appears twice; remove one")
     return found
 
 
@@ -214,7 +214,8 @@ def _moment(value: Any, _: Any) -> int:
         value = dt.datetime(value.year, value.month, value.day, tzinfo=dt.UTC)
     if not isinstance(value, dt.datetime) or value.tzinfo is None:
         raise FieldError(
-            "expected a day or a moment with its zone, as in 2030-01-31 or 2030-01-31T12:00:00Z"
+            "expected a date or a timestamp with a time zone, as in 2030-01-31 or "
+            "2030-01-31T12:00:00Z"
         )
     return max(1, round(value.timestamp() * 1000))  # 0 would mean that it never expires
 

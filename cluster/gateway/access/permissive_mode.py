@@ -51,6 +51,6 @@ class PermissiveMode:
     def _plain_hosts_text(self) -> str:
         hosts = () if self._plain is None else self._plain.hosts()
         if not hosts:
-            return "no host connected without TLS in the last minutes"
+            return "no host connected without TLS in the last few minutes"
         more = f" and {len(hosts) - HOSTS_MAX} others" if len(hosts) > HOSTS_MAX else ""
-        return f"in the last minutes {', '.join(hosts[:HOSTS_MAX])}{more} did without"
+        return f"in the last few minutes {', '.join(hosts[:HOSTS_MAX])}{more} connected without TLS"

@@ -82,7 +82,7 @@ class ConnectedPrincipals:
             return True
         who = None if principal.claim.kind is Shown.NOTHING else principal
         if not self._owners.come(session_id, who, trio.current_time()):
-            self._access_control.forbidden(principal, "go on with the session of another one")
+            self._access_control.forbidden(principal, "resume the session of another identity")
             return False
         self._sessions[number] = session_id
         return True

@@ -413,7 +413,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             self._pending_handshakes.leave(pending)
         self._metrics.silent.value += 1
         raise ConnectionLost(
-            f"closed {connection.remote} during the handshake: others needed its place"
+            f"closed {connection.remote} during the handshake: its slot was needed for other "
+            "connections"
         )
 
     def _answer(self, hello: Hello, number: int) -> Welcome | Reject:
@@ -498,8 +499,8 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
             return None
         self._metrics.refused(hello)
         return Reject(
-            f"node id {hello.id} is taken by the node at {other.address}, which runs: "
-            f"stop one of the two, or give it another --node-id",
+            f"node id {hello.id} is taken by the node at {other.address}, which is running: stop "
+            "one of the two, or give it another --node-id",
             namesake=other.address,
         )
 

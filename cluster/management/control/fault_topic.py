@@ -138,7 +138,7 @@ class FaultsTopic:
         """
         kind = given.text("kind")
         if kind not in FIELDS_BY_KIND:
-            raise InvalidValue(f"{given.topic}: kind is one of {', '.join(KINDS)}")
+            raise InvalidValue(f"{given.topic}: kind must be one of {', '.join(KINDS)}")
         fields = FIELDS_BY_KIND[kind]
         needed = ("id", "kind", "sources", "targets", *fields)
         given.allow("action", *needed, "text")
@@ -183,17 +183,17 @@ class FaultsTopic:
     def _check_new_id(self, given: Arguments) -> str:
         fault_id = given.text("id")
         if not 1 <= len(fault_id) <= ID_CHARS_MAX:
-            raise InvalidValue(f"{given.topic}: id is text of 1 to {ID_CHARS_MAX} chars")
+            raise InvalidValue(f"{given.topic}: id must be a string of 1 to {ID_CHARS_MAX} chars")
         if fault_id in self._by_id:
-            raise InvalidValue(f"{given.topic}: the id {fault_id!r} is that of a fault in force")
+            raise InvalidValue(f"{given.topic}: the id {fault_id!r} belongs to an active fault")
         return fault_id
 
     async def _hosts(self, given: Arguments, name: str, timeout_s: float) -> frozenset[str]:
         hosts = [each.strip() for each in given.text(name).split(",")]
         if len(hosts) > NAMES_MAX:
-            raise InvalidValue(f"{given.topic}: {name} are {NAMES_MAX} names at most")
+            raise InvalidValue(f"{given.topic}: {name} may contain at most {NAMES_MAX} names")
         if "" in hosts:
-            raise InvalidValue(f"{given.topic}: {name} are names with commas between them")
+            raise InvalidValue(f"{given.topic}: {name} must be comma-separated names")
         # Update the names only if one is unknown: the actor that knows them may be frozen.
         if self._unknown_hosts(hosts) and await self._learn(timeout_s):
             for host in self._unknown_hosts(hosts):

@@ -95,7 +95,7 @@ async def pass_on(
     member_id = given.text(MEMBER)
     is_limited = bool(asker.key_prefixes) and permission_of_topic(topic).keys is not Keys.NONE
     if is_limited and topic not in ROWS and topic not in NARROWED:
-        raise Forbidden(f"{asker.name} may see some keys only: ask {member_id} itself")
+        raise Forbidden(f"{asker.name} may access only some keys: ask {member_id} directly")
     members = await ask(node.refs.peers, GetMembers(), timeout_s)
     member = next((each for each in members if each.id == member_id), None)
     if member is None:

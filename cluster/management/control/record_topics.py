@@ -154,7 +154,7 @@ class RecordTopics:
             if not cursor or len(keys) >= limit or trio.current_time() >= deadline:
                 break
         if len(keys) > LISTED_KEYS_MAX and sum(map(len, keys)) > LONG_PAGE_BYTES_MAX:
-            raise InvalidValue(f"keys: with keys this long, limit is 1 to {LISTED_KEYS_MAX}")
+            raise InvalidValue(f"keys: with keys this long, limit must be 1 to {LISTED_KEYS_MAX}")
         as_json = bytes.decode if b"".join(keys).isascii() else text_or_b64  # thrice as fast
         next_cursor = format_cursor(prefix_index, cursor)
         return {"keys": [*map(as_json, keys)], "cursor": next_cursor, **state_of(pages)}
@@ -215,7 +215,7 @@ def parse_cursor(given: Arguments, prefix_count: int) -> tuple[int, str]:
         return 0, position
     valid_indexes = [str(each) for each in range(prefix_count)]
     if index not in valid_indexes:
-        raise InvalidValue(f"{given.topic}: no cursor of these pages: {given.text('cursor')!r:.80}")
+        raise InvalidValue(f"{given.topic}: invalid page cursor: {given.text('cursor')!r:.80}")
     return valid_indexes.index(index), position
 
 

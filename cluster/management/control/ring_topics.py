@@ -163,7 +163,7 @@ def _successors(given: Arguments) -> dict[str, str]:
     """The replacement of each node to be replaced."""
     found = given.pairs("replace")
     if not all(isinstance(each, str) and each for each in found.values()):
-        raise InvalidValue(f"{given.topic}: replace says by whom, such as n3=n6")
+        raise InvalidValue(f"{given.topic}: replace needs a replacement node, such as n3=n6")
     return found
 
 
@@ -175,4 +175,4 @@ def _weights(given: Arguments) -> dict[str, float | None]:
             for name, weight in given.pairs("weights").items()
         }
     except (TypeError, ValueError):
-        raise InvalidValue(f"{given.topic}: weights are numbers, such as n1=2.0") from None
+        raise InvalidValue(f"{given.topic}: weights must be numbers, such as n1=2.0") from None

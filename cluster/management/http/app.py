@@ -149,8 +149,8 @@ CONTENT_TYPE_BY_ENCODING: Final[Mapping[int, str]] = {
 
 
 _FOREIGN: Final = (
-    "a page of the web could have the name {0}, so browsers may not use it here: open this page by "
-    "the IP address of the node, or start the node with --allowed-host {1}"
+    "a public website could use the host name {0}, so browsers may not use it here: open this "
+    "page by the IP address of the node, or start the node with --allowed-host {1}"
 )
 
 
@@ -270,7 +270,7 @@ class _ControlEndpoints:
                 if not is_console_order or not web_names.is_own_page(
                     request.scope["scheme"], request.headers
                 ):
-                    raise HTTPException(403, "no web page may do this")
+                    raise HTTPException(403, "web pages are not allowed to make this request")
             if not permission.is_open:
                 principal = request.state.principal = await principal_of_request(
                     request, access_control
@@ -282,7 +282,7 @@ class _ControlEndpoints:
                     raise HTTPException(403, _FOREIGN.format(name, shlex.quote(name)))
                 if "authorization" not in headers and is_embedded(headers):
                     access_control.forbidden(principal, "read as a part of a web page")
-                    raise HTTPException(403, "no page of another site may have this in it")
+                    raise HTTPException(403, "other sites are not allowed to embed this resource")
                 if not endpoint.topic:  # else `answer_to` checks the permission
                     action = f"{endpoint.method} {endpoint.path}"
                     needed = permission_for(request, permission)
@@ -303,7 +303,7 @@ class _ControlEndpoints:
         reason = await self._control.readiness(self._timeout_s, needs_quorum=needs_quorum)
         if reason:
             if not await is_known(request, self._control.access_control):
-                reason = "this node does not serve now; authenticated requests get the reason"
+                reason = "this node is not serving requests; authenticated requests get the reason"
             raise Unavailable(reason)
         return JSONResponse({"status": "ready"})
 
@@ -340,7 +340,7 @@ class _ControlEndpoints:
         if request.method == "HEAD":
             return Response(media_type=EVENT_STREAM)
         principal: Principal = request.state.principal
-        full = _error(Overloaded(f"{STREAMS_MAX} streams of events are open", RETRY_AFTER_S))
+        full = _error(Overloaded(f"{STREAMS_MAX} event streams are open", RETRY_AFTER_S))
 
         def has_valid_credentials() -> bool:
             return principal.may(scopes=())
@@ -425,7 +425,7 @@ class _Gate:
                 self._waiting -= 1
         if self._turns is not None:
             self._turns.note_refused(PORT, request.state.principal, 1, arrived_at)
-        raise Overloaded(f"{self._requests_max} requests are being worked on", RETRY_AFTER_S)
+        raise Overloaded(f"{self._requests_max} requests are in progress", RETRY_AFTER_S)
 
     def _kept_until_taken(self, response: Response, tenant: str) -> ASGIApp:
         """The response, if there is room to keep it until the client has taken it."""
@@ -434,7 +434,9 @@ class _Gate:
             with trio.CancelScope() as sending:
                 kept = self._kept.enter(tenant, len(response.body), sending.cancel)
                 if kept is None:
-                    text = f"{self._kept.size} bytes of answers wait for clients to take them"
+                    text = (
+                        f"{self._kept.size} bytes of responses are waiting for clients to read them"
+                    )
                     await _error(Overloaded(text, RETRY_AFTER_S))(scope, receive, send)
                     return
                 try:
@@ -494,7 +496,7 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
             except trio.Cancelled:
                 if request.state.limit.cancel_called:
                     note_outcome(
-                        call, Timeout("the HTTP request was not done within its time limit")
+                        call, Timeout("the HTTP request did not complete within its time limit")
                     )
                 raise
             except HTTPException as error:
@@ -561,7 +563,7 @@ async def _refused(request: Request, error: Exception) -> Response:
         headers["Allow"] = ", ".join(_methods_of(request))
         if request.method == "OPTIONS":
             return Response(status_code=204, headers=headers)
-        message = f"{request.url.path} does not take {request.method}, but {headers['Allow']}"
+        message = f"{request.url.path} does not allow {request.method}; allowed: {headers['Allow']}"
     body = {"error": NAMES_BY_STATUS.get(error.status_code, "HTTPException"), "message": message}
     return JSONResponse(body, error.status_code, headers)
 

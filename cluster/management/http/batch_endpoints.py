@@ -209,7 +209,7 @@ class BatchEndpoints:
             [name] = item.keys() - {"key"}
             key = _key(f"set_many: items[{place}]", item["key"])
             if key in values:
-                raise InvalidValue(f"set_many: items[{place}] has the key of an earlier one")
+                raise InvalidValue(f"set_many: items[{place}] repeats the key of an earlier item")
             values[key] = await _value(place, name, item[name])
         results, allowed = _split_by_permission(request, Scope.WRITE, list(values))
         if allowed:
@@ -239,7 +239,7 @@ def _list(given: Arguments, name: str) -> list[Any]:
     given.need(name)
     items = given.given[name]
     if not isinstance(items, list) or len(items) > ITEMS_MAX:
-        raise InvalidValue(f"{given.topic}: {name} is a list of up to {ITEMS_MAX}")
+        raise InvalidValue(f"{given.topic}: {name} must be a list of up to {ITEMS_MAX}")
     return items
 
 
@@ -268,13 +268,15 @@ async def _value(place: int, name: str, shown: Any) -> bytes | str:
             data = b64decode(shown, validate=True)
             return data if name == "b64" else await checked(data)
     except (ValueError, OverflowError, msgpack.UnpackException) as error:
-        raise InvalidValue(f"set_many: items[{place}]: the value is no {name}: {error}") from None
+        raise InvalidValue(
+            f"set_many: items[{place}]: the value is not valid {name}: {error}"
+        ) from None
     raise _invalid_item(place)
 
 
 def _invalid_item(place: int) -> InvalidValue:
     fields = ", ".join(VALUES)
-    text = f"an item has a key and a value, which is in one of: {fields}"
+    text = f"an item needs a key and a value, which is in one of: {fields}"
     return InvalidValue(f"set_many: items[{place}]: {text}")
 
 

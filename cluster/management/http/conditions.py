@@ -87,8 +87,8 @@ def _tags(headers: Headers, name: str) -> _Tags | None:
         found = _TAG.match(text, at)
         if found is None or len(strong) + len(weak) >= TAGS_MAX:
             raise InvalidValue(
-                f'{name} is *, or up to {TAGS_MAX} versions in quotes, such as "<stamp>", with '
-                f"commas between them, not {text!r:.80}"
+                f'{name} must be *, or up to {TAGS_MAX} versions in quotes, such as "<stamp>", '
+                f"with commas between them, not {text!r:.80}"
             )
         weak_mark, tag = found.groups()
         if weak_mark:

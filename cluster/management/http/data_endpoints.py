@@ -160,7 +160,7 @@ class DataEndpoints:
 async def _posted(topic: str, request: Request) -> Arguments:
     """The arguments of a POST, which may have no conditions."""
     if Conditions.of(request.headers):
-        raise InvalidValue(f"{topic}: takes no conditions; leave If-Match and If-None-Match")
+        raise InvalidValue(f"{topic}: does not accept conditions; omit If-Match and If-None-Match")
     return Arguments(topic, await arguments_of(request))
 
 
@@ -182,7 +182,7 @@ def level_of(given: Arguments) -> Consistency | None:
     name = given.text("consistency").upper()
     known = Consistency.__members__
     if name and name not in known:
-        raise InvalidValue(f"{given.topic}: consistency is one of {', '.join(known)}")
+        raise InvalidValue(f"{given.topic}: consistency must be one of {', '.join(known)}")
     return known.get(name)
 
 
@@ -191,7 +191,7 @@ def _conditions(request: Request, given: Arguments) -> tuple[Conditions, Consist
     conditions = Conditions.of(request.headers)
     level = level_of(given)
     if conditions and level not in (None, Consistency.LINEARIZABLE):
-        text = f"{given.topic}: with a condition it is LINEARIZABLE; leave consistency"
+        text = f"{given.topic}: with a condition it is LINEARIZABLE; omit consistency"
         raise InvalidValue(text)
     return conditions, level
 

@@ -33,7 +33,7 @@ async def principal_of_request(request: Request, access_control: AccessControl) 
     scheme, _, token = authorization.partition(" ")
     is_malformed = len(headers) > 1 or scheme.lower() != BEARER or len(token) > TOKEN_CHARS_MAX
     if is_malformed and not access_control.authority.is_open:
-        raise Unauthorized("show a token as in: Authorization: Bearer TOKEN")
+        raise Unauthorized("send the token as: Authorization: Bearer TOKEN")
     names: tuple[str, ...] = request.scope.get("certificate_names", ())
     client = request.client
     remote = "unknown" if client is None else format_address(client.host, client.port)

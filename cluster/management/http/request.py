@@ -76,12 +76,12 @@ async def arguments_of(request: Request, bytes_max: int = ARGUMENTS_BYTES_MAX) -
     except (ValueError, RecursionError):
         given = None
     if not isinstance(given, dict):
-        raise InvalidValue('the body of a POST is a JSON object, such as {"name": "value"}')
+        raise InvalidValue('the body of a POST must be a JSON object, such as {"name": "value"}')
     return given
 
 
 def _no_number(word: str) -> NoReturn:
-    raise InvalidValue(f"{word} is no number in JSON")
+    raise InvalidValue(f"{word} is not a number in JSON")
 
 
 def _by_name(pairs: list[tuple[str, Any]]) -> dict[str, Any]:
@@ -137,4 +137,4 @@ async def body_of(request: Request, bytes_max: int) -> bytes:
 
 
 def _too_large(bytes_max: int) -> HTTPException:
-    return HTTPException(413, f"a body is {bytes_max} bytes at most")
+    return HTTPException(413, f"the body must not exceed {bytes_max} bytes")

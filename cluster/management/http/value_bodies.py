@@ -53,7 +53,9 @@ async def value_of_body(headers: Headers, body: bytes) -> bytes | str:
         InvalidValue: the body does not match its content type.
     """
     if "content-range" in headers:
-        raise InvalidValue("a body is a whole value: send all of it, without Content-Range")
+        raise InvalidValue(
+            "the body must be a complete value: send all of it, without Content-Range"
+        )
     encoding = headers.get("content-encoding", "").strip().lower()
     if encoding not in ("", "identity"):
         text = f"values have no Content-Encoding: send the body as it is, not as {encoding!r:.40}"
@@ -61,7 +63,10 @@ async def value_of_body(headers: Headers, body: bytes) -> bytes | str:
     declared = headers.get("content-type", "")
     kind = declared.partition(";")[0].strip().lower()
     if kind == FORM:
-        text = f"a value is a body as it is, not {FORM}: use curl -T FILE, or --data-binary"
+        text = (
+            f"send the value as the raw request body, not as {FORM}: use curl -T FILE, or "
+            "--data-binary"
+        )
         raise HTTPException(UNSUPPORTED, text)
     try:
         if kind.startswith("text/"):
@@ -69,7 +74,9 @@ async def value_of_body(headers: Headers, body: bytes) -> bytes | str:
         if kind == MSGPACK:
             return await checked(body)
     except (ValueError, msgpack.UnpackException) as error:
-        raise InvalidValue(f"the body is no {kind}: {str(error) or type(error).__name__}") from None
+        raise InvalidValue(
+            f"the body is not valid {kind}: {str(error) or type(error).__name__}"
+        ) from None
     return body
 
 

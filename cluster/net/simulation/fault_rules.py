@@ -122,11 +122,11 @@ class FaultRule:
             ValueError: a field is invalid; the message names it and its valid values.
         """
         if self.kind not in KINDS:
-            raise ValueError(f"a fault is one of {', '.join(KINDS)}, not {self.kind!r:.80}")
+            raise ValueError(f"a fault must be one of {', '.join(KINDS)}, not {self.kind!r:.80}")
         if not self.sources or not self.targets:
             raise ValueError(f"{self.kind}: sources and targets name at least one host each")
         if not 0 <= self.rate <= 1:
-            raise ValueError(f"a {self.kind} rate is 0 to 1, not {self.rate}")
+            raise ValueError(f"a {self.kind} rate must be 0 to 1, not {self.rate}")
         if not 0 <= self.low_s <= self.high_s <= DELAY_S_MAX:
             raise ValueError(
                 f"a delay is low to high, 0 to {DELAY_S_MAX:g} seconds, "
@@ -137,16 +137,18 @@ class FaultRule:
     def _check_rest(self) -> None:
         if self.distribution not in DISTRIBUTIONS:
             raise ValueError(
-                f"a distribution is one of {', '.join(DISTRIBUTIONS)}, "
-                f"not {self.distribution!r:.80}"
+                f"a distribution must be one of {', '.join(DISTRIBUTIONS)}, not "
+                f"{self.distribution!r:.80}"
             )
         if not 0 <= self.window_s <= DELAY_S_MAX:
-            raise ValueError(f"a window is 0 to {DELAY_S_MAX:g} seconds, not {self.window_s:g}")
+            raise ValueError(
+                f"a window must be 0 to {DELAY_S_MAX:g} seconds, not {self.window_s:g}"
+            )
         if self.kind == "slow_link" and self.bytes_per_second < 1:
             raise ValueError("a slow link carries at least 1 byte per second")
         if self.message is not None:
             if self.kind not in KINDS_BY_MESSAGE:
-                raise ValueError(f"{self.kind} is about whole frames, not about one message type")
+                raise ValueError(f"{self.kind} applies to whole frames, not to one message type")
             if self.message not in _MESSAGE_NAMES:
                 known = ", ".join(sorted(_MESSAGE_NAMES))
                 raise ValueError(f"no message type {self.message!r:.80}; known: {known}")

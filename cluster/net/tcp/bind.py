@@ -23,7 +23,7 @@ _NOT_HERE: Final = (errno.EADDRNOTAVAIL, errno.EAFNOSUPPORT)
 """Errors for an address that this machine does not have, such as `::1` without IPv6."""
 
 _MENDS: Final = {
-    errno.EADDRINUSE: "; stop what runs there, or choose another port with {}",
+    errno.EADDRINUSE: "; stop the process that uses it, or choose another port with {}",
     errno.EADDRNOTAVAIL: "; no interface of this machine has the address in {}",
     errno.EACCES: "; this user may not use that port; choose one above 1023 with {}",
 }

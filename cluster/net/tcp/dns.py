@@ -80,7 +80,9 @@ async def _first_to_answer(places: list[SocketAddress]) -> trio.socket.SocketTyp
                 with trio.move_on_after(HEAD_START_S):
                     await has_failed.wait()
         if not connected:
-            raise OSError("no address takes the call") from ExceptionGroup("attempts", errors)
+            raise OSError("no address accepted the connection") from ExceptionGroup(
+                "attempts", errors
+            )
         opened.remove(connected[0])
         return connected[0]
     finally:

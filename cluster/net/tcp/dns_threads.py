@@ -50,7 +50,9 @@ def find(host: str, port: int, then: Callable[[LookupResult], None]) -> None:
             asked.append(then)
             is_first, is_full = len(asked) == 1, len(_lookups.asked) > LOOKUPS_MAX
         if is_first and is_full:
-            _pass_result(host, port, OSError(errno.EAGAIN, "too many host names are looked up"))
+            _pass_result(
+                host, port, OSError(errno.EAGAIN, "too many host name lookups are in progress")
+            )
         elif is_first:
             name = f"lookup of {host}"
             thread = threading.Thread(target=_look_up, args=(host, port), name=name, daemon=True)

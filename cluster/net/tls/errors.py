@@ -8,9 +8,11 @@ import ssl
 from collections.abc import Mapping
 from typing import Final
 
-NO_TLS: Final = "it speaks no TLS: connect without (clients without tls, nodes without --tls-cert)"
+NO_TLS: Final = (
+    "it does not use TLS: connect without TLS (clients without tls, nodes without --tls-cert)"
+)
 
-_NO_COMMON: Final = "it speaks no TLS of version 1.2 or later"
+_NO_COMMON: Final = "it does not support TLS 1.2 or later"
 
 _REASONS: Final[Mapping[str, str]] = {
     "WRONG_VERSION_NUMBER": NO_TLS,
@@ -19,26 +21,25 @@ _REASONS: Final[Mapping[str, str]] = {
     "RECORD_LAYER_FAILURE": NO_TLS,
     "UNSUPPORTED_PROTOCOL": _NO_COMMON,
     "TLSV1_ALERT_PROTOCOL_VERSION": _NO_COMMON,
-    "NO_SHARED_CIPHER": "it offers no cipher that is safe",
+    "NO_SHARED_CIPHER": "it offers no secure cipher",
     "PEER_DID_NOT_RETURN_A_CERTIFICATE": "it sent no client certificate, and one is required",
     "TLSV13_ALERT_CERTIFICATE_REQUIRED": "it requires a client certificate, and none was sent",
     "SSLV3_ALERT_HANDSHAKE_FAILURE": (
         "it refused the handshake: it may require a client certificate, or other ciphers"
     ),
     "TLSV1_ALERT_UNKNOWN_CA": (
-        "it does not trust the authority that signed the certificate of this side: add that "
-        "authority to its CA file"
+        "it does not trust the authority that signed our certificate: add that authority to its "
+        "CA file"
     ),
-    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that the certificate of this side has expired",
-    "SSLV3_ALERT_CERTIFICATE_REVOKED": "it says that the certificate of this side is revoked",
+    "SSLV3_ALERT_CERTIFICATE_EXPIRED": "it says that our certificate has expired",
+    "SSLV3_ALERT_CERTIFICATE_REVOKED": "it says that our certificate is revoked",
     "SSLV3_ALERT_BAD_CERTIFICATE": (
-        "it rejects the certificate of this side, which may not be for the name or address that "
-        "it dialled"
+        "it rejects our certificate, which may not be for the name or address that it dialled"
     ),
-    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it rejects the certificate of this side",
+    "SSLV3_ALERT_CERTIFICATE_UNKNOWN": "it rejects our certificate",
     "SSLV3_ALERT_UNSUPPORTED_CERTIFICATE": (
-        "it says that the certificate of this side is for another purpose: one that a node or "
-        "client shows when it connects needs the extended key usage clientAuth"
+        "it says that our certificate is for another purpose: one that a node or client presents "
+        "when it connects needs the extended key usage clientAuth"
     ),
 }
 
@@ -46,27 +47,28 @@ _UNKNOWN_ISSUER: Final = (
     "its certificate is signed by an authority that is not trusted here: check the CA file"
 )
 _WRONG_NAME: Final = (
-    "its certificate is not for {}: connect by a name that it has, or have this one added to it "
-    "(a node names itself to others by --advertise)"
+    "its certificate is not valid for {}: connect using a name in the certificate, or add this "
+    "name to it (--advertise sets the name that a node announces)"
 )
 
 _EXPIRED, _NOT_YET = 10, 9
 _SELF_SIGNED, _SELF_SIGNED_CA, _NO_ISSUER, _NO_FIRST = 18, 19, 20, 21
 _PURPOSE, _HOST, _ADDRESS, _NO_KEY_USAGE = 26, 62, 64, 92
 _VERDICTS: Final[Mapping[int, str]] = {
-    _EXPIRED: "its certificate, or that of an authority above it, has expired",
-    _NOT_YET: "its certificate is not valid yet; or is the clock of this machine behind?",
+    _EXPIRED: "its certificate, or that of an issuing authority, has expired",
+    _NOT_YET: "its certificate is not valid yet; check whether this machine's clock is behind",
     _SELF_SIGNED: _UNKNOWN_ISSUER,
     _SELF_SIGNED_CA: _UNKNOWN_ISSUER,
     _NO_ISSUER: _UNKNOWN_ISSUER,
     _NO_FIRST: _UNKNOWN_ISSUER,
     _PURPOSE: (
-        "its certificate is for another purpose: one that a node or client shows when it connects "
-        "needs the extended key usage clientAuth, one of a node that is dialled serverAuth"
+        "its certificate is for another purpose: one that a node or client presents when it "
+        "connects needs the extended key usage clientAuth, and one for accepting connections "
+        "needs serverAuth"
     ),
     _NO_KEY_USAGE: (
-        "the certificate of its authority does not say what its key is for (keyUsage), which "
-        "Python asks for from 3.13 on: make a new one, or name its file instead of a context"
+        "its CA certificate lacks the keyUsage extension, which Python 3.13 and later require: "
+        "create a new one, or pass its file path instead of a context"
     ),
 }
 """Texts by the numbers of X.509 errors in OpenSSL."""
@@ -85,8 +87,8 @@ def why_not(error: ssl.SSLError, *, accepts: bool = False) -> str:
             return _WRONG_NAME.format(_name_in(error.verify_message))
         return _VERDICTS.get(code) or f"its certificate is not valid: {error.verify_message}"
     if isinstance(error, ssl.SSLEOFError | ssl.SSLZeroReturnError):
-        cause = "does not trust the certificate of this side" if accepts else "speaks no TLS"
-        return f"it hung up in the middle of the TLS handshake, perhaps because it {cause}"
+        cause = "does not trust our certificate" if accepts else "does not use TLS"
+        return f"it closed the connection during the TLS handshake, perhaps because it {cause}"
     reason = error.reason or ""
     return _REASONS.get(reason) or f"TLS failed: {(reason or str(error)).lower().replace('_', ' ')}"
 

@@ -117,9 +117,9 @@ def _load_own_certificate(context: ssl.SSLContext, files: TlsFiles) -> None:
     except ssl.SSLError as error:
         if error.reason == "KEY_VALUES_MISMATCH":
             raise ConfigError(
-                f"{option}: the key in {key} is not that of the certificate in {files.cert}"
+                f"{option}: the key in {key} does not match the certificate in {files.cert}"
             ) from None
-        reason = (error.reason or "it is no PEM").lower().replace("_", " ")
+        reason = (error.reason or "it is not valid PEM").lower().replace("_", " ")
         raise ConfigError(f"--tls-cert: cannot use {files.cert} with {key}: {reason}") from None
     except OSError as error:  # the file was removed a moment ago
         raise ConfigError(f"--tls-cert: cannot read {files.cert}: {error.strerror}") from None

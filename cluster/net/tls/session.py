@@ -55,7 +55,7 @@ class TlsSession:
         try:
             return self._tls.getpeercert() or {}
         except ValueError:
-            raise TlsFailed("its certificate has a name that is no UTF-8") from None
+            raise TlsFailed("its certificate has a name that is not valid UTF-8") from None
 
     def take_outgoing(self) -> bytes:
         """Messages of TLS itself, to be sent before all other data; often empty."""

@@ -77,36 +77,37 @@ _WRONG_PORT: Final = Refusal(
 _TOO_LONG: Final = Refusal(
     f"it sent an HTTP request of more than {HEAD_BYTES_MAX} bytes",
     "431 Request Header Fields Too Large",
-    "This is no request for a websocket.",
+    "This is not a websocket request.",
 )
 _WEB_PAGE: Final = Refusal(
-    "a web page wants to connect: browsers let any of them do so, and name it in Origin",
+    "a web page tried to connect (the request has an Origin header); browsers let any page do so",
     "403 Forbidden",
     "No web page may connect here.",
 )
 _WRONG_VERSION: Final = Refusal(
-    "it speaks another version of websockets than 13",
+    "it uses a websocket version other than 13",
     "426 Upgrade Required",
-    "This port takes websockets of version 13.",
+    "This port requires websocket version 13.",
     "Upgrade: websocket\r\nConnection: Upgrade, close\r\nSec-WebSocket-Version: 13\r\n",
 )
 _HALF_REQUEST: Final = Refusal(
-    "its request for a websocket is no GET of HTTP/1.1, or lacks Sec-WebSocket-Key or Host",
+    "its websocket request is not an HTTP/1.1 GET, or lacks Sec-WebSocket-Key or Host",
     "400 Bad Request",
-    "A request for a websocket is a GET of HTTP/1.1 with Host and Sec-WebSocket-Key.",
+    "A websocket request must be an HTTP/1.1 GET with Host and Sec-WebSocket-Key.",
 )
 WITH_TLS: Final = Refusal(
-    "it speaks TLS, and this port does not: let it connect without, or give this node --tls-cert",
+    "it uses TLS, but this port does not: connect without TLS, or give this node --tls-cert",
     "400 Bad Request",  # a TLS client recognises that this is no TLS
-    "This port speaks no TLS.",
+    "This port does not use TLS.",
 )
 WITHOUT_TLS: Final = Refusal(
-    "it speaks no TLS, and this port does: clients need tls (--tls-ca), other nodes --tls-cert",
+    "it does not use TLS, but this port requires it: clients need tls (--tls-ca), other nodes "
+    "--tls-cert",
     "503 Service Unavailable",  # clients of every release show the text of this status
     "This port speaks TLS: connect by https, with `tls` in a Python client, with --tls-ca in a "
     "command, or with --tls-cert from a node.",
 )
-_NOISE: Final = Refusal("it sent something that is no request for a websocket")
+_NOISE: Final = Refusal("it sent something other than a websocket request")
 
 
 def full(text: str) -> Refusal:

@@ -55,7 +55,7 @@ class ClientWebSocket(WebSocketProtocol):
         refuses it, and the body says why.
         """
         if not _HTTP.startswith(data[: len(_HTTP)]):
-            self.ended = "no websocket there: the answer is no HTTP"
+            self.ended = "no websocket there: the response is not HTTP"
             return 0
         end = data.find(_HEAD_END, 0, HEAD_BYTES_MAX)
         if end < 0:

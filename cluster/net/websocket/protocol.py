@@ -246,7 +246,9 @@ class WebSocketProtocol:
             incomplete or invalid.
         """
         if not 0 <= length <= EIGHT_BYTES:
-            self._fail(CLOSE_PROTOCOL_ERROR, "frames of clients have a mask, and no others")
+            self._fail(
+                CLOSE_PROTOCOL_ERROR, "client frames must be masked, and server frames must not be"
+            )
             return 0, 0
         length_bytes = 2 if length == TWO_BYTES else 8
         at = start + _HEAD_BYTES_MIN + length_bytes
@@ -302,7 +304,7 @@ class WebSocketProtocol:
 
     def _fail_size(self, size: int) -> None:
         limit = self.frame_bytes_max
-        self._fail(CLOSE_TOO_BIG, f"a message of {size} bytes, at most {limit} bytes are taken")
+        self._fail(CLOSE_TOO_BIG, f"a message of {size} bytes, at most {limit} bytes are accepted")
 
     def _fail(self, code: int, what: str) -> None:
         self.close(code, what)

@@ -23,7 +23,7 @@ def full_name(name: bytes, *, is_sharded: bool) -> bytes:
     if is_sharded:
         return SHARD_MARK + name
     if is_shard(name):
-        raise CommandError(f"ERR names of channels do not begin with {SHARD_MARK!r} here")
+        raise CommandError(f"ERR channel names must not begin with {SHARD_MARK!r} here")
     return name
 
 

@@ -452,7 +452,7 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
     def _own_refusal(self) -> ClusterError | None:
         """Return why this node takes no transactions; None if it does."""
         if self._is_draining:
-            return Draining(f"{self._node.node_id} shuts down: nothing was done")
+            return Draining(f"{self._node.node_id} is shutting down: nothing was done")
         if self._limits.value_max < VALUE_BYTES_MIN:
             return InvalidValue(f"ordered databases need --value-max {VALUE_BYTES_MIN} or more")
         return None

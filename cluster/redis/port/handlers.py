@@ -237,7 +237,7 @@ def _filtered(clients: list[RespClient], option: bytes, value: bytes) -> list[Re
     if option == b"user":
         return [each for each in clients if (each.user.encode() or DEFAULT_USER) == value]
     if option == b"laddr":
-        raise CommandError("ERR CLIENT KILL has no filter LADDR here")
+        raise CommandError("ERR CLIENT KILL does not support the LADDR filter")
     raise CommandError(SYNTAX)
 
 
@@ -506,7 +506,7 @@ def _durability(services: Services, client: RespClient) -> Durability:
 @HANDLERS.executes("command")
 async def _command(services: Services, _: RespClient, arguments: Sequence[bytes]) -> Answer:
     if [word.upper() for word in arguments[:2]] == [b"LIST", b"FILTERBY"]:
-        raise CommandError("ERR COMMAND LIST has no filters here")
+        raise CommandError("ERR COMMAND LIST does not support filters")
     return services.reports.command(arguments)
 
 

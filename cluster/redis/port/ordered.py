@@ -112,14 +112,16 @@ CONGESTED_MAX_S: Final = 3.0
 than `CONGESTED_S`. This state lasts twice as long as that call took, up to `CONGESTED_MAX_S`."""
 
 OTHER_DATABASE: Final = Problem(
-    "ERR a transaction of an ordered database has all its keys in that one",
+    "ERR all keys of a transaction in an ordered database must be in that database",
     cause=ErrorCause.UNKNOWN_COMMAND,
 )
 FLUSH_OTHERS: Final = "flush others"
 """The name of the handler for the rest of FLUSHALL, once the client's own database is flushed."""
 _MESSAGES_LOST: Final = "ERR it was executed, but messages may be lost"
 _RESTARTED: Final = "the actor `ordered` has restarted: it may or may not have taken effect"
-_STOPS: Final = Problem("ERR this node shuts down: the command has taken nothing; connect again")
+_STOPS: Final = Problem(
+    "ERR this node is shutting down: the command has popped nothing; connect again"
+)
 _WHOLE_READS: Final = words_with(Trait.SHOWS_MISS)
 _MISSES: Final = (b"$-1", b"_", b":0", b"*0", b"%0", b"~0")
 """Commands whose answers tell whether their keys exist, and how those for absent keys begin."""

@@ -37,7 +37,7 @@ AT_ONCE_BYTES_MAX: Final = 8 * 1024
 """Most bytes that hiredis may read before they are checked."""
 
 NO_ROOM: Final = Problem(
-    f"OOM this node has no room for so large a command: {REMEDY}",
+    f"OOM this node has no room for a command this large: {REMEDY}",
     cause=ErrorCause.CLIENT_MEMORY_MAX,
 )
 SHORT_SHARE: Final = 4

@@ -129,7 +129,7 @@ class OrderedTopics:
         name = given.text("export") or await self._begin_export(database, timeout_s)
         export = self._exports.pop(name, None)
         if export is None or export.database != database:
-            raise InvalidValue(f"{self._node.node_id} knows this export no more: begin again")
+            raise InvalidValue(f"{self._node.node_id} no longer has this export: start it again")
         self._exports[name] = export
         request = (cursor, given.asker.within(given.raw("prefix")))
         root = export.snapshot.head.root
@@ -145,7 +145,7 @@ class OrderedTopics:
             page = await self._loaded(database, self._cache, loading, timeout_s)
         except _PageGoneError:
             raise InternalError(
-                f"ordered database {database} {LOST} (hypercache doctor tells), or has freed them "
+                f"ordered database {database} {LOST} (see hypercache doctor), or has freed them "
                 f"since the export has paused for {KEEP_S - KEEP_AGAIN_S:g} s"
             ) from None
         self._cache.trim(0 if page.cursor is None else CACHE_BYTES)
@@ -208,7 +208,7 @@ def cursor_in(text: str) -> bytes:
     try:
         return bytes.fromhex(text)
     except ValueError:
-        raise InvalidValue(f"no cursor of these pages: {text!r:.80}") from None
+        raise InvalidValue(f"invalid page cursor: {text!r:.80}") from None
 
 
 def seen_by(asker: Identity, database: int, prefix: bytes) -> Callable[[bytes], bool]:

@@ -31,7 +31,9 @@ STAGE_PREFIX: Final = b"hypercache-import:"
 STAGE_MS: Final = 300_000
 """The name of a key while it grows begins with the first, and it expires after the second."""
 
-_BROKEN_OFF: Final = "its import was interrupted, and it is whole or as before; import it again"
+_BROKEN_OFF: Final = (
+    "its import was interrupted, and it is either complete or unchanged; import it again"
+)
 
 
 class OrderedImport:

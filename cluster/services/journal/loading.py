@@ -159,7 +159,7 @@ def _note_gaps(
         warn(
             f"--data-dir: segment {max(damaged)} of the journal is damaged or missing: what was "
             "saved before is not used, since newer values and deletes may be lost with it; the "
-            "other owners send it again. The files are kept with the ending .damaged"
+            "other owners send it again. The files are kept with the suffix .damaged"
         )
 
 
@@ -208,8 +208,8 @@ def _check(head: SegmentHead, cluster: str, node_id: str, partitions: int) -> No
         )
     if head.partitions != partitions:
         raise ConfigError(
-            f"--data-dir: it was written with --virtual-nodes {head.partitions}, not {partitions}; "
-            "a cluster keeps the number that it began with"
+            f"--data-dir: it was written with --virtual-nodes {head.partitions}, not "
+            f"{partitions}; this number cannot change after a cluster is created"
         )
 
 
@@ -222,7 +222,7 @@ def _check_ring(ring: RingSpec | None, replication_factor: int) -> None:
     if ring is not None and ring.replication_factor != replication_factor:
         raise ConfigError(
             f"--data-dir: it was written with --replication-factor {ring.replication_factor}, not "
-            f"{replication_factor}; a cluster keeps the number that it began with"
+            f"{replication_factor}; this number cannot change after a cluster is created"
         )
 
 

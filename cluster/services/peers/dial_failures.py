@@ -47,9 +47,9 @@ class DialFailures:
         if claimed_by:
             self._log(
                 "warning",
-                f"{', '.join(claimed_by)} cannot be reached: the address that it gives, {address}, "
-                "leads to this node itself; start it with an --advertise address that other "
-                "nodes can reach",
+                f"{', '.join(claimed_by)} cannot be reached: the address that it advertises, "
+                f"{address}, leads to this node itself; start it with an --advertise address that "
+                "other nodes can reach",
             )
 
     def check(self, members: PeerDirectory, now: float) -> None:

@@ -392,8 +392,8 @@ class Link(Behaviour[LinkMessage]):
         if peer.frame_max >= codec.limits.frame_bytes_max:
             return codec
         text = (
-            f"{peer.node_id} takes frames of only {peer.frame_max} bytes, and gets no larger "
-            "messages: give all nodes the same --value-max and --frame-max"
+            f"{peer.node_id} accepts frames of at most {peer.frame_max} bytes, so larger messages "
+            "are not sent to it: give all nodes the same --value-max and --frame-max"
         )
         self._options.node.log("warning", text, peer=self._address)
         return Codec(codec.name, attrs.evolve(codec.limits, frame_bytes_max=peer.frame_max))

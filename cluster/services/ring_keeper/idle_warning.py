@@ -57,7 +57,7 @@ class IdleWarning:
 
     def _text(self, view: RingView, address: str) -> str:
         """Return the warning. The command is last, so that it is easy to copy."""
-        parts = ["this node holds no keys, and only passes requests on"]
+        parts = ["this node holds no keys, and only forwards requests"]
         if len(view.members) < view.replication_factor:
             parts.append(
                 f"the cluster keeps only {len(view.members)} of {view.replication_factor} replicas "

@@ -227,7 +227,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         elif self._expected:
             known = ", ".join(tracker.known)
             text = (
-                f"no ring yet: of {self._expected} founders (--bootstrap-expect) it knows {known}"
+                f"no ring yet: of {self._expected} bootstrap nodes (--bootstrap-expect) it knows "
+                f"{known}"
             )
             self._node.log("warning", text)
         if tracker.obstacle:
@@ -436,7 +437,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             self._node.log(
                 "warning",
                 f"--bootstrap-expect is {self._expected} here, and the ring has "
-                f"{len(view.members)} members: start all founders with the same number",
+                f"{len(view.members)} members: start all bootstrap nodes with the same number",
             )
 
     def _report_void(self, ctx: _Context, view: RingView) -> None:

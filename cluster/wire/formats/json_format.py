@@ -67,7 +67,7 @@ class JsonFormat:
         except RecursionError:
             raise ProtocolError("the frame is nested too deep") from None
         except ValueError as error:
-            raise ProtocolError(f"the frame is no JSON: {error}") from None
+            raise ProtocolError(f"the frame is not valid JSON: {error}") from None
 
     def _from_json(self, value: Any) -> Any:
         if type(value) is list:
@@ -111,14 +111,14 @@ def _read_bytes(text: str) -> bytes:
     try:
         return base64.b64decode(text, validate=True)
     except binascii.Error as error:
-        raise ProtocolError(f"bytes are no base64: {error}") from None
+        raise ProtocolError(f"bytes are not valid base64: {error}") from None
 
 
 def _read_int(text: str) -> int:
     if _INT.fullmatch(text) is None or int(text) not in _INTS:
-        raise ProtocolError(f"{text!r:.40} is no integer of 64 bits")
+        raise ProtocolError(f"{text!r:.40} is not a 64-bit integer")
     return int(text)
 
 
 def _refuse_constant(name: str) -> NoReturn:
-    raise ProtocolError(f"{name} is no JSON")
+    raise ProtocolError(f"{name} is not valid JSON")

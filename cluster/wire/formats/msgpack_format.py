@@ -85,7 +85,7 @@ class MsgpackFormat:
             )
         except (ValueError, msgpack.UnpackException) as error:
             reason = flaw_of(frame, strict=True)
-            raise ProtocolError(reason or f"the frame is no msgpack: {error}") from None
+            raise ProtocolError(reason or f"the frame is not valid msgpack: {error}") from None
 
 
 def _counted(frame: bytes, longest: int, items_max: int) -> Any:
@@ -138,6 +138,6 @@ def flaw_of(data: bytes, *, strict: bool, what: str = "the frame") -> str:
     except msgpack.StackError:
         return f"{what} is nested too deep"
     except (ValueError, msgpack.UnpackException) as error:
-        return f"{what} is no msgpack: {error}"
+        return f"{what} is not valid msgpack: {error}"
     left = len(data) - skimmer.tell()
     return f"{left} bytes after {what}" if left else ""

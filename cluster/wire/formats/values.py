@@ -105,7 +105,7 @@ def flaw_of(value: Any, depth: int = 0) -> str:
             return ""
         return next(filter(None, (flaw_of(each, depth + 1) for each in value)), "")
     if type(value) is float and not isfinite(value):
-        return f"{value} is no finite number"
+        return f"{value} is not a finite number"
     if value is not None and type(value) not in _PLAIN:
         return f"{type(value).__name__}, expected a plain value"
     return ""

@@ -229,7 +229,7 @@ async def test_a_system_runs_once():
     s = system(child("a"))
     async with running(s):
         pass
-    with pytest.raises(AssertionError, match="runs once"):
+    with pytest.raises(AssertionError, match="can run only once"):
         await s.run()
 
 

@@ -25,7 +25,7 @@ def test_an_outage_is_as_long_as_is_said():
     ("arguments", "part"),
     [
         ("--outage 0", "--outage"),
-        ("--outage 2h", "'2h' is no time"),
+        ("--outage 2h", "'2h' is not a duration"),
         ("--seconds -1", "--seconds"),
         ("--target a:1", "--target"),
         ("more", "more"),

@@ -245,4 +245,4 @@ def test_the_summary_and_the_json_tell_the_same():
 
 
 def test_a_batch_without_a_seed_says_so():
-    assert show.summary_lines(Tally()) == ["no seed was played"]
+    assert show.summary_lines(Tally()) == ["no seed was run"]

@@ -63,7 +63,7 @@ def test_the_number_of_nodes_can_be_chosen(capsys):
 @pytest.mark.parametrize(
     ("arguments", "words"),
     [
-        (["--faults", "rain"], "there is no kind of fault 'rain'; there are drop, delay"),
+        (["--faults", "rain"], "unknown fault kind 'rain'; choose from drop, delay"),
         (["--from", "3", "--only", "999"], "this plan has no step '999'; it has 1, 2"),
         (["--only", "1/2/3/4"], "STEPS/LOADS/SITES"),
         (["--nodes", "2"], "--nodes is 3 to 24, not 2"),

@@ -62,7 +62,7 @@ def test_the_command_lists_the_table(capsys):
     [
         (["flu"], "there is no illness 'flu'; there are dead, "),
         (["dead:flood"], "there is no event 'flood'; there are none, "),
-        (["dead", "--jobs", "0"], "--jobs: at least 1"),
+        (["dead", "--jobs", "0"], "--jobs: must be at least 1"),
         (["dead", "--report", "dead.html"], "are for one cell"),
     ],
 )

@@ -19,9 +19,12 @@ def test_a_refused_ring_change_raises_and_leaves_the_ring_unchanged():
     """Each refusal is an error with the product's own message."""
     refused = {
         ("join", "n1"): (InvalidValue, "n1 is a member already"),
-        ("leave", "n5"): (InvalidValue, "n5 is no member"),
+        ("leave", "n5"): (InvalidValue, "n5 is not a member"),
         ("leave", "n1"): (InvalidValue, "would have 2 instead of 3 replicas"),
-        ("remove", "n1"): (InvalidValue, "n1 can be reached, and would lose what it alone has"),
+        ("remove", "n1"): (
+            InvalidValue,
+            "n1 is reachable, and data that only it holds would be lost",
+        ),
         ("weight", "n2"): (InvalidValue, "nothing would change"),
         ("join", "n4"): (Unavailable, "n4 cannot be reached"),
     }

@@ -59,7 +59,7 @@ def test_a_name_that_nobody_has_is_refused_and_named(call):
 @pytest.mark.parametrize(
     ("call", "words"),
     [
-        (lambda world: world.drop("n1", "n2", 1.5), "rate is 0 to 1"),
+        (lambda world: world.drop("n1", "n2", 1.5), "rate must be 0 to 1"),
         (lambda world: world.drop("n1", "n2", 0.5, message="Nonsense"), "Nonsense"),
         (lambda world: world.delay("n1", "n2", 5, 2), "low to high"),
         (lambda world: world.delay("n1", "n2", 1, 2, distribution="odd"), "odd"),

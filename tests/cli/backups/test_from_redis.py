@@ -228,7 +228,7 @@ async def test_answers_may_come_in_pieces_and_large_ones_are_dropped():
     ("stream", "text"),
     [
         (Trickle(b"$5\r\nab"), "has closed"),
-        (Trickle(b"$5\r\nab", ends=False), "silent for 30 s"),
+        (Trickle(b"$5\r\nab", ends=False), "not responded for 30 s"),
         (Trickle(b"HTTP/1.1 400\r\n"), "does not answer as Redis"),
     ],
 )

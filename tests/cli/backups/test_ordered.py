@@ -268,8 +268,8 @@ async def test_a_full_cluster_ends_the_import_at_the_beginning_of_a_key():
         ({"type": "hash", "value": ["a"]}, "has 2 words"),
         ({"type": "list", "value": []}, "cannot have members"),
         ({"type": "list", "value": ["a"], "from": -1}, "cannot have members"),
-        ({"type": "tree", "value": ["a"]}, "is none of"),
-        ({"type": "stream", "value": [["2-1", "a", "b"]], "last_id": "1-1"}, "ids of a stream"),
+        ({"type": "tree", "value": ["a"]}, "is not one of"),
+        ({"type": "stream", "value": [["2-1", "a", "b"]], "last_id": "1-1"}, "stream ids"),
         ({"value": "." * 20_001}, "--value-max"),
     ],
 )
@@ -362,7 +362,7 @@ async def test_status_doctor_and_info_count_keys_and_name_lost_pages(tmp_path):
             assert (ran.code, "has lost pages" in ran.err) == (1, True)
             ran = await run(cluster, "import", "-", "--prefix", "redis-db17:", stdin=ran.out)
             assert (ran.code, ran.out) == (1, b"1 written\n")
-            assert "ordered database 16 could not be read whole" in ran.err
+            assert "ordered database 16 could not be read completely" in ran.err
         (backup := tmp_path / "nightly.hc").write_text("the last whole one")
         ran = await run(cluster, "export", "--force", str(backup))
         assert (ran.code, backup.read_text()) == (1, "the last whole one")

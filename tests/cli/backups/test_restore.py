@@ -160,7 +160,7 @@ async def test_all_that_is_readable_of_a_damaged_journal_is_used(tmp_path):
     [
         ("absent", "absent: No such file or directory"),
         (f"n1/journal-0000000001.{old_ending(7)}", "a backup is read by import --skip-existing"),
-        ("n1 .", "nothing is set aside in ."),
+        ("n1 .", "there are no quarantined records in ."),
         ("n1 n2", "several clusters (hypercache, staging)"),
         ("n1 --to-file n2", "needs the name of a new file"),
     ],
@@ -180,7 +180,7 @@ async def test_an_ordered_database_without_its_head_or_pages_is_named(tmp_path):
     set_aside(tmp_path / "n1", [ANEW, Portion(keys=keys, records=[head, *[value(1, "v")] * 2])])
     ran, found = await looked_at(tmp_path, tmp_path / "n1")
     assert (ran.code, found) == (1, {"a": "v"})
-    assert "ordered database 16, 20 could not be read whole" in ran.err
+    assert "ordered database 16, 20 could not be read completely" in ran.err
 
 
 @pytest.mark.slow

@@ -40,7 +40,7 @@ async def test_through_a_tunnel_to_a_node_that_has_missed_deletes():
         cluster.network.faults.partition("shell", ["n2", "n3"])
         ran = await run(cluster, "keys", "--target", "n1:7946")
         assert (ran.code, sorted(ran.out.decode().split())) == (0, kept)
-        assert "have reached only silent nodes" in ran.err
+        assert "have reached only unresponsive nodes" in ran.err
 
 
 async def test_keys_that_a_majority_lists_are_not_read():

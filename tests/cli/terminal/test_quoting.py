@@ -59,7 +59,7 @@ def test_unquoted_text_is_taken_literally(text):
 
 
 def test_an_unknown_escape_is_refused():
-    with pytest.raises(ConfigError, match=r"\\q is unknown"):
+    with pytest.raises(ConfigError, match=r"\\q is not a valid escape"):
         unquoted(r"$'a\qb'")
 
 

@@ -222,9 +222,9 @@ async def wait_for(block):
 
 
 def test_connecting_in_the_wrong_context_raises_and_names_the_right_client():
-    for_asyncio = r"asyncio runs: use `async with cluster\.client\.asyncio\.connect"
-    for_trio = r"trio runs: use `async with cluster\.client\.connect"
-    for_threads = r"no event loop runs: use `with cluster\.client\.blocking\.connect"
+    for_asyncio = r"asyncio is running: use `async with cluster\.client\.asyncio\.connect"
+    for_trio = r"trio is running: use `async with cluster\.client\.connect"
+    for_threads = r"no event loop is running: use `with cluster\.client\.blocking\.connect"
     threads = set(threading.enumerate())
     with pytest.raises(WrongContext, match=for_trio):
         trio.run(enter, connect("127.0.0.1:1"))

@@ -44,6 +44,6 @@ async def test_an_optional_client_waits_for_a_silent_node_until_the_timeout(town
 async def test_mutual_auth_refuses_a_node_that_does_not_authenticate(town):
     async with town.connect(token="web") as cache:
         await cache.set("k", 1)
-    with pytest.raises(Unavailable, match="has not asked who this is"):
+    with pytest.raises(Unavailable, match="did not request authentication"):
         async with town.connect(token="web", mutual_auth=True):
             pass

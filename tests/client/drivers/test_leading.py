@@ -104,7 +104,7 @@ def test_a_leader_whose_signal_handler_forks_does_not_lead_in_the_child(monkeypa
         monkeypatch.setattr(driver, "_lead", None)  # fail at a second call, rather than loop
 
     before_once(monkeypatch, driver, "_lead", become_child)
-    with pytest.raises(WrongContext, match="forked"):
+    with pytest.raises(WrongContext, match="after the fork"):
         cache.get("k")
 
 

@@ -114,7 +114,7 @@ CHANGED = ring_of("n1", epoch=5, founded=7)
         (ring_of("n1", "n2", epoch=6, founded=8), 1),
         (ring_of("n1"), 1),
     ],
-    ids=["same epoch", "older", "founded apart", "founded apart and never changed"],
+    ids=["same epoch", "older", "bootstrapped separately", "founded apart and never changed"],
 )
 def test_another_or_an_older_ring_is_not_taken_over(ring, conflicts):
     node = FakeNode("n1", 101, CHANGED)

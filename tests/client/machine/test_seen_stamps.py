@@ -160,7 +160,7 @@ def test_without_a_majority_a_stale_answer_is_an_error_that_says_why():
     error, _ = at_one(world)
     assert isinstance(error, Unavailable)
     assert "2 of 3 owners" in str(error)
-    assert "older than this session has seen" in str(error)
+    assert "than this session" in str(error)
 
 
 def test_a_write_that_overtakes_a_read_does_not_make_its_answer_stale():

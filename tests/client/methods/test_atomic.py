@@ -235,5 +235,5 @@ async def test_decr_subtracts(town):
         assert await cache.decr("stock", 3) == 1
         assert await cache.ttl("stock") <= 60
         for amount in (True, "1", 1.0, -(2**63)):
-            with pytest.raises(InvalidValue, match="an amount is an integer"):
+            with pytest.raises(InvalidValue, match="64-bit integer"):
                 await cache.decr("stock", amount)

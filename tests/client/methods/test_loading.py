@@ -269,7 +269,7 @@ async def test_waiting_is_bounded(town):
         await until(lambda: source.running == 1)
         started = trio.current_time()
         for cache in (one, other):
-            with pytest.raises(Contended, match="the value was being loaded by another caller"):
+            with pytest.raises(Contended, match="another caller was still loading"):
                 await cache.get_or_load("report", source.load, timeout=3)
         assert 4 < trio.current_time() - started < 6.5
         nursery.cancel_scope.cancel()

@@ -294,7 +294,7 @@ async def test_it_is_told_at_the_end_if_nobody_was_there_to_be_cancelled(town):
 async def test_it_is_told_at_the_end_if_the_process_stood_still_until_then(town):
     """The lock could not be renewed, and no checkpoint raised the error earlier."""
     async with town.client("a") as cache:
-        with pytest.raises(LockLost, match="its time was over"):
+        with pytest.raises(LockLost, match="it expired because"):
             async with cache.lock("job", ttl=2):
                 trio.lowlevel.current_clock()._now += 10
 
@@ -488,7 +488,7 @@ async def test_a_lock_that_is_nearly_over_when_it_is_told_is_renewed_before_it_i
 @virtual()
 async def test_acquiring_times_out_if_replies_take_longer_than_the_lease():
     slow = Slow(3.0, 3.0, 0.0)
-    with pytest.raises(Timeout, match="later than a lease of 2 s lasts"):
+    with pytest.raises(Timeout, match="the nodes take longer to respond than the lease of 2 s"):
         await slow.lease.try_take()
     assert not slow.lease.is_held
 

@@ -107,7 +107,7 @@ def check_advice(refused, advice, *advised):
         (Basket(7), "without a base class like list", [Box([7])]),
         (Nobody(), "without its own `__reduce__`", [Box(None)]),
         (Word("a"), "compute it each time", [PlainWord("a")]),
-        (in_a_circle(), "leave out the reference back", [Category("all", [])]),
+        (in_a_circle(), "remove the circular reference", [Category("all", [])]),
         (Hidden(3), "at the top level of a module", [Box(3)]),
         (
             dt.datetime(2030, 1, 1, tzinfo=Seasons()),

@@ -553,8 +553,8 @@ def in_a_circle():
         (Download("sesame"), "Download cannot be stored: return a model without `__del__`"),
         (("sesame\ud800",), "UnicodeEncodeError"),
         (Nobody(), "Nobody cannot be stored: .* without its own `__reduce__`"),
-        (Word("sesame"), "Word remembers its hash"),
-        (Term(), "Term remembers its hash"),
+        (Word("sesame"), "Word caches its hash"),
+        (Term(), "Term caches its hash"),
     ],
     ids=range(15),
 )

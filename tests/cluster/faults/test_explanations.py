@@ -127,5 +127,8 @@ async def test_errors_of_the_direct_path_name_the_silent_owner(method, timeout_s
         await trio.sleep(1)
         await cache.get("first")
         cluster.network.faults.drop("n3", ("n1", "n2", "client-1"), 1.0)
-        with pytest.raises((Timeout, Unavailable), match=r"n3 (did not answer|had it|gave no)"):
+        with pytest.raises(
+            (Timeout, Unavailable),
+            match=r"n3 (did not answer|did not respond|was handling it|gave no)",
+        ):
             await getattr(cache, method)("key", consistency="ALL", timeout=timeout_s)

@@ -129,7 +129,9 @@ async def test_a_node_without_the_secret_joins_nothing(identities):
         members = await cluster.ask("n1", "members")
         assert {each["id"] for each in members["members"]} == {"n1", "n2", "n3"}
         assert cluster.logged("n4 warning", "--auth-file")
-        assert cluster.logged("n5 warning", "secret_file must hold one that the others have")
+        assert cluster.logged(
+            "n5 warning", "secret_file must contain a secret that the other nodes also have"
+        )
         for name, cause in (("n4", "handshake"), ("n5", "secret")):
             [silent] = (await cluster.ask(name, "status"))["silent"]
             assert silent["cause"] == cause
@@ -215,7 +217,9 @@ async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(iden
         async with trio.open_nursery() as nursery:
             nursery.start_soon(take_out)
             began = trio.current_time()
-            with pytest.raises(Timeout, match=r"shut out while node n1 had it.*not known here"):
+            with pytest.raises(
+                Timeout, match=r"shut out while node n1 was handling it.*not known here"
+            ):
                 await old.set("k", 2)
             assert trio.current_time() - began < 10
 
@@ -273,7 +277,7 @@ async def test_a_client_whose_only_token_has_expired_raises_unauthorized(identit
         await cache.set("k", 1)
         await trio.sleep_until(60)
         for _ in range(2):
-            with pytest.raises(Unauthorized, match="web has expired: it was good until"):
+            with pytest.raises(Unauthorized, match="web has expired: it was valid until"):
                 await cache.set("k", 2)
         assert trio.current_time() < 62
 
@@ -445,7 +449,7 @@ async def test_a_client_that_insists_takes_only_nodes_that_know_its_token(identi
     async with memory_cluster(1) as cluster:
         async with cluster.client(token="web") as cache:
             await cache.set("k", 1)
-        with pytest.raises(Unavailable, match="has not asked who this is"):
+        with pytest.raises(Unavailable, match="did not request authentication"):
             async with cluster.client(token="web", mutual_auth=True):
                 pass
         with pytest.raises(ConfigError, match="needs a token"):

@@ -229,7 +229,7 @@ async def test_a_member_that_was_restarted_without_seeds_yields_and_the_others_s
         await cluster.start("n2", bootstrap_expect=1)
         await trio.sleep(20)
         reason, _ = await conflict_of(cluster, "n2")
-        assert "the two were founded apart" in reason
+        assert "the two were bootstrapped separately" in reason
         assert "start this node again with --seed" in reason
         for name in ("n1", "n3"):
             reason, conflict = await conflict_of(cluster, name)
@@ -272,7 +272,10 @@ async def test_readiness_advises_no_restart_while_the_first_node_waits_for_other
         await cluster.start("n1")
         await cluster.start("n2", seeds=("n1",))
         await trio.sleep(1)
-        for name, told in (("n1", "waits 1.5 s for others"), ("n2", "looking for a cluster")):
+        for name, told in (
+            ("n1", "waits 1.5 s for former peers to connect"),
+            ("n2", "looking for a cluster"),
+        ):
             reason = await cluster[name].node.control.readiness(1.0)
             assert "2 members known" in reason
             assert told in reason
@@ -327,7 +330,7 @@ async def test_two_clusters_that_are_told_of_each_other_both_go_on():
         for name in ("n1", "n2", "n3", "m1"):
             reason, conflict = await conflict_of(cluster, name)
             assert reason == "", name
-            assert "founded apart" in conflict
+            assert "bootstrapped separately" in conflict
         await cache.set("key", "value", consistency=ALL)
 
 
@@ -338,7 +341,7 @@ async def test_founders_that_expect_different_numbers_and_one_that_is_missing_ar
         await cluster.start("n1", bootstrap_expect=3)
         await cluster.start("n2", seeds=("n1",), bootstrap_expect=3)
         await trio.sleep(60)
-        told = "n1 warning no ring yet: of 3 founders (--bootstrap-expect) it knows n1, n2"
+        told = "n1 warning no ring yet: of 3 bootstrap nodes (--bootstrap-expect) it knows n1, n2"
         assert sum(line.startswith(told) for line in cluster.log) == 1
         await cluster.start("n3", seeds=("n1",), bootstrap_expect=4)
         await cluster.serving()

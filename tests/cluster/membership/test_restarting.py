@@ -105,7 +105,7 @@ async def test_a_node_ends_on_request_unless_it_is_needed():
         assert await refusal_of_drain(cluster, "n2") == "n2 is needed: n1 is shutting down, too"
         await cluster.stop("n1")
         assert await refusal_of_drain(cluster, "n2") == "n2 is needed: n1 cannot be reached"
-        with pytest.raises(InvalidValue, match="force is true or false"):
+        with pytest.raises(InvalidValue, match="force must be true or false"):
             await cluster.ask("n2", "drain", force="yes")
         assert await refusal_of_drain(cluster, "n2", force=True) == ""
 

@@ -93,7 +93,7 @@ async def test_without_invalidations_it_reads_again_and_waits_through_an_outage(
             for fault in faults:
                 fault.stop()
             assert await shown(states, 5) == 2
-        with pytest.raises(InvalidValue, match="every is seconds"):
+        with pytest.raises(InvalidValue, match="every must be a positive number of seconds"):
             cache.watch("k", every=0)
 
 

@@ -329,7 +329,7 @@ async def test_a_change_that_waits_for_the_absent_member_is_cancelled():
         async with cluster.client() as cache:
             await cache.delete_many([f"more:{number}" for number in range(60)])
         ring = await ring_becomes(cluster, "n3")
-        assert cluster.logged("cancelled the ring change: it cannot end without n3")
+        assert cluster.logged("cancelled the ring change: it cannot complete without n3")
         assert {each["weight"] for each in ring["nodes"]} == {1.0}
         await assert_only_the_kept_keys_are_there(cluster, "QUORUM")
 
@@ -409,7 +409,7 @@ async def test_nodes_that_were_full_of_markers_before_an_absence_take_writes_aga
             await cluster.start("n2", seeds=("n1",), **options)
         await trio.sleep(10)
         async with cluster.client("n1", "n2") as cache:
-            with pytest.raises(StoreFull, match="keys that are gone"):
+            with pytest.raises(StoreFull, match="--tombstone-bytes-max"):
                 await cache.set("page", "." * 500)
             await ring_becomes(cluster, "n3")
             await trio.sleep(PURGED_S)

@@ -192,7 +192,7 @@ async def test_a_ring_is_changed_on_one_side_of_a_cut_only():
         sides = (("n1", "n2"), ("n3", "n4", "n5"))
         cluster.network.faults.partition(*sides)
         answer = await change(cluster, "n1", "n1", "n2")
-        assert "still be decided" in answer.refused or "no majority" in answer.refused
+        assert "still be decided" in answer.refused or "not a majority" in answer.refused
         answer = await change(cluster, "n3", "n3", "n4", "n5", removed=("n1", "n2"), loss=True)
         assert (answer.refused, answer.epoch) == ("", 2)
         cluster.network.faults.clear()
@@ -230,7 +230,7 @@ async def test_an_impossible_ring_change_is_refused_and_keeps_the_epoch():
         cluster.kill("n3")
         await cluster.wait_reachable("n1", "n1")
         answer = await ask(ChangeRing(1, (member,)), timeout_s=1.0)
-        assert answer.refused == "1 of 3 members can be reached, which is no majority"
+        assert answer.refused == "1 of 3 members can be reached, which is not a majority"
         assert (await status_of(cluster, "n1")).view.epoch == answer.epoch == 1
 
 

@@ -53,7 +53,7 @@ async def test_invalid_plans_and_changes_are_refused_with_a_reason():
         assert "let it leave" in await refusal(cluster, InvalidValue, remove="n3")
         assert "a,b" in await refusal(cluster, InvalidValue, join=7)
         assert "n1=2.0" in await refusal(cluster, InvalidValue, weights="n1=heavy")
-        assert "by whom" in await refusal(cluster, InvalidValue, replace="n1")
+        assert "needs a replacement node" in await refusal(cluster, InvalidValue, replace="n1")
         assert "nothing to change" in await refusal(cluster, InvalidValue)
         with pytest.raises(Unavailable, match="epoch 7, now 1"):
             await cluster.ask("n1", "change", join="n4", epoch=7)

@@ -248,7 +248,7 @@ async def test_no_change_begins_while_most_disks_are_full():
         await start(cluster, "n4")
         await cluster.wait_reachable("n1", *NAMES, "n4")
         await only_n3_saves(cluster, OLD)
-        with pytest.raises(Unavailable, match="the disk of n1 cannot take the change"):
+        with pytest.raises(Unavailable, match="the disk of n1 cannot store the change"):
             await cluster.ask("n1", "change", join=["n4"])
         with pytest.raises(Unavailable, match="n1, n2 could not save a vote"):
             await cluster["n3"].node.control.answer("change", {"join": ["n4"]}, 20)

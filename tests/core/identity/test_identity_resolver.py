@@ -64,10 +64,10 @@ def test_it_says_who_is_let_in_for_the_time_of_a_change_only():
     strangers = '[anonymous]\nscopes = ["read", "write", "admin"]\n'
     resolver.put_in_force(rules(more=strangers))
     [text] = resolver.leniency()
-    assert text.startswith("whoever shows nothing may still do everything")
+    assert text.startswith("anonymous clients still have full access")
     text = f'{strangers}[peer]\nsecret_file = "f"\nrequired = false'
     resolver.put_in_force(parse_rules(text, lambda _: OLD))
-    assert "nodes without the secret are still let in" in resolver.leniency()[0]
+    assert "nodes without the secret are still accepted" in resolver.leniency()[0]
     assert len(resolver.leniency()) == 2
 
 

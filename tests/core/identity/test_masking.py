@@ -32,7 +32,7 @@ def test_tokens_are_hidden_wherever_they_stand(secret):
     ("text", "said"),
     [
         ("'redis://:hunter2@cache:6379/0' is a URL", "'redis://***@cache:6379/0' is a URL"),
-        ("'https://ada:pw@c.example' is no URL", "'https://***@c.example' is no URL"),
+        ("'https://ada:pw@c.example' is not a URL", "'https://***@c.example' is not a URL"),
         ("'ada:hunter2@n1:7946' has no host", "'***@n1:7946' has no host"),
         ("no TOML: 'password = hunter2'", "no TOML: 'password = ***'"),
         ("no TOML: 'token=\"hunter2'", "no TOML: 'token= ***'"),

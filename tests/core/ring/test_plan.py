@@ -170,7 +170,12 @@ def test_a_node_is_weighed_as_it_runs_or_as_is_said():
         ),
         ({"leave": "c"}, reports_of(silent="b"), NotNowError, "again; .* plan remove b --commit$"),
         ({"join": "b"}, reports_of(), ChangeRefusedError, "b is a member already"),
-        ({"join": "b"}, reports_of(silent="b"), ChangeRefusedError, "started again under its name"),
+        (
+            {"join": "b"},
+            reports_of(silent="b"),
+            ChangeRefusedError,
+            "restart a returning node under the same name",
+        ),
         (
             {"join": "d"},
             reports_of(unfit="an old release"),
@@ -183,13 +188,23 @@ def test_a_node_is_weighed_as_it_runs_or_as_is_said():
             NotNowError,
             "of 3 only 1 can be .*: start a, b again",
         ),
-        ({"leave": "x"}, reports_of(), ChangeRefusedError, "x is no member; these are: a, b, c"),
+        (
+            {"leave": "x"},
+            reports_of(),
+            ChangeRefusedError,
+            "x is not a member; the members are: a, b, c",
+        ),
         ({"leave": "c"}, reports_of(), ChangeRefusedError, "2 instead of 3 replicas.*--force"),
-        ({"leave": "abc"}, reports_of(), ChangeRefusedError, "nobody would be left"),
+        ({"leave": "abc"}, reports_of(), ChangeRefusedError, "no members would be left"),
         ({"leave": "c"}, reports_of(silent="c"), NotNowError, "hypercache plan remove c"),
         ({"remove": "c"}, reports_of(), ChangeRefusedError, "hypercache plan leave c"),
-        ({"weights": {"a": 1.0}}, reports_of(), ChangeRefusedError, "like that already"),
-        ({"weights": {"a": 1e9}}, reports_of(), ChangeRefusedError, "a weight is a float from"),
+        ({"weights": {"a": 1.0}}, reports_of(), ChangeRefusedError, "already in that state"),
+        (
+            {"weights": {"a": 1e9}},
+            reports_of(),
+            ChangeRefusedError,
+            "a weight must be a float from",
+        ),
         (
             {"weights": {"a": None}},
             reports_of(silent="a"),
@@ -218,7 +233,7 @@ def test_one_change_at_a_time_for_the_ring_that_it_was_planned_for():
     changing = begin(ring, [*ring.members, member("d")])
     with pytest.raises(NotNowError, match=r"under way \(d joins\).*--wait.*hypercache cancel"):
         check_ready(changing)
-    with pytest.raises(NotNowError, match=r"epoch 1, now 3.*anew"):
+    with pytest.raises(NotNowError, match=r"epoch 1, now 3.*plan it again"):
         check_ready(cancel(changing), 1)
 
 
@@ -226,7 +241,7 @@ def test_a_loss_is_named_and_has_to_be_accepted():
     ring, reports = ring_of("abcde"), reports_of(silent="de")
     wish = ChangeRequest(remove="de")
     with pytest.raises(
-        ChangeRefusedError, match=r"that only d, e had, in \d+ of 256.*--accept-data"
+        ChangeRefusedError, match=r"that only d, e had may be lost in \d+ of 256.*--accept-data"
     ):
         planned(ring, wish, reports)
     plan = planned(ring, wish, reports, accept_data_loss=True)

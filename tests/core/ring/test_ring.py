@@ -438,7 +438,7 @@ def test_a_later_ring_that_was_founded_apart_is_a_conflict():
     known = settled(A, view(A, B, C))
     other = begin(view(A, B), [A, B, D])
     assert known.compare_ring("d", other.epoch, other.digest) == RingOutput(ask=True)
-    assert "founded apart" in known.learn("d", other).conflict
+    assert "bootstrapped separately" in known.learn("d", other).conflict
     assert known.epoch == 1
 
 

@@ -94,7 +94,7 @@ def test_a_change_is_proposed_only_if_most_members_are_reachable(members, peers)
         node.propose()
         assert node.core.take_effects()
     else:
-        with pytest.raises(ChangeRefusedError, match="no majority"):
+        with pytest.raises(ChangeRefusedError, match="not a majority"):
             node.propose()
         assert not node.core.take_effects()
 

@@ -205,7 +205,7 @@ def test_a_join_is_cancelled_only_once_it_is_stuck():
         pulls = {"shares": {"n4": 0.0}, "lacking": {"n4": lacking}}
         assert watcher.due_within(LONG_AWAY_S - 10, MARKER_BYTES_MAX, **pulls) is None
     assert watcher.due_within(10, MARKER_BYTES_MAX, **pulls) == EndChange(
-        "it cannot end without n4"
+        "it cannot complete without n4"
     )
 
 
@@ -316,7 +316,7 @@ def test_the_change_of_an_operator_is_cancelled_only_if_it_stops_purging_for_too
     removing = RingView.of(begin(view.spec, view.members[:3], removed=["n4"]))
     assert Watcher(leaving).due_within(LONG_S, 0, lost=["n4"]) is None
     due = Watcher(leaving).due_within(LONG_AWAY_S, MARKER_BYTES_MAX, lost=["n4"])
-    assert due == EndChange("it cannot end without n4")
+    assert due == EndChange("it cannot complete without n4")
     assert Watcher(leaving).due_within(LONG_S, MARKER_BYTES_MAX, lost=["n3", "n4"]) is None
     assert Watcher(removing).due_within(LONG_S, MARKER_BYTES_MAX, lost=["n4"]) is None
     watcher = Watcher(leaving)

@@ -671,7 +671,9 @@ async def test_one_address_has_so_many_connections_as_it_may_and_others_have_the
         here = world.network.transport("here")
         async with here.dial("n1:7946", timeout_s=1) as first:
             await dial_handshake(first, client_hello(1), CODEC, 5)
-            with pytest.raises(HandshakeRefused, match="here has 1 connections to n1, as many as"):
+            with pytest.raises(
+                HandshakeRefused, match="here has 1 connections to n1, the maximum allowed"
+            ):
                 async with here.dial("n1:7946", timeout_s=1) as second:
                     await dial_handshake(second, client_hello(2), CODEC, 5)
             async with client(world, 3, "there"):

@@ -71,9 +71,9 @@ def test_a_whole_file():
         ),
         (
             PEER + TOKEN + 'scopes = ["read"]\nexpires = "soon"\n',
-            "expires: expected a day or a moment",
+            "expires: expected a date or a timestamp",
         ),
-        (PEER + TOKEN + 'scopes = ["read"]\nexpires = 2030-01-01T00:00:00\n', "with its zone"),
+        (PEER + TOKEN + 'scopes = ["read"]\nexpires = 2030-01-01T00:00:00\n', "with a time zone"),
         (PEER + '[[token]]\nid = "a"\nsha256 = "x"\nscopes = ["read"]\n', "64 hexadecimal"),
         (
             PEER + '[[token]]\nid = "a b"\nsha256 = "x"\nscopes = ["read"]\n',

@@ -410,7 +410,9 @@ async def test_clients_beyond_the_limit_are_told_and_never_keep_out_peers():
         for number in range(CLIENTS_MAX):
             await stack.enter_async_context(client(world, number + 1, f"client-{number}"))
         for _ in range(2):
-            with pytest.raises(HandshakeRefused, match=f"n1 has {CLIENTS_MAX} clients, as many as"):
+            with pytest.raises(
+                HandshakeRefused, match=f"n1 has {CLIENTS_MAX} clients, the maximum"
+            ):
                 async with client(world, 99, "one-more"):
                     pytest.fail("it was let in")
             world.network.kill("one-more")
@@ -429,7 +431,7 @@ async def test_clients_beyond_the_limit_are_told_and_never_keep_out_peers():
 async def test_a_silent_connection_is_closed_and_counted():
     async with front_door() as world:
         async with world.network.transport("mute").dial("n1:7946", timeout_s=1) as connection:
-            with pytest.raises(ConnectionLost, match="did not say Hello within 5 s"):
+            with pytest.raises(ConnectionLost, match="did not send Hello within 5 s"):
                 await connection.receive()
         assert world.counter("connections_failed", "silent") == 1
 

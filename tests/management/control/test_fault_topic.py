@@ -151,33 +151,36 @@ async def test_a_node_without_a_ring_cannot_tell_who_is_a_member(world):
 @pytest.mark.parametrize(
     ("changes", "reason"),
     [
-        ({"kind": "gnaw"}, "kind is one of drop, delay"),
-        ({"kind": ""}, "kind is one of"),
-        ({"id": ""}, "id is text of 1 to 64 chars"),
-        ({"id": "x" * 65}, "id is text of 1 to 64 chars"),
-        ({"id": 7}, "id is text"),
+        ({"kind": "gnaw"}, "kind must be one of drop, delay"),
+        ({"kind": ""}, "kind must be one of"),
+        ({"id": ""}, "id must be a string of 1 to 64 chars"),
+        ({"id": "x" * 65}, "id must be a string of 1 to 64 chars"),
+        ({"id": 7}, "id must be"),
         ({"sources": None}, "needs sources"),
         ({"targets": None}, "needs targets"),
         ({"id": None}, "needs id"),
-        ({"targets": 5}, "targets is text"),
+        ({"targets": 5}, "targets must be text"),
         ({"rate": 0.5}, "unknown argument 'rate'; known: action, id, kind, sources, targets"),
-        ({"kind": "drop", "rate": 1.5}, "rate is a number of 0 to 1"),
-        ({"kind": "drop", "rate": -0.1}, "rate is a number of 0 to 1"),
-        ({"kind": "drop", "rate": "many"}, "rate is a number"),
-        ({"kind": "drop", "rate": "nan"}, "rate is a number"),
-        ({"kind": "drop", "rate": True}, "rate is a number"),
+        ({"kind": "drop", "rate": 1.5}, "rate must be a number of 0 to 1"),
+        ({"kind": "drop", "rate": -0.1}, "rate must be a number of 0 to 1"),
+        ({"kind": "drop", "rate": "many"}, "rate must be a number"),
+        ({"kind": "drop", "rate": "nan"}, "rate must be a number"),
+        ({"kind": "drop", "rate": True}, "rate must be a number"),
         ({"kind": "drop", "message": "Nonsense"}, "no message type 'Nonsense'"),
         ({"kind": "corrupt", "message": "Hello"}, "unknown argument 'message'"),
         ({"kind": "delay"}, "needs high_ms"),
         ({"kind": "delay", "low_ms": 5, "high_ms": 1}, "low to high"),
-        ({"kind": "delay", "high_ms": -1}, "high_ms is a number of 0 to"),
-        ({"kind": "delay", "high_ms": 1, "distribution": "normal"}, "a distribution is one of"),
+        ({"kind": "delay", "high_ms": -1}, "high_ms must be a number of 0 to"),
+        (
+            {"kind": "delay", "high_ms": 1, "distribution": "normal"},
+            "a distribution must be one of",
+        ),
         ({"kind": "reorder"}, "needs window_ms"),
         ({"kind": "slow_link"}, "needs bytes_per_second"),
-        ({"kind": "slow_link", "bytes_per_second": 0}, "bytes_per_second is a number of 1 to"),
-        ({"sources": "n1," * 300}, "256 names at most"),
-        ({"sources": "n1,"}, "sources are names with commas"),
-        ({"targets": ""}, "targets are names with commas"),
+        ({"kind": "slow_link", "bytes_per_second": 0}, "bytes_per_second must be a number of 1 to"),
+        ({"sources": "n1," * 300}, "at most 256 names"),
+        ({"sources": "n1,"}, "sources must be comma-separated names"),
+        ({"targets": ""}, "targets must be comma-separated names"),
     ],
 )
 def test_bad_faults_are_refused_and_change_nothing(changes, reason):
@@ -199,20 +202,20 @@ def test_bad_faults_are_refused_and_change_nothing(changes, reason):
     [
         ({}, "unknown action ''; known: add, stop, clear, list, skew"),
         ({"action": "burn"}, "unknown action 'burn'"),
-        ({"action": 3}, "action is text"),
+        ({"action": 3}, "action must be text"),
         ({"action": "stop"}, "needs id"),
         ({"action": "clear", "id": "a"}, "unknown argument 'id'"),
         ({"action": "skew"}, "needs ms"),
-        ({"action": "skew", "ms": "late"}, "ms is a number"),
-        ({"action": "skew", "ms": 1 << 60}, "ms is a number"),
+        ({"action": "skew", "ms": "late"}, "ms must be a number"),
+        ({"action": "skew", "ms": 1 << 60}, "ms must be a number"),
         ({"action": "lag"}, "needs ms"),
-        ({"action": "lag", "ms": -1}, "ms is a number of 0 to 10000"),
-        ({"action": "lag", "ms": 10_001}, "ms is a number of 0 to 10000"),
+        ({"action": "lag", "ms": -1}, "ms must be a number of 0 to 10000"),
+        ({"action": "lag", "ms": 10_001}, "ms must be a number of 0 to 10000"),
         ({"action": "freeze"}, "needs actor"),
         ({"action": "freeze", "actor": "nobody"}, "there is no actor /n1/nobody"),
         ({"action": "thaw", "actor": "/n1/nobody"}, "there is no actor /n1/nobody"),
         ({"action": "squeeze", "actor": ""}, "there is no actor"),
-        ({"action": "release", "actor": "a" * 9000}, "actor is text"),
+        ({"action": "release", "actor": "a" * 9000}, "actor must be text"),
     ],
 )
 def test_bad_actions_are_refused(given, reason):
@@ -229,7 +232,7 @@ def test_bad_actions_are_refused(given, reason):
 @broken
 async def test_ids_and_rules_are_limited(world):
     await world.add()
-    with pytest.raises(InvalidValue, match="the id 'a' is that of a fault in force"):
+    with pytest.raises(InvalidValue, match="the id 'a' belongs to an active fault"):
         await world.add()
     while len(world.faults.table.rules()) < RULES_MAX:
         world.faults.table.cut("x", "y")
@@ -338,4 +341,4 @@ async def test_of_two_faults_of_one_id_that_are_added_at_once_one_is_refused(wor
         nursery.start_soon(add, control)
         nursery.start_soon(add, control)
     assert len(world.faults.table.rules()) == len(refusals) == 1
-    assert "is that of a fault in force" in refusals[0]
+    assert "belongs to an active fault" in refusals[0]

@@ -302,7 +302,7 @@ async def test_other_methods():
         reply = await get("/cluster/members", "POST", "Content-Length: 0\r\n")
         assert (reply.status, reply.json["error"]) == (405, "MethodNotAllowed")
         assert reply.headers["allow"] == "get, head"
-        assert reply.json["message"] == "/cluster/members does not take POST, but GET, HEAD"
+        assert reply.json["message"] == "/cluster/members does not allow POST; allowed: GET, HEAD"
         value = await get("/v1/cache/k", "POST", "Content-Length: 0\r\n")
         assert value.headers["allow"] == "delete, get, head, put"
         head = await get("/healthz", "HEAD")
@@ -323,9 +323,9 @@ async def test_other_methods():
         ("", b"\xff", 400, "JSON object"),
         ("", b"[" * 60_000, 400, "JSON object"),
         ("", b'{"action": "\\ud800"}', 400, "JSON object"),
-        ("", b'{"action": NaN}', 400, "NaN is no number in JSON"),
+        ("", b'{"action": NaN}', 400, "NaN is not a number in JSON"),
         ("", b'{"action": "list", "id": "a", "action": "stop"}', 400, "'action' is given twice"),
-        ("", b" " * 70_000, 413, "65536 bytes at most"),
+        ("", b" " * 70_000, 413, "65536 bytes"),
         ("?action=list", b"{}", 400, "body"),
     ],
 )
@@ -359,10 +359,10 @@ async def test_a_change_of_the_ring_is_planned_and_begun_by_post():
         for path in ("/dist/plan", "/dist/commit"):
             refused = await get(path, "POST", body=b'{"leave": ["n9"]}')
             assert refused.status == 400
-            assert refused.json["message"] == "n9 is no member; these are: n1, n2, n3"
+            assert refused.json["message"] == "n9 is not a member; the members are: n1, n2, n3"
         late = await get("/dist/commit", "POST", body=b'{"join": ["n4"], "epoch": 9}')
         assert late.status == 503
-        assert "plan it anew" in late.json["message"]
+        assert "plan it again" in late.json["message"]
         assert (await get("/dist/cancel", "POST", body=b"{}")).status == 400
 
 

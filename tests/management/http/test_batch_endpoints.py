@@ -225,14 +225,14 @@ async def test_few_values_are_read_together_until_they_prove_small(monkeypatch):
         ("get_many", {"keys": [""]}, "1 to 1024"),
         ("get_many", {"keys": [{"b64": "%"}]}, "a key is"),
         ("get_many", {"keys": ["a", 7]}, "keys[1]: a key is"),
-        ("delete_many", {"keys": ["k"], "consistency": "SOME"}, "consistency is one of"),
+        ("delete_many", {"keys": ["k"], "consistency": "SOME"}, "consistency must be one of"),
         ("set_many", {"items": [{"key": "k"}]}, "one of: text"),
         ("set_many", {"items": [{"key": "k", "text": 5}]}, "one of: text"),
         ("set_many", {"items": [{"key": "k", "text": "", "b64": ""}]}, "one of: text"),
-        ("set_many", {"items": [{"key": "k", "json": 1 << 70}]}, "no json"),
-        ("set_many", {"items": [{"key": "k", "msgpack_b64": "kw=="}]}, "no msgpack_b64"),
+        ("set_many", {"items": [{"key": "k", "json": 1 << 70}]}, "not valid json"),
+        ("set_many", {"items": [{"key": "k", "msgpack_b64": "kw=="}]}, "not valid msgpack_b64"),
         ("set_many", {"items": [{"key": "k", "text": "a"}] * 2}, "items[1]"),
-        ("set_many", {"items": [], "ttl": -1}, "ttl is a number"),
+        ("set_many", {"items": [], "ttl": -1}, "ttl must be a number"),
     ],
 )
 @virtual()

@@ -168,7 +168,7 @@ async def test_invalid_msgpack_is_refused_without_large_allocations():
             finally:
                 tracemalloc.stop()
             assert (reply.status, reply.json["error"]) == (400, "InvalidValue"), body[:9]
-            assert "no application/msgpack: " in reply.json["message"]
+            assert "not valid application/msgpack: " in reply.json["message"]
             assert peak < 4 << 20, body[:9]
         assert town.requests(Write) == []
 
@@ -405,8 +405,15 @@ async def test_expire_sets_and_removes_the_end_of_a_key():
         ("cache/k?consistency=most", "GET", "", b"", 400, "one of ONE"),
         ("cache/k?ttl=0", "PUT", "", b"v", 400, "ttl"),
         ("cache/k", "PUT", "", b"v" * (VALUE_MAX + 1), 413, "1000 bytes"),
-        ("cache/k", "PUT", "Content-Type: text/plain\r\n", b"\xff", 400, "no text/plain"),
-        ("cache/k", "PUT", "Content-Type: application/msgpack\r\n", b"\xc1", 400, "no application"),
+        ("cache/k", "PUT", "Content-Type: text/plain\r\n", b"\xff", 400, "not valid text/plain"),
+        (
+            "cache/k",
+            "PUT",
+            "Content-Type: application/msgpack\r\n",
+            b"\xc1",
+            400,
+            "not valid application",
+        ),
         ("cache/k", "PUT", "If-Match: 5\r\n", b"v", 400, "in quotes"),
         ("cache/k", "PUT", 'If-Match: "5"\r\n', b"v", 412, "condition"),
         ("cache/k", "PUT", 'If-None-Match: "5" "6"\r\n', b"v", 400, "commas"),
@@ -423,16 +430,16 @@ async def test_expire_sets_and_removes_the_end_of_a_key():
             "curl -T",
         ),
         ("cache/k", "PUT", "Content-Type: text/csv; charset=zip\r\n", b"v", 415, "UTF-8"),
-        ("cache/k?ttl=", "PUT", "", b"v", 400, "ttl is a number of 0.001 to 3153600000"),
-        ("cache/k?ttl=1e400", "PUT", "", b"v", 400, "ttl is a number"),
+        ("cache/k?ttl=", "PUT", "", b"v", 400, "ttl must be a number of 0.001 to 3153600000"),
+        ("cache/k?ttl=1e400", "PUT", "", b"v", 400, "ttl must be a number"),
         ("cache/k?ttl=1&ttl=2", "PUT", "", b"v", 400, "given twice"),
-        ("incr/k", "POST", "If-Match: *\r\n", b"{}", 400, "no conditions"),
+        ("incr/k", "POST", "If-Match: *\r\n", b"{}", 400, "does not accept conditions"),
         ("incr/k", "POST", "", b"amount=5", 400, "JSON object, such as"),
         ("incr/k", "POST", "", b'{"amount": "5"}', 400, "integer"),
         ("incr/k", "POST", "", b'{"by": 5}', 400, "unknown argument 'by'"),
         ("expire/k", "POST", "", b"{}", 400, "needs ttl"),
-        ("expire/k", "POST", "", b'{"ttl": 0}', 400, "ttl is a number"),
-        ("expire/k", "POST", "If-Match: *\r\n", b'{"ttl": 5}', 400, "no conditions"),
+        ("expire/k", "POST", "", b'{"ttl": 0}', 400, "ttl must be a number"),
+        ("expire/k", "POST", "If-Match: *\r\n", b'{"ttl": 5}', 400, "does not accept conditions"),
         ("expire/k", "POST", "", b'{"ttl": 5}', 404, "no such key"),
     ],
 )

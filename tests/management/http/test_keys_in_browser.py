@@ -105,7 +105,7 @@ def change(browser, cache):
 
     page.get_by_role("button", name="Edit").click()
     edit(page, '["pear"]')
-    page.get_by_text("Nothing was changed: a hash stays").wait_for()
+    page.get_by_text("Nothing was changed: a hash must remain").wait_for()
     edit(page, '{"pear": "1"}')
     page.get_by_label("Value", exact=True).get_by_text("pear").wait_for()
     assert run(cache.get, "cart:1") == {b"pear": b"1"}

@@ -79,7 +79,7 @@ async def test_a_lookup_that_has_no_thread_costs_one_dial(monkeypatch):
 @pytest.mark.usefixtures("silent_names")
 async def test_one_lookup_too_many_fails_at_once(monkeypatch):
     monkeypatch.setattr(dns_threads, "LOOKUPS_MAX", 0)
-    with trio.fail_after(GUARD_S), pytest.raises(OSError, match="too many host names"):
+    with trio.fail_after(GUARD_S), pytest.raises(OSError, match="too many host name lookups"):
         await look_up("one-too-many", 1)
 
 

@@ -100,12 +100,12 @@ async def test_the_name_that_was_dialled_counts(office):
     files = office.files(names=["n1.example"])
     told, error = await refused(Certificates(files, "none"), ClientTrust(office.ca))
     assert told == (
-        "cannot connect to NODE: its certificate is not for 127.0.0.1: connect by a name that it "
-        "has, or have this one added to it (a node names itself to others by --advertise)"
+        "cannot connect to NODE: its certificate is not valid for 127.0.0.1: connect using a name "
+        "in the certificate, or add this name to it (--advertise sets the name that a node "
+        "announces)"
     )
     assert error == (
-        "it rejects the certificate of this side, which may not be for the name or address "
-        "that it dialled"
+        "it rejects our certificate, which may not be for the name or address that it dialled"
     )
 
 
@@ -128,16 +128,14 @@ async def test_a_certificate_that_has_expired(office):
     certificates = Certificates(files, "none")
     assert "has expired" in certificates.current.why_rejected
     told, error = await refused(certificates, ClientTrust(office.ca))
-    assert told.endswith("its certificate, or that of an authority above it, has expired")
-    assert error == "it says that the certificate of this side has expired"
+    assert told.endswith("its certificate, or that of an issuing authority, has expired")
+    assert error == "it says that our certificate has expired"
 
 
 async def test_an_authority_that_nobody_knows(office, stranger):
     told, error = await refused(Certificates(office.files(), "none"), ClientTrust(stranger.ca))
     assert told.endswith("is signed by an authority that is not trusted here: check the CA file")
-    assert error.startswith(
-        "it does not trust the authority that signed the certificate of this side"
-    )
+    assert error.startswith("it does not trust the authority that signed our certificate")
 
 
 async def test_no_client_certificate_where_one_is_required(office):
@@ -188,8 +186,8 @@ async def test_an_authority_that_does_not_say_what_its_key_is_for(tmp_path):
     assert await meet(certificates, ClientTrust(files.ca)) == ("", [], [()])
     told, _ = await refused(certificates, strict(files.ca))
     assert told.endswith(
-        "the certificate of its authority does not say what its key is for (keyUsage), which "
-        "Python asks for from 3.13 on: make a new one, or name its file instead of a context"
+        "its CA certificate lacks the keyUsage extension, which Python 3.13 and later require: "
+        "create a new one, or pass its file path instead of a context"
     )
 
 
@@ -199,13 +197,13 @@ async def test_plain_text_at_a_port_with_tls(office):
         "cannot connect to NODE: refused: This port speaks TLS: connect by https, with `tls` in a "
         "Python client, with --tls-ca in a command, or with --tls-cert from a node"
     )
-    assert error.startswith("it speaks no TLS, and this port does")
+    assert error.startswith("it does not use TLS, but this port requires it")
 
 
 async def test_tls_at_a_port_without(office):
     told, error = await refused(None, ClientTrust(office.ca))
-    assert told.startswith("cannot connect to NODE: it speaks no TLS")
-    assert error.startswith("it speaks TLS, and this port does not")
+    assert told.startswith("cannot connect to NODE: it does not use TLS")
+    assert error.startswith("it uses TLS, but this port does not")
 
 
 # ------------------------------------------------------------------------- on the way to TLS
@@ -259,7 +257,7 @@ async def test_a_certificate_that_nobody_would_take_shows_before_it_matters(offi
     )
     assert await plain_sides_or_error(well("required", takes_plain=True), foreign) == both
     told = await plain_sides_or_error(wrong("none"), well("none", takes_plain=True))
-    assert "its certificate is not for 127.0.0.1" in told
+    assert "its certificate is not valid for 127.0.0.1" in told
 
 
 async def test_a_strict_node_cannot_be_downgraded_to_plain_text(office):
@@ -279,7 +277,7 @@ async def test_a_strict_node_cannot_be_downgraded_to_plain_text(office):
         )
         address = f"127.0.0.1:{listener.socket.getsockname()[1]}"
         for _ in range(2):
-            with pytest.raises(ConnectionLost, match="it speaks no TLS"):
+            with pytest.raises(ConnectionLost, match="it does not use TLS"):
                 async with transport.dial(address, timeout_s=DIAL_S):
                     pass
         nursery.cancel_scope.cancel()
@@ -337,7 +335,7 @@ def test_a_file_that_cannot_be_used_is_named(office, tmp_path):
         "name the file that does with --tls-key"
     )
     assert complaint(change(key=other.key)) == (
-        f"--tls-key: the key in {other.key} is not that of the certificate in {files.cert}"
+        f"--tls-key: the key in {other.key} does not match the certificate in {files.cert}"
     )
 
 
@@ -355,7 +353,7 @@ def test_a_name_that_is_no_text_is_a_reason_to_refuse_a_certificate():
 
     session = TlsSession(ssl.create_default_context(), "n1.example")
     session._tls = Odd()
-    with pytest.raises(TlsFailed, match="a name that is no UTF-8"):
+    with pytest.raises(TlsFailed, match="a name that is not valid UTF-8"):
         _ = session.certificate
 
 
@@ -398,7 +396,7 @@ def test_half_a_file_changes_nothing(office):
     office.files("new", names=["new.example"])
     Path(files.ca).write_text(whole)
     Path(files.cert).write_text((office.directory / "new.pem").read_text())
-    with pytest.raises(ConfigError, match="is not that of the certificate"):
+    with pytest.raises(ConfigError, match="does not match the certificate"):
         certificates.reload()
     assert certificates.current.websocket is before
     Path(files.key).write_text((office.directory / "new.key").read_text())

@@ -114,7 +114,7 @@ def test_pieces_over_the_limit_together_end_it():
     client, server = connected()
     for _ in range(3):
         client.receive(server.send(BytesMessage(bytes(LIMIT // 2), message_finished=False)))
-    assert "at most 100000 bytes are taken" in client.ended
+    assert "at most 100000 bytes are accepted" in client.ended
 
 
 @pytest.mark.parametrize(
@@ -123,7 +123,7 @@ def test_pieces_over_the_limit_together_end_it():
         (b"HTTP/1.1 200 OK\r\n\r\nhello", "HTTP status 200; is it the management port"),
         (b"HTTP/1.1 503 Service Unavailable\r\n\r\n9 are open here\n", "refused: 9 are open here"),
         (b"HTTP/1.1 101 Yes\r\nSec-WebSocket-Accept: x\r\n\r\n", "HTTP status 101"),
-        (b"\x16\x03\x01 something else altogether", "no HTTP"),
+        (b"\x16\x03\x01 something else altogether", "not HTTP"),
         (b"HTTP/1.1 200 OK\r\n" + b"x" * 20_000, "no end"),
     ],
 )

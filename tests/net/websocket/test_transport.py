@@ -192,9 +192,9 @@ async def test_connections_that_wait_for_the_handshake_are_limited(patient, monk
 
 
 STRANGERS = {
-    "noise": (b"\x00" * 100, b"", "no request for a websocket"),
-    "blank lines": (b"\r\n" * 50, b"", "no request for a websocket"),
-    "letters": (b"A" * 100_000, b"", "no request for a websocket"),
+    "noise": (b"\x00" * 100, b"", "other than a websocket request"),
+    "blank lines": (b"\r\n" * 50, b"", "other than a websocket request"),
+    "letters": (b"A" * 100_000, b"", "other than a websocket request"),
     "TLS": (b"\x16\x03\x01\x02\x00\x01\x00\x01\xfc\x03\x03" + bytes(500), b"", "TLS"),
     "HTTP": (b"GET / HTTP/1.1\r\nHost: x\r\n\r\n", b"HTTP/1.1 426 ", "HTTP is at the port"),
     "HEAD": (b"HEAD / HTTP/1.1\r\nHost: x\r\n\r\n", b"HTTP/1.1 426 ", "at the port of"),
@@ -203,14 +203,14 @@ STRANGERS = {
     "a web page": (
         UPGRADE.replace(b"Host: x", b"Host: x\r\nOrigin: https://elsewhere.example"),
         b"HTTP/1.1 403 ",
-        "a web page wants to connect",
+        "a web page tried to connect",
     ),
     "a long head": (b"GET /" + b"a" * 20_000, b"HTTP/1.1 431 ", "more than 16384 bytes"),
-    "a bad upgrade": (UPGRADE.replace(b"GET", b"PUT"), b"HTTP/1.1 400 ", "is no GET"),
-    "HTTP/1.0": (UPGRADE.replace(b"/1.1", b"/1.0"), b"HTTP/1.1 400 ", "no GET of HTTP/1.1"),
+    "a bad upgrade": (UPGRADE.replace(b"GET", b"PUT"), b"HTTP/1.1 400 ", "HTTP/1.1 GET"),
+    "HTTP/1.0": (UPGRADE.replace(b"/1.1", b"/1.0"), b"HTTP/1.1 400 ", "HTTP/1.1 GET"),
     "no host": (UPGRADE.replace(b"Host: x\r\n", b""), b"HTTP/1.1 400 ", "or Host"),
     "no key": (UPGRADE.replace(b"-Key", b"-Kay"), b"HTTP/1.1 400 ", "lacks Sec-WebSocket-Key"),
-    "an old websocket": (UPGRADE.replace(b": 13", b": 8"), b"HTTP/1.1 426 ", "another version"),
+    "an old websocket": (UPGRADE.replace(b": 13", b": 8"), b"HTTP/1.1 426 ", "other than 13"),
 }
 """What a client sends, how the answer to it begins, and a part of the logged reason."""
 

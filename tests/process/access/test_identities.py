@@ -58,7 +58,7 @@ async def test_a_name_in_a_certificate_says_who_it_is(tmp_path):
                     await cache.set("k", 1)
             for tls, said in (
                 (other, "names in this client certificate"),
-                (nobody, "show a token"),
+                (nobody, "provide a token"),
             ):
                 with pytest.raises(Unauthorized, match=said):
                     async with connect(address, tls=tls, timeout=PATIENCE_S):

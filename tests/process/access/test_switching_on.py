@@ -110,11 +110,13 @@ async def test_no_request_fails_while_a_cluster_gets_tls_and_identities(tmp_path
                 await roll(cluster, configure(encrypted + 'tls_mode = "prefer"\n'))
                 nursery.cancel_scope.cancel()
         told = await lenient(cluster.nodes[0], *access_flags)
-        assert "in the last minutes 127.0.0.1 did without" in told[0], "others restarted after it"
+        assert "in the last few minutes 127.0.0.1 connected without TLS" in told[0], (
+            "others restarted after it"
+        )
         for said in told:
             assert "connections without TLS are still taken" in said
             assert "without the secret" in said
-            assert "whoever shows nothing" in said
+            assert "anonymous clients" in said
         async with connect(*cluster.addresses, **access) as cache:
             secure_load = Load(cache, added=plain_load.added)
             async with trio.open_nursery() as nursery:

@@ -42,7 +42,7 @@ def write_row(keys, bodies, *, request_id=1, level=1, budget_ms=1000, ttl_ms=0):
 
 
 BAD_FRAMES = {
-    "no msgpack": (b"\x95\xc1\xc1\xc1\xc1\xc1", PROTOCOL_ERROR, "no msgpack"),
+    "not valid msgpack": (b"\x95\xc1\xc1\xc1\xc1\xc1", PROTOCOL_ERROR, "not valid msgpack"),
     "cut off": (frame(write_row([b"k"], [b"\x01v"]))[:-3], PROTOCOL_ERROR, "ends early"),
     "something behind": (frame() + b"\x00", PROTOCOL_ERROR, "1 bytes after the frame"),
     "empty": (b"", PROTOCOL_ERROR, "ends early"),
@@ -89,7 +89,7 @@ BAD_FRAMES = {
     "larger than a frame": (
         b"\x95" * ((4 << 20) + 1),
         TOO_BIG,
-        "at most 4194304 bytes are taken",
+        "at most 4194304 bytes are accepted",
     ),
 }
 
@@ -150,7 +150,7 @@ HANDSHAKES = {
         "2 messages in a frame of the handshake",
     ),
     "noise": (b"GET / HTTP/1.1", "neither a msgpack nor a JSON frame"),
-    "json noise": (b'[1,2,"', "no JSON"),
+    "json noise": (b'[1,2,"', "not valid JSON"),
 }
 
 REFUSED_HELLOS = {
@@ -162,7 +162,7 @@ REFUSED_HELLOS = {
         peer_hello(version_min=8, version_max=9),
         "no common protocol version: 8 to 9 there",
     ),
-    "bad node id": (peer_hello(id="no good"), "a node id has 1 to 64 letters"),
+    "bad node id": (peer_hello(id="no good"), "a node id must have 1 to 64 letters"),
     "its own name": (peer_hello(id="n1"), "node id n1 is taken by the node at"),
     "no address": (peer_hello(address=""), "gives no address"),
     "no role": (peer_hello(role="boss"), "role is 'peer' or 'client'"),
@@ -212,7 +212,7 @@ async def test_bad_frames_of_a_peer_end_its_connection_only(local_cluster):
     cases = {
         "a request of a client": (frame(write_row([b"k"], [b"\x01v"])), "a peer sends no Write"),
         "int for a record": (frame([21, 1, 1000, [b"k"], [7], []]), "expected bytes"),
-        "noise": (b"\x95\xc1", "no msgpack"),
+        "noise": (b"\x95\xc1", "not valid msgpack"),
     }
     async with connect(*local_cluster.addresses, timeout=PATIENCE_S) as cache:
         await cache.set("key", "value")

@@ -24,7 +24,7 @@ async def test_refused_uploads_over_http2_leave_the_node_as_it_is(tmp_path):
         for _ in range(UPLOADS):
             async with h2_client(node.http) as client:
                 status, body = await client.request("PUT", "/v1/cache/a?ttl=x", body=bytes(500_000))
-                assert (status, b"ttl is a number" in body) == (400, True)
+                assert (status, b"ttl must be a number" in body) == (400, True)
         # An aborted upload does no harm either.
         for sent in (1, 100, 60_000):
             async with h2_client(node.http) as client:

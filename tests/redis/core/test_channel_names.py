@@ -39,7 +39,9 @@ async def test_messages_stay_in_their_namespace():
         whole = await say.many([b"MULTI"], [b"SPUBLISH", b"news", b"x"], script, [b"EXEC"])
         assert whole[-1] == [1, None]
         assert await say("SPUBLISH other e") == 0
-        assert (await say("PUBLISH", SHARD_MARK + b"news", b"f")).startswith("-ERR names of")
+        assert (await say("PUBLISH", SHARD_MARK + b"news", b"f")).startswith(
+            "-ERR channel names must"
+        )
         assert await heard(listener) == [
             [b"smessage", b"news", b"a"],
             [b"pmessage", b"*", b"news", b"b"],

@@ -709,7 +709,7 @@ async def test_calls_that_a_node_of_redis_would_not_send_harm_nobody():
     async with redis_cluster(3) as cluster:
         store = services_of(cluster).store
         (refusal,) = await store.execute({b"k": body_of_calls([[b"lset", b"0"]], VALUE_MAX)})
-        assert "another number of arguments" in str(refusal)
+        assert "a different number of arguments" in str(refusal)
         calls = [[b"setrange", b"%d" % 10**12, b"x"], [b"strlen"]]
         (answers,) = await store.execute({b"k": body_of_calls(calls, 2**62)})
         assert isinstance(answers[0], Problem)

@@ -278,4 +278,6 @@ def test_a_member_that_gives_an_address_which_leads_here_is_told_of():
     world.deliver(LinkIsSelf("localhost:1"))
     level, text = world.log[-1]
     assert level == "warning"
-    assert text.startswith("n3 cannot be reached: the address that it gives, localhost:1, leads to")
+    assert text.startswith(
+        "n3 cannot be reached: the address that it advertises, localhost:1, leads to"
+    )

@@ -94,4 +94,4 @@ def test_a_peer_of_an_earlier_release_is_sent_nothing_new(world):
     world.deliver(PeerUp("n3", 9, world.ref("link-3"), changes_ring=False))
     reply, told = ask(world)
     assert sent(told) == []
-    assert reply.value.refused == "n3: of a release in which rings do not change"
+    assert reply.value.refused == "n3: running a release that does not support ring changes"

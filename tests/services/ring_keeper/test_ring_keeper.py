@@ -177,7 +177,7 @@ def test_two_rings_are_a_conflict_told_once_and_never_merged():
         assert world.deliver(RingHeard("n2", wire(ring(epoch)))) == []
     assert world.deliver(FrameObserved("n2", 9, ring(9).digest)) == []
     assert world.status().view == before
-    assert "founded apart" in world.status().conflict
+    assert "bootstrapped separately" in world.status().conflict
     assert [level for level, _ in world.log].count("error") == 2
     assert world.metric("ring_conflicts_total") == 5
 

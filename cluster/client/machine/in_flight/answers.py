@@ -338,8 +338,8 @@ def _too_old(part: NodePart, index: int) -> RefusedKey:
     """Note a stale answer in its operation, and return the refusal of its key."""
     part.operation.has_stale_answer = True
     text = (
-        f"a read at ONE: node {part.link.node_id} answered something older than this session "
-        "has seen, and no majority can be asked; try again"
+        f"a read at ONE: node {part.link.node_id} returned an older version than this session has "
+        "seen, and no majority can be asked; try again"
     )
     return RefusedKey(index, None, text)
 

@@ -37,7 +37,7 @@ def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] =
     """
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
-    had_it = f"while node {part.link.node_id} had it and gave no answer"
+    had_it = f"while node {part.link.node_id} was handling it and gave no answer"
     had_it += _silent(operation, owners, but=part.link.node_id)
     if type(failures) is NotAccepted:
         had_it += f" ({failures})"
@@ -47,14 +47,14 @@ def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] =
 def lost_with_boot(part: NodePart) -> Timeout:
     """The error if a node has restarted, or may have forgotten the request since."""
     what = _shown(part.operation, part.all_indices())
-    why = "restarted while it had it, or was out of reach for too long"
+    why = "restarted while handling it, or was unreachable for too long"
     return Timeout(f"{what}: node {part.link.node_id} {why} ({part.link.reason}); {_UNKNOWN}")
 
 
 def refused_repeat(part: NodePart, said: str) -> Timeout:
     """The error if a node may have executed a request, and refuses the retry."""
     what = _shown(part.operation, part.all_indices())
-    silence = f"node {part.link.node_id} gave no answer and refused the repeat"
+    silence = f"node {part.link.node_id} gave no answer and refused the retry"
     return Timeout(f"{what}: {silence} ({said}); {_UNKNOWN}")
 
 
@@ -71,7 +71,7 @@ def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
     if refusal.code is not FailureCode.UNAVAILABLE or refusal.index not in operation.at_quorum:
         return refusal.error()
     return Unavailable(
-        f"{_shown(operation, (refusal.index,))}: an owner answered something older than this "
+        f"{_shown(operation, (refusal.index,))}: an owner returned an older version than this "
         f"session has seen, so a majority has to answer: {refusal.message}"
     )
 
@@ -97,7 +97,7 @@ def nowhere_to_ask(
         return Unavailable(f"{what}: {why}, and no node {operation.node!r:.80} was connected")
     why += _silent(operation)
     if missing and not failures:
-        silence = f"{', '.join(sorted(missing))} gave no sign of life"
+        silence = f"{', '.join(sorted(missing))} did not respond"
         return Unavailable(f"{what}: {why} before it could be sent: {silence}; nothing was done")
     if not failures:
         return Unavailable(f"{what}: {why} before it could be sent: too many calls at once")
@@ -128,7 +128,7 @@ def too_silent(
     operation: BatchOperation, indices: Sequence[int], silent_s: float, nodes: Sequence[str] = ()
 ) -> ClusterError:
     """The error if the nodes that are needed have not answered earlier calls, either."""
-    why = f"too few nodes have answered anything for {silent_s:.1f} s"
+    why = f"too few nodes have responded for {silent_s:.1f} s"
     if nodes:
         why += f" ({', '.join(nodes)} did not)"
     if indices[0] in operation.tried:
@@ -142,21 +142,21 @@ def all_outdated(
     """The error if all connected nodes run a release without this operation."""
     what, names = _shown(operation, indices), ", ".join(nodes)
     if indices[0] in operation.tried:
-        return may_be_done(operation, indices, f"{names} could not go on: an older release")
+        return may_be_done(operation, indices, f"{names} could not continue: an older release")
     return Unavailable(f"{what}: {names} run an older release, which cannot do that: upgrade them")
 
 
 def too_many(in_flight: int) -> Overloaded:
     """The error if this client has reached its limit of operations in flight."""
     return Overloaded(
-        f"{in_flight} operations are in flight, the most this client allows: let fewer tasks call "
-        "at once, or use get_many and set_many"
+        f"{in_flight} operations are in flight, the maximum for this client: make fewer "
+        "concurrent calls, or use get_many and set_many"
     )
 
 
 def no_budget() -> Overloaded:
     """The error of a retry for which this client has no budget."""
-    return Overloaded("this client has made many retries lately: nothing was sent")
+    return Overloaded("this client has retried too often recently: nothing was sent")
 
 
 def _silent(operation: BatchOperation, owners: Collection[str] = (), but: str = "") -> str:
@@ -183,8 +183,8 @@ def _shown(operation: BatchOperation, indices: Sequence[int]) -> str:
 def no_node(failures: str, waited_s: float | None) -> ClusterError:
     """The error if a client cannot connect; `waited_s` is None if all nodes have refused it."""
     within = "" if waited_s is None else f" within {waited_s:g} s"
-    check = "; check that a node runs there" if is_silence(failures) else ""
-    return _unreachable(f"no node took this client{within}; {failures}{check}", failures)
+    check = "; check that a node is running there" if is_silence(failures) else ""
+    return _unreachable(f"no node accepted this client{within}; {failures}{check}", failures)
 
 
 def is_silence(failures: str) -> bool:

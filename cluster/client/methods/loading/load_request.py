@@ -82,13 +82,17 @@ class Loading:
         object.__setattr__(self, "encoded", encode_key(self.key))
         if not callable(self.loader):
             raise InvalidValue(
-                f"a loader is a function without arguments, not {self.loader!r:.80}: give the "
-                "function itself, without calling it"
+                f"a loader must be a function without arguments, not {self.loader!r:.80}: give "
+                "the function itself, without calling it"
             )
         if type(self.stale_s) not in (int, float) or not self.stale_s >= 0:
-            raise InvalidValue(f"stale is seconds from 0 up, not {self.stale_s!r}")
+            raise InvalidValue(
+                f"stale must be a non-negative number of seconds, not {self.stale_s!r}"
+            )
         if self.stale_s and self.ttl_s is None:
-            raise InvalidValue("what never expires is never stale: give a ttl, or leave stale")
+            raise InvalidValue(
+                "a value that never expires is never stale: pass a ttl, or omit stale"
+            )
         ttl_to_ms(self.ttl_s)  # these two calls only check the times
         ttl_to_ms(self.stored_s)
 
@@ -132,7 +136,7 @@ class Loading:
         loading = self.loader()
         if not inspect.isawaitable(loading):
             raise InvalidValue(
-                "the loader is no async function: write `async def`, and "
-                "have slow work done in a thread"
+                "the loader is not an async function: write `async def`, and run slow work in a "
+                "thread"
             )
         return await loading

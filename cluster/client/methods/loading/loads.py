@@ -264,7 +264,7 @@ class Loads:
         except Exception as error:  # noqa: BLE001 - the loader's own, nearly always
             flight.outcome = Failed(error, error.__traceback__)
             self._statistics.failed_refreshes += 1
-            warn("a value could not be loaded anew, and the old one is served", error)
+            warn("a value could not be reloaded, so the stale value is served", error)
         finally:
             self._flights.end(flight)
 
@@ -341,6 +341,6 @@ class Loads:
 
 def _contended_error() -> Contended:
     return Contended(
-        "the value was being loaded by another caller all the time; wait longer (timeout) or try "
-        "again"
+        "another caller was still loading the value when the timeout expired; wait longer "
+        "(timeout) or try again"
     )

@@ -35,7 +35,7 @@ _RETURN_A_RECORD: Final = frozenset((Act.TOUCH, Act.UPDATE, Act.INCREMENT, Act.C
 """Steps that return a record to the client even if they have written: the new one, or answers."""
 
 _UNKNOWN: Final = "it may or may not have taken effect: read it back before you do it again"
-_NOT_BEGUN: Final = "others on the same key took all the time: nothing was done, try again later"
+_NOT_BEGUN: Final = "timed out due to contention on the same key: nothing was done, try again later"
 
 
 class StepOutcomes:

@@ -69,8 +69,8 @@ class PageReceiver:
         boots = [*page.boots, (sender, page.boot)]
         if not self._coordinator.boot_gossip.learn_from(sender, boots):
             return (
-                "it names a boot of another node that is further ahead of the own clock than is "
-                "believed: let that node be started again, or this one if its clock is wrong"
+                "it names a boot of another node that is implausibly far ahead of the local "
+                "clock: restart that node, or this one if its clock is wrong"
             )
         try:
             stamps = _checked_stamps(page, self._table.partitions)
@@ -81,7 +81,9 @@ class PageReceiver:
             refusal = self._clock.observe(highest_reading(stamps), self._time.wall_ms)
             if refusal is not None:
                 self._counters.transfer_records_skewed += 1
-                return "a record is stamped further ahead of the own clock than --clock-offset-max"
+                return (
+                    "a record is stamped further ahead of the local clock than --clock-offset-max"
+                )
         limit = self._coordinator.replicas.memory_limit
         if limit is not None and not limit.has_room_for_needed(page.keys, page.records):
             return f"this node {limit.why_full()}"

@@ -85,7 +85,7 @@ class Admission:
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
         if doubt := self._settings.clock_doubt():
             self._counters.requests_unavailable += 1
-            text = f"{node} takes no requests: {doubt}; ask another node"
+            text = f"{node} is not accepting requests: {doubt}; ask another node"
             return Refused(request.request_id, FailureCode.UNAVAILABLE, text, RETRY_AFTER_MS)
         if pending >= self._settings.requests_max():
             self._counters.requests_overloaded += 1
@@ -198,9 +198,9 @@ def _invalid(request: ClientRequest, settings: Settings) -> tuple[FailureCode, s
     if isinstance(request, Atomic):
         return _invalid_atomic(request, settings)
     if isinstance(request, Touch) and not 0 < request.ttl_ms <= TTL_MS_MAX:
-        return FailureCode.INVALID, f"a ttl is 1 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+        return FailureCode.INVALID, f"a ttl must be 1 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if isinstance(request, Expire) and not 0 <= request.ttl_ms <= TTL_MS_MAX:
-        return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+        return FailureCode.INVALID, f"a ttl must be 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     return None
 
 
@@ -226,16 +226,16 @@ def _invalid_write(request: Write, value_max: int) -> tuple[FailureCode, str] | 
     if len(bodies) != len(request.keys):
         return FailureCode.INVALID, f"{len(bodies)} bodies for {len(request.keys)} keys"
     if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
-        return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+        return FailureCode.INVALID, f"a ttl must be 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if len(set(request.keys)) != len(bodies):
-        return FailureCode.INVALID, "a key stands twice in one request"
+        return FailureCode.INVALID, "a key appears twice in one request"
     return _invalid_bodies(bodies, value_max)
 
 
 def _invalid_bodies(bodies: Sequence[bytes], value_max: int) -> tuple[FailureCode, str] | None:
     """The error of invalid bodies, or None. A body is one byte of encoding, then the value."""
     if not {body[: rec.ENCODING_BYTES] for body in bodies} <= _ENCODINGS:
-        return FailureCode.INVALID, "a body begins with its encoding, 1 to 4"
+        return FailureCode.INVALID, "a body must begin with its encoding, 1 to 4"
     longest = max(map(len, bodies)) - rec.ENCODING_BYTES
     if longest > value_max:
         text = f"a value has {longest} bytes, the limit is {value_max} (--value-max)"
@@ -248,11 +248,11 @@ def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, s
     if request.level != Level.LINEARIZABLE:
         return FailureCode.INVALID, "an atomic operation has level 4 LINEARIZABLE"
     if len(set(request.keys)) != len(request.keys):
-        return FailureCode.INVALID, "a key stands twice in one request"
+        return FailureCode.INVALID, "a key appears twice in one request"
     if not 0 <= request.ttl_ms <= TTL_MS_MAX and request.ttl_ms not in _FIXED_EXPIRIES:
-        return FailureCode.INVALID, f"a ttl is 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
+        return FailureCode.INVALID, f"a ttl must be 0 to {TTL_MS_MAX} ms, not {request.ttl_ms}"
     if request.kind not in _KINDS:
-        return FailureCode.INVALID, f"{request.kind} is no kind of atomic operation"
+        return FailureCode.INVALID, f"{request.kind} is not a kind of atomic operation"
     needs_bodies = request.kind not in (AtomicKind.DELETE, AtomicKind.CLAIM)
     if len(request.bodies) != (len(request.keys) if needs_bodies else 0):
         return FailureCode.INVALID, f"{len(request.bodies)} bodies for {len(request.keys)} keys"
@@ -261,7 +261,7 @@ def _invalid_atomic(request: Atomic, settings: Settings) -> tuple[FailureCode, s
     if not all(map(_is_condition, request.conditions)):
         return FailureCode.INVALID, "a condition is a zero byte and a stamp, a body, or nothing"
     if request.kind == AtomicKind.INCREMENT and None in map(integer_of_body, request.bodies):
-        return FailureCode.INVALID, "an amount is an integer of 64 bits, as msgpack encodes it"
+        return FailureCode.INVALID, "the amount must be a msgpack-encoded 64-bit integer"
     return _invalid_bodies(request.bodies, settings.value_max) if needs_bodies else None
 
 
@@ -269,7 +269,7 @@ def _invalid_calls(request: Atomic, settings: Settings) -> tuple[FailureCode, st
     """The error of invalid calls of commands, or None; calls may be larger than a value."""
     commands = settings.commands
     if commands is None:
-        return FailureCode.INVALID, f"{settings.node_id} executes no commands of Redis"
+        return FailureCode.INVALID, f"{settings.node_id} does not execute Redis commands"
     for body in request.bodies:
         if why := commands.why_invalid(body):
             return FailureCode.INVALID, why

@@ -436,7 +436,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._output.send_held()  # the round may need the slower owners now
         is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
-            self._fail_delivery(round_, FailureCode(code), "refuses it for good")
+            self._fail_delivery(round_, FailureCode(code), "rejects it permanently")
         elif round_.is_full and is_delivery:
             self._fail_delivery(round_, FailureCode.FULL, "has no memory left for it")
         elif _writes_room_keys(round_) and FailureCode.FULL in round_.refused.values():
@@ -720,7 +720,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         request waits for ends, and reports the owners that may lack it.
         """
         if _is_delivery(round_):
-            text = "may own it no more, as the ring has changed: deliver again"
+            text = "may no longer own it, as the ring has changed: deliver again"
             self._fail_delivery(round_, FailureCode.UNAVAILABLE, text)
         elif any(part.open for part in round_.parts):
             reach(Rare.WRITE_IN_NEW_RING)

@@ -55,7 +55,7 @@ KEPT_RECORD_BYTES_MAX: Final = 256
 ASK_AGAIN_MS: Final = 50
 """How long a client should wait before it asks again for a large value."""
 
-_ASK_AGAIN: Final = "nothing was changed, and the value did not wait for the client: ask again"
+_ASK_AGAIN: Final = "nothing was changed, and the value was not retained for the client: ask again"
 
 
 @attrs.define(eq=False)

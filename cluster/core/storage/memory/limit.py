@@ -255,19 +255,19 @@ class MemoryLimit:
         if self.is_undersized:
             return (
                 f"holds {self.held_bytes} of {self.bytes_max} bytes and has no room for more; it "
-                "evicts nothing beside far larger nodes: give it their --memory-max"
+                "does not evict while other nodes have far more memory: give it their --memory-max"
             )
         if (markers := self._table.counted_marker_bytes) > self.bytes_max // BLAMED_SHARE:
             return (
-                f"holds {self.held_bytes} of {self.bytes_max} bytes, {markers} of them for keys "
-                "that are gone: these are purged within minutes while all owners run; start those "
-                "that are away, or raise --tombstone-bytes-max"
+                f"holds {self.held_bytes} of {self.bytes_max} bytes, {markers} of them for "
+                "deleted or expired keys: these are purged within minutes while all owners run; "
+                "start those that are down, or raise --tombstone-bytes-max"
             )
         if self.evicts and not self.can_make_room:
             what = "the ordered databases" if self._table.reserved else "the cache, such as locks"
             return (
                 f"holds {self.held_bytes} of {self.bytes_max} bytes and finds nothing to evict: "
-                f"take something out of {what}, or raise --memory-max"
+                f"delete data from {what}, or raise --memory-max"
             )
         if self.evicts:
             more = f" and has no room for {grows} more" if grows else ""

@@ -200,7 +200,7 @@ class BrowsingEndpoints:
 def _names(given: Arguments) -> list[bytes]:
     shown = given.given["keys"]
     if not isinstance(shown, list) or len(shown) > DESCRIBED_MAX:
-        raise InvalidValue(f"describe: keys is a list of up to {DESCRIBED_MAX}")
+        raise InvalidValue(f"describe: keys must be a list of up to {DESCRIBED_MAX}")
     try:
         names = [bytes_of(each) for each in shown]
     except ValueError:
@@ -215,4 +215,4 @@ def _absent() -> HTTPException:
 
 
 def _changed() -> HTTPException:
-    return HTTPException(412, "the key has another stamp by now; nothing was changed")
+    return HTTPException(412, "the key now has a different stamp; nothing was changed")

@@ -41,10 +41,10 @@ CELL_BYTES_MAX: Final = 1024
 
 _TYPES: Final = {**TYPE_NAMES, SortedSet: "sorted set"}
 _FORMS: Final = {
-    "list": 'a list stays a list of strings, such as ["a", "b"]',
-    "set": 'a set stays a list of strings, such as ["a", "b"]',
-    "hash": 'a hash stays an object of strings, such as {"name": "Ada"}',
-    "sorted set": 'a sorted set stays an object of numbers, such as {"ada": 1.5}',
+    "list": 'a list must remain a list of strings, such as ["a", "b"]',
+    "set": 'a set must remain a list of strings, such as ["a", "b"]',
+    "hash": 'a hash must remain an object of strings, such as {"name": "Ada"}',
+    "sorted set": 'a sorted set must remain an object of numbers, such as {"ada": 1.5}',
 }
 _CONTROL: Final = re.compile(r"[\x00-\x08\x0e-\x1f]")
 _CODEC: Final = ValueCodec()
@@ -205,7 +205,7 @@ def _parse_source(record: bytes, members: Collection | None, text: str) -> bytes
         raise InvalidValue(f"this is not valid JSON: {error}") from None
     except (ValueError, OverflowError, RecursionError) as error:
         raise InvalidValue(f"this cannot be stored: {error}") from None
-    raise InvalidValue(f"the value stays of type {kind.__name__}")
+    raise InvalidValue(f"the value must remain of type {kind.__name__}")
 
 
 def _like(members: Collection, plain: Any) -> Collection:

@@ -78,17 +78,19 @@ async def _next_request(
             return None
     http_connection.hear()
     status = _HEAD_TIMEOUT
-    message = "the head of the request was not complete in time"
+    message = "timed out reading the request headers"
     with http_connection.quiet(HEAD_S):
         try:
             event = await _read_head(http_connection, connection, received)
         except h11.RemoteProtocolError as error:
             status = error.error_status_hint
-            message = f"this is no HTTP request: {error!s:.100}"
+            message = f"this is not an HTTP request: {error!s:.100}"
         else:
             return event if isinstance(event, h11.Request) else None
     if status in (_ADDRESS_TOO_LONG, _HEAD_TOO_LARGE):
-        message = f"a head has {HEAD_BYTES_MAX} bytes at most, and {HEAD_LINES_MAX} lines"
+        message = (
+            f"the request headers must not exceed {HEAD_BYTES_MAX} bytes or {HEAD_LINES_MAX} lines"
+        )
     refusal = JSONResponse({"error": "BadRequest", "message": message}, status)
     await answer(
         http_connection,

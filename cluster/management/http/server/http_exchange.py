@@ -38,7 +38,7 @@ FAILED: Final = 500
 TIMED_OUT: Final = 504
 _GIVEN_UP: Final = {
     "error": "Timeout",
-    "message": "this node stops and did not finish the request, which may have been carried out",
+    "message": "this node is stopping and did not finish the request, which may have been executed",
 }
 
 

@@ -149,7 +149,7 @@ def calls_of_body(body: bytes) -> tuple[list[Call], int, bytes | None]:
         if command is None or command.function is None:
             raise CallError("this release does not know one of the commands")
         if not command.takes(len(call) + 1):
-            raise CallError(f"{command.name} has another number of arguments")
+            raise CallError(f"{command.name} has a different number of arguments")
     return calls, value_max, body[at + 1 :] if body.startswith(_TRANSACTION, at) else None
 
 

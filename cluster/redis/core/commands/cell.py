@@ -36,14 +36,14 @@ from cluster.redis.core.commands.packed import (
 WRONG_TYPE: Final = "WRONGTYPE Operation against a key holding the wrong kind of value"
 NOT_INTEGER: Final = "ERR value is not an integer or out of range"
 SYNTAX: Final = "ERR syntax error"
-UNUSUAL_FLOAT: Final = "ERR value is not a decimal number of a size that nodes calculate with"
+UNUSUAL_FLOAT: Final = "ERR value is not a decimal number within the supported range"
 TOO_LONG: Final = Problem(
     "ERR string exceeds maximum allowed size (proto-max-bulk-len)",
     is_limit=True,
     cause=ErrorCause.VALUE_MAX,
 )
 TOO_LARGE: Final = Problem(
-    "ERR the value would have more bytes than nodes store (--value-max)",
+    "ERR the value would exceed the maximum value size (--value-max)",
     is_limit=True,
     cause=ErrorCause.VALUE_MAX,
 )

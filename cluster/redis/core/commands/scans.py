@@ -34,7 +34,7 @@ class ScanOptions:
 def cursor_in(text: bytes) -> int:
     """Read a cursor; raises `CommandError` if it is none."""
     if text[:1] in (b"-", b"+") and text[1:].isdigit():  # Redis takes these
-        raise CommandError("ERR a cursor has no sign here")
+        raise CommandError("ERR signed cursors are not supported")
     if not text.isdigit() or len(text) > _CURSOR_DIGITS_MAX:
         raise CommandError("ERR invalid cursor")
     return int(text)

@@ -44,7 +44,7 @@ def unpacked(data: Data, at: int = 0) -> list[Data]:
         raise UnpackError("a packed list ends within its lengths")
     ends = [*accumulate(struct.unpack_from(f">{count}I", data, at + SIZE_BYTES), initial=start)]
     if ends[-1] != len(data):
-        raise UnpackError("a packed list has another length than it says")
+        raise UnpackError("a packed list does not match its declared length")
     return [data[begin:end] for begin, end in pairwise(ends)]
 
 

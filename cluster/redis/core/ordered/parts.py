@@ -269,11 +269,11 @@ class PartJoiner:
         if data is None:
             return None
         if hash_of(data) != part.checksum:
-            raise UnpackError("a message has another checksum than it says")
+            raise UnpackError("a message does not match its checksum")
         try:
             return _message_in(unpacked(memoryview(data)))
         except (ValueError, IndexError, TypeError) as error:
-            raise UnpackError(f"no message about an ordered database: {error}") from None
+            raise UnpackError(f"invalid ordered database message: {error}") from None
 
     def _joined(self, sender: NodeId, part: OrderedPart) -> bytes | None:
         """Keep a part; returns the bytes of its message once all parts are there."""

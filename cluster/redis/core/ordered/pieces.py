@@ -166,7 +166,7 @@ def piece_in(data: bytes) -> KeyPiece:
         words = [*map(unpacked, members)]
         piece = KeyPiece(key, type_name.decode(), words, length, at, expiry_ms, last_id)
     except ValueError as error:
-        raise UnpackError(f"no piece of a key: {error}") from None
+        raise UnpackError(f"invalid piece of a key: {error}") from None
     return checked(piece)
 
 
@@ -174,7 +174,7 @@ def checked(piece: KeyPiece) -> KeyPiece:
     """Return a piece whose commands cannot fail, or raise `UnpackError`."""
     kind, members = piece.type_name, piece.members
     if kind not in TYPES:
-        raise UnpackError(f"the type {kind!r:.80} is none of {', '.join(TYPES)}")
+        raise UnpackError(f"the type {kind!r:.80} is not one of {', '.join(TYPES)}")
     if len(piece.key) > LONG_KEY_BYTES_MAX or piece.expiry_ms > WALL_MS_MAX:
         raise UnpackError(f"a key has at most {LONG_KEY_BYTES_MAX} bytes, and a sane expiry")
     is_empty = not members and (kind != STREAM or piece.length > 0)
@@ -207,7 +207,7 @@ def _check_entries(piece: KeyPiece) -> None:
     are_rising = all(earlier < later for earlier, later in pairwise(ids))
     last_id_min = max(ids[-1], 0 if notes else 1)
     if not are_rising or last_id < last_id_min:
-        raise UnpackError("the ids of a stream rise from 0-1 on, up to its last id")
+        raise UnpackError("stream ids must increase from 0-1 up to the stream's last id")
 
 
 def _is_score(text: bytes) -> bool:

@@ -48,7 +48,9 @@ from cluster.redis.port.transactions.execution import Transactions
 
 _HTTP_WORDS: Final = frozenset(("post", "host:"))
 """Words by which Redis recognises that a web page makes a browser talk to it."""
-_BEHIND_POP: Final = Problem("ERR this node shuts down, and has ended a pop: nothing was done")
+_BEHIND_POP: Final = Problem(
+    "ERR this node is shutting down and cancelled a blocking pop: nothing was done"
+)
 
 
 class _State(enum.Enum):

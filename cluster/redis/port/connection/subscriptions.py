@@ -39,9 +39,9 @@ NO_ROOM_TO_LISTEN: Final = Problem(
     f"OOM this node has no room for more subscriptions: {REMEDY}",
     cause=ErrorCause.CLIENT_MEMORY_MAX,
 )
-LISTENS_TO_MOST: Final = f"its subscriptions took the room that other clients needed: {REMEDY}"
+LISTENS_TO_MOST: Final = f"its subscriptions used memory that other clients needed: {REMEDY}"
 LEFT: Final = "it has left"
-NOT_ALLOWED: Final = "it may no longer hear its channels"
+NOT_ALLOWED: Final = "it is no longer allowed to subscribe to its channels"
 
 
 class _State(enum.Enum):

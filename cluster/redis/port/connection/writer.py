@@ -34,7 +34,7 @@ from cluster.redis.port.reports.activity import Activity
 
 SENT_AT_BYTES: Final = 64 * 1024
 """A buffer of this size is sent before the next commands are executed."""
-SLOW: Final = "it took its answers slowly, and others needed the room"
+SLOW: Final = "it read its replies too slowly, and other clients needed the memory"
 
 _OK: Final = encoded(OK)
 _ERROR: Final = ord("-")
@@ -190,7 +190,7 @@ class AnswerWriter:
         tenant = self._call.client.tenant()
         with trio.CancelScope() as scope, self._kept.making(tenant, scope) as reservation:
             if size_bytes and not reservation.grow(min(size_bytes, self.answer_bytes_max)):
-                raise trio.BrokenResourceError("other answers take all the room")
+                raise trio.BrokenResourceError("other replies are using all available memory")
             self._reservation = reservation
             try:
                 yield reservation

@@ -32,7 +32,7 @@ TRIES_MAX: Final = 300
 KEPT_MAX: Final = 256
 KEPT_BYTES_MAX: Final = 1024
 """How many parsed patterns are kept, and the longest of them."""
-TOO_MUCH: Final = "the pattern is too much work for this text"
+TOO_MUCH: Final = "the pattern is too expensive for this text"
 
 _EVERY: Final = frozenset(range(256))
 _CLASSES: Final = {
@@ -126,7 +126,7 @@ def _parts_of(bridge: Bridge, pattern: bytes) -> list[tuple[str, bytes]]:
         if kind:
             choices += 1
         if choices > CHOICES_MAX:
-            raise ScriptLimitError("the pattern is too much work: it has too many quantifiers")
+            raise ScriptLimitError("the pattern is too expensive: it has too many quantifiers")
     return parts
 
 

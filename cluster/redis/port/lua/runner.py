@@ -366,7 +366,7 @@ _OWN: Final[Mapping[bytes, Callable[[_Host, Sequence[Any]], Sequence[Any]]]] = {
 
 def _nothing(*_: Any) -> Any:
     """Refuse a script the attributes of Python objects."""
-    raise AttributeError("scripts see nothing of Python")
+    raise AttributeError("scripts cannot access Python objects")
 
 
 def _failure(bridge: Bridge, raised: Any) -> str:

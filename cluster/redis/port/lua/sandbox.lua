@@ -162,7 +162,7 @@ table.sort = function(list, ...)
   for at = 1, #list do
     if type(list[at]) == 'string' and #list[at] > longest then longest = #list[at] end
   end
-  if #list * longest > work then refuse('the list is too much work to sort') end
+  if #list * longest > work then refuse('the list is too expensive to sort') end
   return sort(list, ...)
 end
 table.insert = function(list, at, ...)

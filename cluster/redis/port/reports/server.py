@@ -143,7 +143,7 @@ class Reports:
             self.log.reset()
             return OK
         if what in (b"set", b"rewrite"):
-            return Problem("ERR options of a node are set where it is started: see hypercache node")
+            return Problem("ERR node options are set at startup: see hypercache node")
         return wrong_subcommand("config", word, ("get", "resetstat"))
 
     async def _status_if_up(self, node: str, timeout_s: float | None = None) -> Any:

@@ -55,7 +55,8 @@ HANDLED_AT_ONCE: Final = 500
 """Commands and keys that are planned or answered before other tasks run."""
 
 NO_ROOM: Final = Problem(
-    f"OOM this node has no room for this transaction beside other clients: {REMEDY}",
+    "OOM this node has no room for this transaction because other clients are using the memory: "
+    f"{REMEDY}",
     cause=ErrorCause.CLIENT_MEMORY_MAX,
 )
 NO_ROOM_TO_WATCH: Final = Problem(

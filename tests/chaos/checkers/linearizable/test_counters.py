@@ -93,7 +93,7 @@ def test_unknown_increments_are_counted_once_or_not_at_all():
     assert linearizability.check(make.operations) == []
     make.get("c3", "4", (8, 9))
     (violation,) = linearizability.check(make.operations)
-    assert "nobody is known who can have added 1" in violation.text
+    assert "no known operation could have added 1" in violation.text
 
 
 def test_an_unknown_increment_counts_only_once_it_has_begun():

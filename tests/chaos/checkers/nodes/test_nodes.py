@@ -100,7 +100,9 @@ def test_counters_that_move():
     (violation,) = silence.check({"sent": 5, "a": 1}, {"sent": 7, "new": 1, "a": 1}, at_s=30.0)
     assert violation.property == IDLE_SILENCE
     assert violation.at_s == 30.0
-    assert violation.text.endswith("these counters moved: sent by 2, new by 1.")
+    assert violation.text.endswith(
+        "these counters changed while the cluster was idle: sent by 2, new by 1."
+    )
 
 
 def test_a_counter_may_grow_only_by_its_allowance():

@@ -56,24 +56,29 @@ def test_other_replicas_than_planned():
     (violation,) = check([JOIN], at_rest(2, THREE | {"n1": 255, "n4": 1}))
     assert violation.property == PLANNED_SHARES
     assert violation.text == (
-        "planned were the replicas n1 192, n2 192, n3 192, n4 192, and there are n1 255, n2 256, "
-        "n3 256, n4 1."
+        "the planned replicas were n1 192, n2 192, n3 192, n4 192, but the actual ones are n1 "
+        "255, n2 256, n3 256, n4 1."
     )
 
 
 @pytest.mark.parametrize(
     ("changes", "end", "node", "text"),
     [
-        ([JOIN], at_rest(2, FOUR, 64, 65, 64, 0), "n2", "65 replicas, and planned were 64"),
-        ([JOIN], at_rest(2, FOUR, 64, 64, 0, 0), "n3", "0 replicas, and planned were 64"),
-        ([JOIN], at_rest(2, THREE, 0, 0, 0, 193), "n4", "193 replicas, and planned were 0 to 192"),
+        ([JOIN], at_rest(2, FOUR, 64, 65, 64, 0), "n2", "65 replicas, but the plan expected 64"),
+        ([JOIN], at_rest(2, FOUR, 64, 64, 0, 0), "n3", "0 replicas, but the plan expected 64"),
+        (
+            [JOIN],
+            at_rest(2, THREE, 0, 0, 0, 193),
+            "n4",
+            "193 replicas, but the plan expected 0 to 192",
+        ),
     ],
     ids=["one too many", "none", "cancelled"],
 )
 def test_other_moves_than_planned(changes, end, node, text):
     (violation,) = check(changes, end)
     assert (violation.property, violation.nodes) == (PLANNED_MOVES, (node,))
-    assert violation.text == f"{node} has let go of {text}."
+    assert violation.text == f"{node} released {text}."
 
 
 def test_a_share_that_is_not_fair():

@@ -42,8 +42,8 @@ def test_each_anomaly_is_found(lines, told):
     ("lines", "told"),
     [
         (["0 1 unknown q>? blocks", "2 3 ok q<a", "4 5 ok q>"], "only a client that had left"),
-        (["0 5 ok q>a blocks", "1 2 ok q<a"], "T1 slept beside a"),
-        (["0 1 ok q<a", "2 4 unknown q>? blocks", "5 6 ok q>a"], "T2 slept beside a"),
+        (["0 5 ok q>a blocks", "1 2 ok q<a"], "T1 stayed blocked although a"),
+        (["0 1 ok q<a", "2 4 unknown q>? blocks", "5 6 ok q>a"], "T2 stayed blocked although a"),
     ],
 )
 def test_pops_that_block_are_judged_while_the_cluster_is_healthy(lines, told):

@@ -74,11 +74,11 @@ def test_a_node_that_refuses_a_batch_for_one_large_value_is_asked_for_each_key()
 @pytest.mark.parametrize(
     ("reason", "advice"),
     [
-        ("cannot connect to n1:1: connection refused", "; check that a node runs there"),
-        ("cannot connect to n1:1: no answer in time", "; check that a node runs there"),
+        ("cannot connect to n1:1: connection refused", "; check that a node is running there"),
+        ("cannot connect to n1:1: no answer in time", "; check that a node is running there"),
         ("connection to n1:1 ended: it requires a client certificate, and none was sent", ""),
         ("cannot connect to n1:1: name or service not known", ""),
     ],
 )
 def test_only_a_silent_address_is_to_be_checked_for_a_node(reason, advice):
-    assert str(no_node(reason, 2.0)) == f"no node took this client within 2 s; {reason}{advice}"
+    assert str(no_node(reason, 2.0)) == f"no node accepted this client within 2 s; {reason}{advice}"

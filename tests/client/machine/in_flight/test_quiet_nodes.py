@@ -89,5 +89,5 @@ def test_a_write_that_no_node_has_got_fails_without_effect():
     write = world.set(key, timeout=0.25)  # later, its node would lag, and the next one get it
     world.advance(2.0)
     assert isinstance(write.error, Unavailable)
-    assert "gave no sign of life; nothing was done" in str(write.error)
+    assert "did not respond; nothing was done" in str(write.error)
     assert asked(world) == []

@@ -94,7 +94,7 @@ def test_a_repeat_refused_by_a_node_that_drains_is_unknown_at_once(callers):
     for write in writes:
         error = write.outcomes[0]
         assert isinstance(error, Timeout)
-        assert "n2 gave no answer and refused the repeat (no: DRAINING)" in str(error)
+        assert "n2 gave no answer and refused the retry (no: DRAINING)" in str(error)
         assert "unknown" in str(error)
     asked = ids(world)
     assert [len(asked[name]) for name in ("n1", "n2", "n3")] == [0, 2, 0]
@@ -111,7 +111,7 @@ def test_a_repeat_that_the_client_may_not_ask_for_any_more_is_unknown_and_not_do
     for write in writes:
         error = write.outcomes[0]
         assert isinstance(error, Timeout)
-        assert "refused the repeat (no: FORBIDDEN); whether it took effect is unknown" in str(error)
+        assert "refused the retry (no: FORBIDDEN); whether it took effect is unknown" in str(error)
     asked = ids(world)
     assert [len(asked[name]) for name in ("n1", "n2", "n3")] == [0, 2, 0]
 
@@ -191,4 +191,4 @@ def test_a_deferred_retry_is_not_sent_to_another_node_at_the_same_address():
         world.cut(NODE)
         world.mend(NODE)
     world.advance(20.0)
-    assert "node n2 had it and gave no answer" in str(write.outcomes[0])
+    assert "node n2 was handling it and gave no answer" in str(write.outcomes[0])

@@ -219,7 +219,10 @@ def test_without_a_quorum_of_promises_nothing_is_done():
     first = increment(cluster, "n1", timeout_s=1.0)
     waits = increment(cluster, "n1", timeout_s=0.5)
     cluster.run(2.0)
-    for request, text in ((first, "1 of 3 owners answered"), (waits, "others on the same key")):
+    for request, text in (
+        (first, "1 of 3 owners answered"),
+        (waits, "timed out due to contention on the same key"),
+    ):
         reply = cluster.reply(request)
         assert reply.code is FailureCode.UNAVAILABLE
         assert text in reply.message

@@ -780,14 +780,14 @@ async def test_addresses_that_are_not_ascii_are_taken_as_they_are_meant():
 @pytest.mark.parametrize(
     ("data", "status", "part"),
     [
-        (b"\x16\x03\x01\x00\xa5garbage\r\n\r\n", 400, "no HTTP request"),
+        (b"\x16\x03\x01\x00\xa5garbage\r\n\r\n", 400, "not an HTTP request"),
         (b"GET / HTTP/1.1\r\nHost: x\r\nContent-Length: -5\r\n\r\n", 400, "Content-Length"),
         (b"GET / HTTP/1.1\r\n\r\n", 400, "Host"),
         (request("/", "PUT", "Transfer-Encoding: chunked", body=b""), 400, "both Content-Length"),
-        (b"GET /" + b"x" * 100_000 + b" HTTP/1.1\r\nHost: x\r\n\r\n", 414, "32768 bytes at most"),
+        (b"GET /" + b"x" * 100_000 + b" HTTP/1.1\r\nHost: x\r\n\r\n", 414, "32768 bytes"),
         (b"GET / HTTP/1.1\r\n" + b"a:\r\n" * 5_000, 431, "256 lines"),
-        (b"GET / HTTP/1.1\r\nX: " + b"x" * 100_000 + b"\r\n\r\n", 431, "32768 bytes at most"),
-        (b"GET / HT", 408, "not complete"),
+        (b"GET / HTTP/1.1\r\nX: " + b"x" * 100_000 + b"\r\n\r\n", 431, "32768 bytes"),
+        (b"GET / HT", 408, "timed out"),
     ],
 )
 async def test_a_malformed_request_gets_an_error_status_and_a_reason(

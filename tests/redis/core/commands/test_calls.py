@@ -75,7 +75,7 @@ def test_only_commands_on_keys_are_calls(call):
 
 @pytest.mark.parametrize("call", [[b"set"], [b"get", b"x"], [b"lset", b"0"], [b"mset"]])
 def test_calls_have_all_arguments(call):
-    with pytest.raises(CallError, match="another number of arguments"):
+    with pytest.raises(CallError, match="a different number of arguments"):
         calls_of_body(body_of_calls([call], 1))
 
 
@@ -224,7 +224,7 @@ def test_a_step_ends_before_it_takes_long(monkeypatch):
     ("limit", "text"),
     [
         (cell.TOO_LONG, "string exceeds maximum allowed size (proto-max-bulk-len)"),
-        (cell.TOO_LARGE, "the value would have more bytes than nodes store (--value-max)"),
+        (cell.TOO_LARGE, "the value would exceed the maximum value size (--value-max)"),
         (cell.TOO_MANY, "a list, hash or set has at most 10000 members here"),
         (
             TOO_MUCH,

@@ -185,7 +185,7 @@ def test_a_collection_has_the_largest_size_of_a_value():
     key = Key(value_max=20)
     assert key("RPUSH 0123456789") == 1
     assert key("RPUSH 0123456789") == (
-        "-ERR the value would have more bytes than nodes store (--value-max)"
+        "-ERR the value would exceed the maximum value size (--value-max)"
     )
     assert key("LLEN") == 1
 

@@ -87,7 +87,7 @@ def test_a_script_returns_the_expected_value_and_type(source, answer):
         ("error({})", "ERR unknown error"),
         ("local t = {} while true do t[#t + 1] = ('x'):rep(4e6) .. #t end", "needs more than"),
         ("return ('x'):rep(10^9)", "needs more than"),
-        ("return ('a'):rep(10^6):find(('a'):rep(10^5) .. 'b', 1, true)", "too much work"),
+        ("return ('a'):rep(10^6):find(('a'):rep(10^5) .. 'b', 1, true)", "too expensive"),
         (
             "local a = ('a'):rep(10^6) local t = {} for i = 1, 999 do t[i] = a end table.sort(t)",
             "sort",
@@ -112,7 +112,7 @@ def test_errors_and_limits(monkeypatch, source, error):
     problem = run(source)
     assert error in problem
     assert "\n" not in problem
-    limits = ("too long", "more than", "too much work")
+    limits = ("too long", "more than", "too expensive")
     assert problem.is_limit == any(each in problem for each in limits)
 
 

@@ -49,7 +49,7 @@ def _copy(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
     if b"DB" in options[:-1]:
         raise CommandError(
             Problem(
-                "ERR COPY stays within its database here: leave out DB",
+                "ERR COPY between databases is not supported: omit DB",
                 cause=ErrorCause.UNKNOWN_COMMAND,
             )
         )
