@@ -10,6 +10,7 @@ from chaos.history.operations import Action
 from chaos.history.violation import RATE_LIMITS, Violation
 from cluster.client import Cache, Entry, Stamp
 from cluster.client.limiting import RateLimit
+from cluster.client.near.near_cache import NearCache
 from cluster.errors import Contended
 
 
@@ -63,7 +64,7 @@ class Client(RecordingClient):
         may have replaced the value there meanwhile.
         """
         near = self.cache._near  # noqa: SLF001 - see above
-        entry = None if near is None else near._store.entries.get(key.encode())  # noqa: SLF001
+        entry = near._store.entries.get(key.encode()) if isinstance(near, NearCache) else None  # noqa: SLF001
         if entry is None:
             return b""
         record = entry.record

@@ -234,6 +234,9 @@ class NodeHost:
                 self.coordinator.submit(session, [message])
             elif isinstance(message, messages.DirectMissed):
                 self.dispatcher.direct.report_missed(message, same_ring=same)
+            elif isinstance(message, messages.Poll):
+                reply = self.dispatcher.direct.poll(message, same_ring=same)
+                self.coordinator.output.answer(session, reply)
             elif answer := self.dispatcher.direct.serve(session, message, same_ring=same):
                 self.coordinator.output.answer(session, answer)
 

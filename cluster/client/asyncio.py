@@ -25,6 +25,7 @@ from cluster.client.methods.arguments import (
     check_arguments,
     locate,
     near_cache,
+    near_identity,
 )
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
@@ -55,6 +56,8 @@ class Cache(_cache.Cache):
     async def close(self) -> None:
         """Close all connections; calls that still wait fail."""
         await self._driver.close()
+        if self._near is not None:
+            self._near.close()
 
 
 class _Connecting(NotConnected):
@@ -101,13 +104,14 @@ class _Connecting(NotConnected):
         if loop_here() is not LoopKind.ASYNCIO:
             raise elsewhere("the client of asyncio")
         settings = self._settings()
+        identity = near_identity(settings.near, self._seeds, self._access)
         driver = AsyncioDriver(self._seeds, self._codec, self._access)
         try:
             await driver.start(settings.timeout_s, required=self._required)
         except BaseException:
             await driver.close()
             raise
-        near = near_cache(settings, driver, driver.now, rest_every=HITS_IN_A_ROW)
+        near = near_cache(settings, driver, driver.now, identity, rest_every=HITS_IN_A_ROW)
         return Cache(driver, settings, near)
 
 

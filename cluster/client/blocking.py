@@ -45,6 +45,7 @@ from cluster.client.methods.arguments import (
     check_arguments,
     locate,
     near_cache,
+    near_identity,
 )
 from cluster.client.methods.cache import LOCK_TTL_S, WAIT_S, WATCH_EVERY_S
 from cluster.client.methods.lock import Lock, LockBlock
@@ -188,8 +189,11 @@ class Cache:
     def _begin(self) -> _cache.Cache:
         """Begin a session; nothing is sent before the first call."""
         seeds, codec, settings, access = self._arguments
+        identity = near_identity(settings.near, seeds, access)
         driver = ThreadsDriver(seeds, codec, access, self._members, self._home)
-        held = near_cache(settings, driver, driver.now, rest_every=0, catch_up=driver.catch_up)
+        held = near_cache(
+            settings, driver, driver.now, identity, rest_every=0, catch_up=driver.catch_up
+        )
         begun = _cache.Cache(driver, settings, held)
         session: _cache.Cache = self.__dict__.setdefault("_session", begun)
         if session is begun:
@@ -285,6 +289,8 @@ class Cache:
     def close(self) -> None:
         """Close all connections; calls that still wait fail."""
         self._driver.close()
+        if near := self._session._near:  # noqa: SLF001 - it was given this one
+            near.close()
 
     def __enter__(self) -> Self:
         return self

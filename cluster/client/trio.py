@@ -9,7 +9,13 @@ import trio
 from cluster.client.drivers import host
 from cluster.client.drivers.loops import Connecting, elsewhere
 from cluster.client.entry import Consistency, Entry, Stamp
-from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT, check_arguments, locate, near_cache
+from cluster.client.methods.arguments import (
+    TIMEOUT_S_DEFAULT,
+    check_arguments,
+    locate,
+    near_cache,
+    near_identity,
+)
 from cluster.client.methods.cache import Cache
 from cluster.client.methods.lock import Lock
 from cluster.client.near.options import Near
@@ -108,6 +114,7 @@ def connect(
         )
         if access.tls is not None and environment is not None:
             raise ConfigError("tls: the network of the given environment has its own")
+        identity = near_identity(settings.near, addresses, access)
         network = environment
         transport_name = ""
         if transport is not None:
@@ -125,8 +132,12 @@ def connect(
             required=required,
             transport_name=transport_name,
         ) as driver:
-            cached_nearby = near_cache(settings, driver, now, rest_every=1)
-            yield Cache(driver, settings, cached_nearby)
+            cached_nearby = near_cache(settings, driver, now, identity, rest_every=1)
+            try:
+                yield Cache(driver, settings, cached_nearby)
+            finally:
+                if cached_nearby is not None:
+                    cached_nearby.close()
 
     return Connecting(connected)
 

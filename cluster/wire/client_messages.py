@@ -110,6 +110,8 @@ CLIENT_MESSAGES: Final[Mapping[int, type[Any]]] = MappingProxyType(
         20: op.InquiryReply,
         22: op.ReplicaWriteReply,
         24: op.ReplicaReadReply,
+        29: op.Poll,
+        30: op.PollReply,
         31: RingRequest,
         32: RingState,
         41: ControlRequest,

@@ -26,7 +26,7 @@ PROTOCOL_VERSION_MIN: Final = 1
 PROTOCOL_VERSION: Final = 1
 """The newest protocol version that this release supports."""
 
-REQUEST_TAG_MAX: Final = 19
+REQUEST_TAG_MAX: Final = 29
 """The highest tag of client requests that this release knows."""
 POPULAR_KEYS_TAG: Final = 94
 """The tag of a message between nodes that release 0.4.0 does not know."""

@@ -61,7 +61,7 @@ VALUES = Parser(name="values", make=stored, parse=read, refusals=(InvalidValue,)
 ADDRESS = address_of("n1")
 REPLIES = (
     op.WriteReply, op.ReadReply, op.TouchReply, op.AtomicReply, op.Refused, op.ReplicaWriteReply,
-    op.ReplicaReadReply, ControlReply, RingState, Changed, ProtocolFailure,
+    op.ReplicaReadReply, op.PollReply, ControlReply, RingState, Changed, ProtocolFailure,
 )  # fmt: skip
 NOW = 1000.0
 TIMEOUT_S = 2.0

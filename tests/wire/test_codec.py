@@ -81,6 +81,7 @@ def test_tags_and_fields_are_part_of_the_protocol():
         11: "WriteReply", 12: "ReadReply", 13: "TouchReply", 14: "Refused",
         15: "AtomicReply",
         16: "Follow", 17: "Changed", 18: "CallReport", 19: "Inquiry", 20: "InquiryReply",
+        29: "Poll", 30: "PollReply",
         21: "ReplicaWrite", 22: "ReplicaWriteReply", 23: "ReplicaRead", 24: "ReplicaReadReply",
         25: "RegisterPrepare", 26: "RegisterPromise", 27: "RegisterAccept",
         28: "RegisterAccepted",

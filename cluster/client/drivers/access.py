@@ -52,6 +52,11 @@ class ClientAccess:
         if self.mutual_auth and self.token is None:
             raise ConfigError("mutual_auth: needs a token, which nodes then prove to know")
 
+    @property
+    def is_opaque(self) -> bool:
+        """Whether its identity comes from a token function, or may come from a certificate."""
+        return callable(self.token) or getattr(self.tls, "is_context", False)
+
     def credential(self, entropy: Callable[[int], bytes]) -> "Credential":
         """Return the client's proof of identity; `entropy` returns unpredictable bytes."""
         new_nonce = partial(entropy, NONCE_BYTES)

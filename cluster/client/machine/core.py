@@ -27,7 +27,7 @@ from cluster.client.machine.in_flight.operations import IN_FLIGHT_MAX, Operation
 from cluster.client.machine.in_flight.refusals import RefusedKey
 from cluster.client.machine.links import ClientLink, Links, LinkState, NotAccepted
 from cluster.client.machine.node_time import NodeTime
-from cluster.client.machine.operation import BatchOperation
+from cluster.client.machine.operation import POLL_TAG, BatchOperation, PollOperation
 from cluster.client.machine.output import AT_ONCE, Actions, Flush
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
@@ -44,6 +44,7 @@ from cluster.wire.handshake import Welcome
 
 if TYPE_CHECKING:
     from cluster.client.machine.direct.path import DirectQuorums
+    from cluster.client.machine.direct.polls import Polls
     from cluster.client.machine.near_feed import Feed
     from cluster.core.ring.ring import RingView
 
@@ -144,6 +145,8 @@ class ClientCore:
         self._header = FrameHeader(clock=0, epoch=0, digest=0)
         """The header of the last frame; the next one has it, too, unless the clock has advanced."""
 
+        self._polls: Polls | None = None
+        """None until a shared near cache polls."""
         self._direct: DirectQuorums | None = None
         """The direct path; None: it is not used, or not yet."""
         self._keys_before_direct = KEYS_BEFORE_DIRECT
@@ -174,6 +177,11 @@ class ClientCore:
     def session_id(self) -> int:
         """The 64 random bits that identify this client to nodes."""
         return self._requests.session_id
+
+    @property
+    def can_poll(self) -> bool:
+        """Whether all connected nodes support shared near caches. Any thread may ask."""
+        return all(link.request_tag_max >= POLL_TAG for link in self._links.up.copy().values())
 
     def renew_session(self, session_id: int) -> None:
         """Take another session id, unless a write can be completed only with the present one."""
@@ -238,12 +246,22 @@ class ClientCore:
 
         Usually it takes the direct path. The first `KEYS_BEFORE_DIRECT` keys go to coordinators.
         """
+        if type(operation) is PollOperation:
+            self._poll(operation)
+            return
         if self._direct is not None:
             self._direct.submit(operation)
             return
         if self._may_go_direct:
             self._count_towards_direct_path(len(operation.keys))
         self._operations.submit(operation)
+
+    def _poll(self, operation: PollOperation) -> None:
+        if self._polls is None:
+            from cluster.client.machine.direct.polls import Polls  # noqa: PLC0415 - rarely needed
+
+            self._polls = Polls(self._links, self._operations)
+        self._polls.submit(operation)
 
     def forget(self, operation: BatchOperation) -> None:
         """Drop an operation whose caller has left; it is not returned."""
@@ -390,6 +408,8 @@ class ClientCore:
                 self.actions.wake_by(self._inquiries.begin(now))
         if link.direct and self._direct is not None:
             messages += self._direct.fetch(link, now)
+        if self._polls is not None:
+            messages += self._polls.fetch(link, now)
         if not messages:
             return None
         self._silence.sent(link)
@@ -506,6 +526,8 @@ class ClientCore:
         for message in messages:
             if direct is not None and direct.take(link, message, now):
                 continue
+            if self._polls is not None and self._polls.take(link, message):
+                continue
             if type(message) in REPLY_TYPES:
                 self._answers.take(link, message, header.epoch, now)
             else:
@@ -596,6 +618,8 @@ class ClientCore:
                 self._avoid_late_owners(late, now)
             self.actions.wake_by(self._direct.wake_at)
         operations_at = self._operations.tick(now)
+        if self._polls is not None:
+            self._polls.settle()
         if self._operations.fail_fast.awaits_signs:
             self._operations.fail_fast.awaits_signs = False
             self._silence.ask_for_signs(now)
@@ -691,5 +715,7 @@ class ClientCore:
         self._router.set_links(links, now)
         if self._direct is not None:
             self._direct.set_links(links)
+        if self._polls is not None:
+            self._polls.settle()
         if self.feed is not None and self.feed.is_followed and self.view is not None:
             self.feed.met({link.node_id for link in links if link.is_healthy}, self.view)

@@ -26,6 +26,7 @@ import attrs
 from cluster.client.machine.health import NodeHealth
 from cluster.core.backoff import RetryDelays
 from cluster.core.membership.home import Home
+from cluster.core.messages.operations import Poll
 from cluster.core.ring.ring_spec import UNKNOWN_ADDRESS, RingMember, RingSpec
 from cluster.core.values import Level
 from cluster.wire.client_messages import BUSY
@@ -141,6 +142,8 @@ class ClientLink(NodeHealth):
     """Ids of requests that the driver has not fetched yet."""
     direct: list[Any] = attrs.field(factory=list)
     """Rounds and messages of the direct path that the driver has not fetched yet."""
+    poll: Poll | None = None
+    """The poll of a shared near cache that the driver has not fetched yet."""
     boots_heard: int = 0
     """The sum of the boots that the node reported last."""
     gathering: bool = False

@@ -21,6 +21,8 @@ from cluster.core.messages.operations import (
     ClientRequest,
     Delete,
     Expire,
+    Poll,
+    PollReply,
     Read,
     Touch,
     Write,
@@ -46,6 +48,8 @@ DIRECT_TAG: Final = 10
 """The highest tag of the direct path's requests. Nodes that know it can continue writes that a
 client has started on the direct path.
 """
+
+POLL_TAG: Final = 29
 
 QUESTIONS: Final = frozenset((
     "actors", "busiest_clients", "channels", "clients", "config", "databases", "events",
@@ -347,6 +351,16 @@ class ControlOperation(BatchOperation):
         if self.relayed_to:
             arguments.setdefault("member", self.relayed_to)
         return ControlRequest(request_id, self.deadline, self.topic, arguments)
+
+
+@attrs.define(eq=False)
+class PollOperation(BatchOperation):
+    """Sends each node its own request; see `direct.polls`. It has one pseudo-key."""
+
+    polls: Mapping[str, Poll]
+    wait_s: float
+    """Nodes with a longer round trip are not asked."""
+    replies: dict[str, PollReply] = attrs.field(factory=dict)
 
 
 @attrs.define(eq=False)

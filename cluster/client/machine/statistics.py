@@ -63,6 +63,8 @@ class LoadStatistics:
 class NearStatistics:
     """The counters of the near cache.
 
+    A shared cache reports the hits, misses, ages and polls of this client; its other fields are 0.
+
     Attributes:
         hits: keys that were served from the near cache.
         misses: keys for which nodes were asked.
@@ -76,19 +78,28 @@ class NearStatistics:
         age_mean_s: average age in seconds of the values served, counted from when the nodes were
             asked.
         age_max_s: age in seconds of the oldest value that was ever served.
+        polls: how often this client has polled the nodes for a shared cache.
+        failed_polls: polls that did not bring the cache up to date with every node.
     """
 
     hits: int
     misses: int
-    renewed: int
-    ended_by_lease: int
-    ended_by_write: int
-    ended_by_push: int
-    ended_for_room: int
-    entries: int
-    bytes: int
+    renewed: int = 0
+    ended_by_lease: int = 0
+    ended_by_write: int = 0
+    ended_by_push: int = 0
+    ended_for_room: int = 0
+    entries: int = 0
+    bytes: int = 0
     age_mean_s: float
     age_max_s: float
+    polls: int = 0
+    failed_polls: int = 0
+
+    @property
+    def hit_rate(self) -> float:
+        """The fraction of keys that were served from the near cache; 0 before the first read."""
+        return self.hits / (self.hits + self.misses) if self.hits else 0.0
 
 
 @attrs.frozen(kw_only=True)

@@ -26,7 +26,7 @@ if TYPE_CHECKING:
 
     from cluster.client.drivers.access import ClientAccess
     from cluster.client.drivers.base import Driver
-    from cluster.client.near.near_cache import NearCache
+    from cluster.client.near.near_cache import AnyNearCache
     from cluster.parsing.url import ClusterUrl
     from cluster.wire.credentials import Token
 
@@ -164,14 +164,32 @@ def check_arguments(
     return CacheSettings(level, timeout_s, serializer, near_options, encoded_prefix, read_level)
 
 
+def near_identity(near: Near | None, seeds: tuple[str, ...], access: "ClientAccess") -> bytes:
+    """Return what the clients of one shared near cache have in common; empty without sharing.
+
+    Raises:
+        ConfigError: the credentials cannot be compared, and the cache has no name.
+    """
+    if near is None or not near.shared:
+        return b""
+    if access.is_opaque and near.shared is True:
+        raise ConfigError(
+            'near: with a token function or a TLS context, use Near(shared="name"), and give '
+            "the same name only to clients with the same permissions"
+        )
+    token = None if callable(access.token) else access.token
+    return repr((near.shared, sorted(set(seeds)), access.is_opaque, token)).encode()
+
+
 def near_cache(
     settings: CacheSettings,
     driver: "Driver",
     now: Callable[[], float],
+    identity: bytes,
     *,
     rest_every: int,
     catch_up: Callable[[], None] | None = None,
-) -> "NearCache | None":
+) -> "AnyNearCache | None":
     """Make the near cache of a client; None if it is to have none.
 
     For the other arguments see `NearCache`.
@@ -181,4 +199,8 @@ def near_cache(
     from cluster.client.near.near_cache import NearCache  # noqa: PLC0415 - few programs need it
 
     decode = ValueCodec(settings.serializer).decode
+    if settings.near.shared:
+        from cluster.client.near import shared_cache  # noqa: PLC0415 - as above
+
+        return shared_cache.SharedCache(settings.near, driver, decode, now, rest_every, identity)
     return NearCache(settings.near, driver, decode, now, rest_every, catch_up)

@@ -40,7 +40,7 @@ if TYPE_CHECKING:
     from cluster.client.methods.arguments import CacheSettings
     from cluster.client.methods.listing import KeyIterator
     from cluster.client.methods.loading.loads import Loads
-    from cluster.client.near.near_cache import NearCache
+    from cluster.client.near.near_cache import AnyNearCache
 
 T = TypeVar("T")
 
@@ -71,7 +71,7 @@ class Cache(AtomicCache):
     """
 
     def __init__(
-        self, driver: "Driver", settings: "CacheSettings", near: "NearCache | None"
+        self, driver: "Driver", settings: "CacheSettings", near: "AnyNearCache | None"
     ) -> None:
         super().__init__(driver, settings, near)
         self._failed_watch_reads = 0

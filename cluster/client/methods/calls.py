@@ -4,7 +4,7 @@ This class and its subclasses turn arguments into operations, and outcomes into 
 The driver and the core do everything in between.
 """
 
-from collections.abc import Callable, Iterable
+from collections.abc import Iterable
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
@@ -17,7 +17,6 @@ from cluster.client.machine.operation import (
     ReadOperation,
     WriteOperation,
 )
-from cluster.client.near.outcomes import MISSED
 from cluster.client.values import (
     ConsistencyOrName,
     Duration,
@@ -39,7 +38,7 @@ from cluster.errors import BatchError, ClusterError, ValueTooLarge
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
     from cluster.client.methods.arguments import CacheSettings
-    from cluster.client.near.near_cache import NearCache
+    from cluster.client.near.near_cache import AnyNearCache
 
 
 _VERBS: Final = {kind: kind.verb for kind in AtomicKind}
@@ -49,12 +48,12 @@ class Calls:
     """Runs the operations of callers with the defaults of one cache."""
 
     def __init__(
-        self, driver: "Driver", settings: "CacheSettings", near: "NearCache | None"
+        self, driver: "Driver", settings: "CacheSettings", near: "AnyNearCache | None"
     ) -> None:
         self._prefix = settings.prefix
         self._driver = driver
         self._near = near
-        self._runner: NearCache | Driver = near or driver
+        self._runner: AnyNearCache | Driver = near or driver
         """Runs operations. A near cache passes them to the driver, and sees their outcomes."""
         self._consistency = settings.consistency
         self._read_consistency = settings.read_consistency
@@ -77,28 +76,16 @@ class Calls:
 
     def _near_for(
         self, consistency: ConsistencyOrName | None, timeout_s: Duration | None
-    ) -> "NearCache | None":
+    ) -> "AnyNearCache | None":
         """Return the near cache, if there is one and a read at this level may use it."""
         level = self._read_consistency if consistency is None else check_level(consistency)
         if timeout_s is not None:
             check_timeout(timeout_s)
         return None if level is Consistency.LINEARIZABLE else self._near
 
-    async def _nearby(
-        self,
-        key: bytes,
-        consistency: ConsistencyOrName | None = None,
-        timeout_s: Duration | None = None,
-        fresh_s: float = 0.0,
-        decode: Callable[[bytes], Any] | None = None,
-    ) -> Any:
-        """Return the value of a key from the near cache; see `NearCache.get`."""
-        near = self._near_for(consistency, timeout_s)
-        if near is None:
-            return MISSED
-        if near.is_rest_due(key):
-            await self._driver.sleep(0)
-        return near.get(key, fresh_s, decode)
+    def _seconds(self, timeout: Duration | None) -> float:
+        """Return the timeout of one call."""
+        return self._timeout_s if timeout is None else check_timeout(timeout)
 
     def _read_operation(
         self, keys: list[bytes], consistency: ConsistencyOrName | None, timeout_s: Duration | None

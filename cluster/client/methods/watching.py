@@ -17,7 +17,7 @@ from cluster.client.machine.near_feed import Feed, WatchedKey
 from cluster.client.machine.operation import ReadOperation
 from cluster.client.methods.calls import cluster_time_s, single
 from cluster.client.methods.retry_pauses import PASSING
-from cluster.client.near.near_cache import NearCache
+from cluster.client.near.near_cache import AnyNearCache
 from cluster.client.values import expires_at
 from cluster.core.storage import record as rec
 from cluster.core.storage.record import has_value
@@ -32,7 +32,7 @@ class KeyWatch(AsyncIterator[Entry | None]):
     """The states of a key. It has no task, and a step that fails or is cancelled loses nothing."""
 
     _driver: Driver
-    _near: NearCache | None
+    _near: AnyNearCache | None
     _key: bytes
     _read: Callable[[float, bytes], Awaitable[ReadOperation]]
     """Reads the key, until a deadline at the latest; also takes `ReadOperation.known`."""

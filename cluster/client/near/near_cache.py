@@ -19,10 +19,13 @@ signal handler that calls the cache itself, the next change starts with an empty
 """
 
 import threading
+from abc import ABC, abstractmethod
 from collections.abc import Callable
 from math import inf
 from sys import getsizeof
-from typing import TYPE_CHECKING, Any, Final, TypeVar
+from typing import TYPE_CHECKING, Any, Final, Generic, Protocol, TypeAlias, TypeVar
+
+import attrs
 
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.near_feed import Feed
@@ -57,8 +60,19 @@ CATCH_UP_S: Final = 0.01
 R = TypeVar("R")
 
 
-class NearCache:
-    """The near cache of one client.
+class _Entries(Protocol):
+    """What the rules for outcomes need from a store; see `NearStore`."""
+
+    def saw(self, key: bytes, stamp: bytes, /) -> None: ...
+
+    def distrust(self, key: bytes, now: float, /) -> None: ...
+
+
+S = TypeVar("S", bound=_Entries)
+
+
+class BaseNearCache(ABC, Generic[S]):
+    """The interface of private and shared near caches, and what outcomes mean for their entries.
 
     Args:
         near: the options.
@@ -66,11 +80,182 @@ class NearCache:
         decode: returns the value of a record.
         now: returns the seconds on a clock that also counts while the machine sleeps.
         rest_every: hits in a row after which other tasks run; 0: there are no other tasks.
+    """
+
+    def __init__(
+        self,
+        near: Near,
+        driver: "Driver",
+        decode: Callable[[bytes], Any],
+        now: Callable[[], float],
+        rest_every: int,
+    ) -> None:
+        self._near = near
+        self._driver = driver
+        self._decode = decode
+        self._now = now
+        self._rest_every = rest_every
+        self._rest_at = 0
+        """The number of hits at which other tasks run next."""
+        self._hits = self._misses = 0
+        self._age_s = self._oldest_s = 0.0
+        self._rules: Final[dict[type, Callable[[S, Any, Asked], None]]] = {
+            ReadOperation: self._after_read,
+            WriteOperation: self._after_write,
+            DeleteOperation: self._after_delete,
+            TouchOperation: self._after_touch,
+            ExpireOperation: self._after_expire,
+            AtomicOperation: self._after_atomic,
+        }
+
+    @abstractmethod
+    def is_rest_due(self, key: bytes) -> bool:
+        """Whether the caller has to await `rest` before it gets this key."""
+
+    async def rest(self, timeout_s: float) -> float:
+        """Let other tasks run; returns what is left of the caller's timeout."""
+        await self._driver.sleep(0)
+        return timeout_s
+
+    @abstractmethod
+    def get(
+        self, key: bytes, fresh_s: float = 0.0, decode: Callable[[bytes], Any] | None = None
+    ) -> Any:
+        """Return the value of a key, or `ABSENT`; `MISSED`: nodes must be asked.
+
+        Args:
+            key: the key.
+            fresh_s: seconds that must remain until the key expires.
+            decode: returns the value of a record; None: as for all reads of the client.
+
+        Raises:
+            WrongContext: the client does not work in this thread, process or event loop.
+        """
+
+    @abstractmethod
+    async def run(self, operation: BatchOperation, name: str = "") -> None:
+        """Replace `Driver.run`, and update the entries of the operation's keys."""
+
+    def join(self) -> None:
+        """Subscribe to the session's invalidations, if this cache uses them."""
+
+    def close(self) -> None:
+        """Release any resources outside this process."""
+
+    def statistics(self) -> NearStatistics:
+        """Return the current counters."""
+        hits = self._hits
+        return NearStatistics(
+            hits=hits,
+            misses=self._misses,
+            age_mean_s=self._age_s / hits if hits else 0.0,
+            age_max_s=self._oldest_s,
+        )
+
+    def _after_read(self, store: S, operation: ReadOperation, asked: Asked) -> None:
+        answers = zip(operation.keys, operation.outcomes, strict=True)
+        # Absent keys come last, or they would keep other keys of the batch out of the store.
+        for key, record in sorted(answers, key=lambda answer: answer[1] is None):
+            if record is not None and type(record) is not bytes:  # an error
+                continue
+            if operation.level is Level.ONE:
+                store.saw(key, b"" if record is None else record[:STAMP_BYTES])
+            else:
+                self._keep(store, key, record, asked)
+
+    def _after_write(self, store: S, operation: WriteOperation, asked: Asked) -> None:
+        for key, body, stamp in zip(
+            operation.keys, operation.bodies, operation.outcomes, strict=True
+        ):
+            if type(stamp) is not bytes:
+                self._failed(store, key, stamp)
+            elif operation.level is Level.ONE:
+                store.saw(key, stamp)
+            else:
+                self._keep_own(store, key, stamp, body, operation.ttl_ms, asked)
+
+    def _after_delete(self, store: S, operation: DeleteOperation, asked: Asked) -> None:
+        for key, stamp in zip(operation.keys, operation.outcomes, strict=True):
+            if type(stamp) is not bytes:
+                self._failed(store, key, stamp)
+            elif operation.level is Level.ONE:
+                store.saw(key, stamp)
+            else:
+                self._keep(store, key, tombstone(stamp), asked)
+
+    def _after_touch(self, store: S, operation: TouchOperation, _asked: Asked) -> None:
+        for key, stamp in zip(operation.keys, operation.outcomes, strict=True):
+            if type(stamp) is bytes:
+                store.saw(key, stamp)
+
+    def _after_expire(self, store: S, operation: ExpireOperation, _asked: Asked) -> None:
+        for key, outcome in zip(operation.keys, operation.outcomes, strict=True):
+            self._failed(store, key, outcome)  # the new expiry is unknown
+
+    def _after_atomic(self, store: S, operation: AtomicOperation, asked: Asked) -> None:
+        """Cache the state that each key has after an atomic operation."""
+        for index, (key, outcome) in enumerate(
+            zip(operation.keys, operation.outcomes, strict=True)
+        ):
+            if type(outcome) is not tuple:
+                self._failed(store, key, outcome)
+                continue
+            stamp, record = outcome
+            if record is not None or not stamp:  # the answer has the state; None: absent
+                self._keep(store, key, record, asked)
+            elif operation.kind is AtomicKind.DELETE:
+                self._keep(store, key, tombstone(stamp), asked)
+            else:
+                body = operation.bodies[index]
+                self._keep_own(store, key, stamp, body, operation.ttl_ms, asked)
+
+    # ---------------------------------------------------------------- single keys
+
+    def _keep_own(
+        self, store: S, key: bytes, stamp: bytes, body: bytes, ttl_ms: int, asked: Asked
+    ) -> None:
+        """Cache a value that this client has written.
+
+        Its time to live began when the write was sent, or later.
+        """
+        expiry_ms = (wall_ms_of(stamp)) + ttl_ms if ttl_ms else 0
+        life_s = ttl_ms / MS_PER_S if ttl_ms else inf
+        self._keep(store, key, make(stamp, body, expiry_ms), asked, life_s)
+
+    @abstractmethod
+    def _keep(
+        self,
+        store: S,
+        key: bytes,
+        record: bytes | None,
+        asked: Asked,
+        life_s: float | None = None,
+        /,
+    ) -> None:
+        """Cache an answer of a majority, at most until the key expires."""
+
+    def _life_s(self, record: bytes | None) -> float:
+        """Return the seconds from the request until a record that was just read expires."""
+        if not has_value(record) or not (expiry_ms := expiry_of(record)):
+            return inf
+        # This is the time of the nodes at some moment since the request was sent.
+        return (expiry_ms - self._driver.core.time.wall_ms(self._driver.now())) / MS_PER_S
+
+    def _failed(self, store: S, key: bytes, outcome: Any) -> None:
+        """Remove the entry of a key after a failed write, unless it certainly had no effect."""
+        if not isinstance(outcome, ClusterError) or outcome.effect is not Effect.NONE:
+            store.distrust(key, self._now())
+
+
+AnyNearCache: TypeAlias = BaseNearCache[Any]
+
+
+class NearCache(BaseNearCache[NearStore]):
+    """The private near cache of one client.
+
+    Args:
         catch_up: handles the messages of nodes, in clients where this only happens during
             operations; None: it happens at any time.
-
-    Attributes:
-        run: replaces `Driver.run`.
     """
 
     def __init__(
@@ -82,13 +267,7 @@ class NearCache:
         rest_every: int,
         catch_up: Callable[[], None] | None = None,
     ) -> None:
-        self._near = near
-        self._driver = driver
-        self._decode = decode
-        self._now = now
-        self._rest_every = rest_every
-        self._rest_at = 0
-        """The number of hits at which other tasks run next."""
+        super().__init__(near, driver, decode, now, rest_every)
         self._catch_up = catch_up or _nothing
         self._catch_up_at = -inf if catch_up and near.follow else inf
         self._lock = threading.RLock()
@@ -98,16 +277,7 @@ class NearCache:
         self._core: ClientCore | None = None
         """The core whose feed delivers the invalidations."""
         self._store = self._new_store(-inf)
-        self._hits = self._misses = self._renewed = 0
-        self._age_s = self._oldest_s = 0.0
-        self._rules: Final[dict[type, Callable[[NearStore, Any, Asked], None]]] = {
-            ReadOperation: self._after_read,
-            WriteOperation: self._after_write,
-            DeleteOperation: self._after_delete,
-            TouchOperation: self._after_touch,
-            ExpireOperation: self._after_expire,
-            AtomicOperation: self._after_atomic,
-        }
+        self._renewed = 0
 
     # ---------------------------------------------------------------- reading
 
@@ -125,16 +295,7 @@ class NearCache:
     def get(
         self, key: bytes, fresh_s: float = 0.0, decode: Callable[[bytes], Any] | None = None
     ) -> Any:
-        """Return the value of a key, or `ABSENT`; `MISSED`: nodes must be asked.
-
-        Args:
-            key: the key.
-            fresh_s: seconds that must remain until the key expires.
-            decode: returns the value of a record; None: as for all reads of the client.
-
-        Raises:
-            WrongContext: the client does not work in this thread, process or event loop.
-        """
+        """See `BaseNearCache.get`."""
         now = self._now()
         if now >= self._catch_up_at:
             self._catch_up_at = now + CATCH_UP_S
@@ -182,10 +343,9 @@ class NearCache:
 
     def statistics(self) -> NearStatistics:
         """Return the current counters."""
-        store, hits, ended = self._store, self._hits, self._ended
-        return NearStatistics(
-            hits=hits,
-            misses=self._misses,
+        store, ended = self._store, self._ended
+        return attrs.evolve(
+            super().statistics(),
             renewed=self._renewed,
             ended_by_lease=ended.by_lease,
             ended_by_write=ended.by_write,
@@ -193,8 +353,6 @@ class NearCache:
             ended_for_room=ended.for_room,
             entries=len(store.entries),
             bytes=store.bytes,
-            age_mean_s=self._age_s / hits if hits else 0.0,
-            age_max_s=self._oldest_s,
         )
 
     # ---------------------------------------------------------------- operations
@@ -256,76 +414,6 @@ class NearCache:
             near.lease, near.absent_s, near.entries, near.bytes, since=since, ended=self._ended
         )
 
-    def _after_read(self, store: NearStore, operation: ReadOperation, asked: Asked) -> None:
-        answers = zip(operation.keys, operation.outcomes, strict=True)
-        # Absent keys come last, or they would keep other keys of the batch out of the store.
-        for key, record in sorted(answers, key=lambda answer: answer[1] is None):
-            if record is not None and type(record) is not bytes:  # an error
-                continue
-            if operation.level is Level.ONE:
-                store.saw(key, b"" if record is None else record[:STAMP_BYTES])
-            else:
-                self._keep(store, key, record, asked)
-
-    def _after_write(self, store: NearStore, operation: WriteOperation, asked: Asked) -> None:
-        for key, body, stamp in zip(
-            operation.keys, operation.bodies, operation.outcomes, strict=True
-        ):
-            if type(stamp) is not bytes:
-                self._failed(store, key, stamp)
-            elif operation.level is Level.ONE:
-                store.saw(key, stamp)
-            else:
-                self._keep_own(store, key, stamp, body, operation.ttl_ms, asked)
-
-    def _after_delete(self, store: NearStore, operation: DeleteOperation, asked: Asked) -> None:
-        for key, stamp in zip(operation.keys, operation.outcomes, strict=True):
-            if type(stamp) is not bytes:
-                self._failed(store, key, stamp)
-            elif operation.level is Level.ONE:
-                store.saw(key, stamp)
-            else:
-                self._keep(store, key, tombstone(stamp), asked)
-
-    def _after_touch(self, store: NearStore, operation: TouchOperation, _asked: Asked) -> None:
-        for key, stamp in zip(operation.keys, operation.outcomes, strict=True):
-            if type(stamp) is bytes:
-                store.saw(key, stamp)
-
-    def _after_expire(self, store: NearStore, operation: ExpireOperation, _asked: Asked) -> None:
-        for key, outcome in zip(operation.keys, operation.outcomes, strict=True):
-            self._failed(store, key, outcome)  # the new expiry is unknown
-
-    def _after_atomic(self, store: NearStore, operation: AtomicOperation, asked: Asked) -> None:
-        """Cache the state that each key has after an atomic operation."""
-        for index, (key, outcome) in enumerate(
-            zip(operation.keys, operation.outcomes, strict=True)
-        ):
-            if type(outcome) is not tuple:
-                self._failed(store, key, outcome)
-                continue
-            stamp, record = outcome
-            if record is not None or not stamp:  # the answer has the state; None: absent
-                self._keep(store, key, record, asked)
-            elif operation.kind is AtomicKind.DELETE:
-                self._keep(store, key, tombstone(stamp), asked)
-            else:
-                body = operation.bodies[index]
-                self._keep_own(store, key, stamp, body, operation.ttl_ms, asked)
-
-    # ---------------------------------------------------------------- single keys
-
-    def _keep_own(
-        self, store: NearStore, key: bytes, stamp: bytes, body: bytes, ttl_ms: int, asked: Asked
-    ) -> None:
-        """Cache a value that this client has written.
-
-        Its time to live began when the write was sent, or later.
-        """
-        expiry_ms = (wall_ms_of(stamp)) + ttl_ms if ttl_ms else 0
-        life_s = ttl_ms / MS_PER_S if ttl_ms else inf
-        self._keep(store, key, make(stamp, body, expiry_ms), asked, life_s)
-
     def _keep(
         self,
         store: NearStore,
@@ -336,26 +424,15 @@ class NearCache:
     ) -> None:
         """Cache an answer of a majority, at most until the key expires."""
         session = self._driver.core.session
-        if life_s is None:
-            life_s = inf
-            if has_value(record) and (expiry_ms := expiry_of(record)):
-                # This is the time of the nodes at some moment since the request was sent.
-                wall_ms = self._driver.core.time.wall_ms(self._driver.now())
-                life_s = (expiry_ms - wall_ms) / MS_PER_S
         store.keep(
             key,
             record,
             asked,
-            life_s=life_s,
+            life_s=self._life_s(record) if life_s is None else life_s,
             is_newest=not session.is_older(session.mark_of(key), record),
             has_forgotten=session.ages > asked.ages + 1,
             chance=self._driver.rng.random(),
         )
-
-    def _failed(self, store: NearStore, key: bytes, outcome: Any) -> None:
-        """Remove the entry of a key after a failed write, unless it certainly had no effect."""
-        if not isinstance(outcome, ClusterError) or outcome.effect is not Effect.NONE:
-            store.distrust(key, self._now())
 
 
 def _nothing() -> None:

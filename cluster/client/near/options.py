@@ -1,13 +1,18 @@
 """The options of a client's near cache."""
 
 from math import inf
-from typing import Any, Final, Self
+from typing import TYPE_CHECKING, Any, Final, Self
 
 import attrs
 
 from cluster.client.values import optional_seconds, plain_number, seconds_of
 from cluster.errors import InvalidValue
 
+if TYPE_CHECKING:
+    from cluster.client.near.shared_table import Memory
+
+AGE_S: Final = 0.1
+AGE_S_MIN: Final = 0.01
 LEASE_S: Final = 1.0
 LEASE_S_MAX: Final = 86_400.0
 """Longest lease: a day."""
@@ -19,7 +24,7 @@ ABSENT_SHARE: Final = 5
 
 @attrs.frozen
 class Near:
-    """Options of the near cache, which serves reads from this process's memory; see `connect`.
+    """Options of the near cache, which serves reads from local memory; see `connect`.
 
     Attributes:
         lease: seconds for which a value may be served, counted from when it was requested from the
@@ -31,6 +36,12 @@ class Near:
             the lease; 0: absent keys are not cached.
         follow: whether nodes send invalidations when other clients change keys, so that most
             changes are visible at once. No guarantee depends on them.
+        shared: True or a name selects a cache that the processes of this host share. Its entries
+            last for as long as the nodes confirm them, so `lease`, `entries` and `follow` cannot be
+            set, `absent` is unlimited by default, and `bytes` is the size of the file. Simulated
+            clients pass the memory that they share.
+        age: with `shared`, the maximum number of seconds for which a read can miss a write that was
+            made without this cache.
 
     Raises:
         InvalidValue: an argument is not allowed.
@@ -41,6 +52,8 @@ class Near:
     bytes: int = attrs.field(default=BYTES, converter=plain_number)
     absent: float | None = attrs.field(default=None, converter=optional_seconds)
     follow: bool = True
+    shared: "bool | str | Memory" = attrs.field(default=False, kw_only=True)
+    age: float = attrs.field(default=AGE_S, converter=seconds_of, kw_only=True)
 
     def __attrs_post_init__(self) -> None:
         if not _is_number(self.lease) or not 0 < self.lease <= LEASE_S_MAX:
@@ -48,7 +61,7 @@ class Near:
                 f"near: a lease is seconds above 0, up to a day, not {self.lease!r:.80}"
             )
         if self.absent is not None and not (
-            _is_number(self.absent) and 0 <= self.absent <= self.lease
+            _is_number(self.absent) and 0 <= self.absent <= (inf if self.shared else self.lease)
         ):
             raise InvalidValue(
                 f"near: absent is seconds from 0 up to the lease, not {self.absent!r:.80}"
@@ -56,6 +69,22 @@ class Near:
         for name, given in (("entries", self.entries), ("bytes", self.bytes)):
             if type(given) is not int or given < 1:
                 raise InvalidValue(f"near: {name} is an integer above 0, not {given!r:.80}")
+        self._check_sharing()
+
+    def _check_sharing(self) -> None:
+        shared = self.shared
+        if shared == "" or not (isinstance(shared, bool | str) or hasattr(shared, "buffer")):
+            raise InvalidValue(f"near: shared is True, False or a name, not {shared!r:.80}")
+        if not _is_number(self.age) or not AGE_S_MIN <= self.age <= LEASE_S_MAX:
+            raise InvalidValue(
+                f"near: age is seconds from {AGE_S_MIN} up to a day, not {self.age!r:.80}"
+            )
+        if not shared and self.age != AGE_S:
+            raise InvalidValue("near: age requires shared=True; otherwise set the lease")
+        if shared and (self.lease, self.entries, self.follow) != (LEASE_S, ENTRIES, True):
+            raise InvalidValue(
+                "near: lease, entries and follow do not apply to a shared cache; set age and bytes"
+            )
 
     @property
     def absent_s(self) -> float:

@@ -358,6 +358,27 @@ class DirectMissed:
     nodes: list[str]
 
 
+@attrs.define
+class Poll:
+    """A shared near cache asks which keys have changed after a position in the node's change log.
+
+    The answer is a `PollReply`, or a refusal if the node's ring does not have the digest `ring`.
+    Releases up to 0.6.0 do not know it.
+    """
+
+    request_id: int
+    deadline: float
+    ring: int
+    log: int
+    position: int
+    keys: list[bytes]
+    """Keys to report even if they have not changed."""
+    used: list[bytes]
+    """A sample of the cache's hits, which count as uses for eviction."""
+    prefixes: list[bytes] = attrs.field(factory=list)
+    """If not empty, other keys are ignored. The node sets this for a token with key prefixes."""
+
+
 @attrs.frozen
 class CallReport:
     """A call as the client's caller saw it, see `telemetry.calls.Call`. There is no answer.
@@ -402,7 +423,7 @@ def client_of(chain: int) -> int:
 ClientRequest: TypeAlias = Write | Delete | Read | Touch | Expire | Atomic
 AboutRequests: TypeAlias = Settled | Inquiry
 """Messages of clients about their earlier requests. They have no keys."""
-DirectRequest: TypeAlias = DirectWrite | DirectRead | DirectMissed
+DirectRequest: TypeAlias = DirectWrite | DirectRead | DirectMissed | Poll
 UNANSWERED: Final = (Settled, DirectMissed)
 """Messages of clients that get no answer. They have no request id."""
 
@@ -504,6 +525,27 @@ class InquiryReply:
 
 
 @attrs.frozen
+class PollReply:
+    """The versions that a replica holds of the changed and the requested keys.
+
+    Attributes:
+        request_id: that of the `Poll`.
+        log: the log id for the next poll.
+        position: the position for the next poll.
+        has_gap: whether changes are missing, which cancels all earlier reports.
+        has_more: whether further changes did not fit into this reply.
+        reports: 16 bytes per key: its hash and a fingerprint of its version, both big-endian.
+    """
+
+    request_id: int
+    log: int
+    position: int
+    has_gap: bool
+    has_more: bool
+    reports: bytes
+
+
+@attrs.frozen
 class Refused:
     """The whole request has failed, for one reason."""
 
@@ -518,7 +560,9 @@ class Refused:
     with this one. Otherwise 0, and from nodes up to release 0.5.0."""
 
 
-ClientReply: TypeAlias = WriteReply | ReadReply | TouchReply | AtomicReply | InquiryReply | Refused
+ClientReply: TypeAlias = (
+    WriteReply | ReadReply | TouchReply | AtomicReply | InquiryReply | PollReply | Refused
+)
 
 
 # --------------------------------------------------------------------------- node <-> node

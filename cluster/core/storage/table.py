@@ -36,6 +36,7 @@ from typing import Any, Final
 import attrs
 
 from cluster.core.reserved_keys import PREFIX, any_reserved
+from cluster.core.storage.change_log import ChangeLog
 from cluster.core.storage.changes import KeyChanges
 from cluster.core.storage.clock import LOWEST_BALLOT, STAMP_BYTES, is_ballot
 from cluster.core.storage.locks.held import DROPPED, HeldLocks
@@ -191,6 +192,7 @@ class RecordTable:
         "gone_register_bytes",
         "gone_registers",
         "locks",
+        "log",
         "overwritten",
         "purge_cutoffs",
         "removals",
@@ -219,6 +221,8 @@ class RecordTable:
         """Records that were held until a moment ago."""
         self.changes: KeyChanges[Any] | None = None
         """Collects changed keys while any client follows them; None if none does."""
+        self.log: ChangeLog | None = None
+        """Recently changed keys; None until a shared near cache polls this node."""
         self.unsaved: Unsaved | None = None
         """Collects the keys whose state has changed, for the journal; None if there is none."""
         self._sweep_at = [_NEVER] * partitions
@@ -416,6 +420,8 @@ class RecordTable:
         self._bytes += added_bytes
         if self.changes is not None:
             self.changes.note(keys, records)
+        if self.log is not None:
+            self.log.note(keys)
         if self.unsaved is not None:
             self.unsaved.note(keys)
         return refused
@@ -469,6 +475,8 @@ class RecordTable:
         self._marker_bytes += sum(map(len, deleted))
         if self.changes is not None:
             self.changes.note(deleted, [tombstone] * len(deleted))
+        if self.log is not None:
+            self.log.note(deleted)
         if self.unsaved is not None:
             self.unsaved.note(deleted)
         lost = self._merge_many([keys[at] for at in others], [tombstone] * len(others), stale)
@@ -532,6 +540,8 @@ class RecordTable:
         self.digests.drop(partition)
         self.purge_cutoffs.drop(partition)
         self.retired_registers.drop(partition)
+        if self.log is not None:
+            self.log.dropped.add(partition)
         if self.unsaved is not None:
             self.unsaved.note_partitions((partition,))
 
@@ -760,6 +770,8 @@ class RecordTable:
         self.expiring -= len(expired)
         self.gone += len(expired)
         self._sweep_at[partition] = earliest
+        if self.log is not None:
+            self.log.note([key for key, _ in expired])
         if self.unsaved is not None:
             self.unsaved.note([key for key, _ in expired])
         return len(expired)

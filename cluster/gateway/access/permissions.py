@@ -73,6 +73,7 @@ REQUESTS: Final[Mapping[type[Any], frozenset[Scope]]] = {
     Follow: _READS,  # and a permission for all keys
     op.DirectWrite: _WRITES,
     op.DirectRead: _READS,
+    op.Poll: _READS,
     op.DirectMissed: _WRITES,
 }
 """Requests of clients for data. Permissions are checked for each of their keys."""

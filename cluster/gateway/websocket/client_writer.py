@@ -23,6 +23,7 @@ from cluster.core.messages.operations import (
     FailureCode,
     FailureDetail,
     InquiryReply,
+    PollReply,
     ReadReply,
     Refused,
     ReplicaReadReply,
@@ -137,6 +138,9 @@ def weigh(message: object) -> int:
         if isinstance(reply, _WITH_RECORDS):
             total += sum(map(len, filter(None, reply.records)))
         if isinstance(reply, _WITHOUT_FAILURES):
+            continue
+        if isinstance(reply, PollReply):
+            total += len(reply.reports)
             continue
         total += FAILURE_BYTES * len(reply.failures)
         if not isinstance(reply, ReadReply):

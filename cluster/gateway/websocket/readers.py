@@ -42,6 +42,7 @@ from cluster.core.messages.operations import (
     ClientRequest,
     DirectRequest,
     FailureCode,
+    Poll,
     Refused,
     ReplicaRead,
     ReplicaReadReply,
@@ -455,6 +456,9 @@ class ClientReader:
         """Refuse requests without permission; returns the others."""
         principal, permitted = self._principal, []
         for request in requests:
+            if type(request) is Poll and (prefixes := principal.identity.key_prefixes):
+                request.prefixes = list(prefixes)
+                request.keys = [key for key in request.keys if key.startswith(prefixes)]
             try:
                 scopes = REQUESTS.get(type(request), ALL_SCOPES)
                 principal.check(scopes, getattr(request, "keys", ()))

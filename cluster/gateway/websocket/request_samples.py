@@ -6,7 +6,14 @@ path take. Coordinated requests are all timed by the replicator.
 
 from typing import Final
 
-from cluster.core.messages.operations import UNANSWERED, DirectRead, DirectWrite, Inquiry, Read
+from cluster.core.messages.operations import (
+    UNANSWERED,
+    DirectRead,
+    DirectWrite,
+    Inquiry,
+    Poll,
+    Read,
+)
 from cluster.core.ring.ring import RingView
 from cluster.core.telemetry.hot_keys import HotKeys
 from cluster.core.values import quorum
@@ -56,7 +63,7 @@ class RequestSamples:
         now, replicas = self._now(), 1 if view is None else view.replication_factor
         direct_ops = []
         for request in batch.requests:
-            if isinstance(request, (*UNANSWERED, Inquiry)):
+            if isinstance(request, (*UNANSWERED, Inquiry, Poll)):
                 continue
             kind = type(request)
             owners_asked = 1

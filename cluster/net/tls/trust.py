@@ -31,6 +31,7 @@ class ClientTrust:
     """
 
     def __init__(self, given: "str | os.PathLike[str] | ssl.SSLContext") -> None:
+        self.is_context = isinstance(given, ssl.SSLContext)
         self._path = ""
         self._seen: tuple[int, int, int] | None = None
         if isinstance(given, ssl.SSLContext):

@@ -50,7 +50,18 @@ _SECOND_ROUNDS: Final = (
     ),
     "reason",
 )
+_POLLS: Final = (
+    "near_polls",
+    (
+        "Polls of shared near caches that got all changes (complete), only as many as fit into a "
+        "reply (behind), or had to start over, as after a restart (gap)."
+    ),
+    "outcome",
+)
 _COUNTERS: Final = {
+    "polls_complete": (*_POLLS, "complete"),
+    "polls_behind": (*_POLLS, "behind"),
+    "polls_with_gap": (*_POLLS, "gap"),
     "writes_asked_first": (*_SECOND_ROUNDS, "asked_first"),
     "restamps": (*_SECOND_ROUNDS, "restamped"),
     "rereads": (*_SECOND_ROUNDS, "reread"),

@@ -24,6 +24,7 @@ from cluster.core.messages.operations import (
     Failure,
     FailureCode,
     InquiryReply,
+    PollReply,
     Read,
     Refused,
     ReplicaReply,
@@ -217,5 +218,5 @@ def _failure(reply: ClientReply) -> str:
     """Return the name of the first failure; empty if there is none."""
     if isinstance(reply, Refused):
         return reply.code.name.lower()
-    failures: list[Failure] = [] if isinstance(reply, InquiryReply) else reply.failures
+    failures: list[Failure] = [] if isinstance(reply, InquiryReply | PollReply) else reply.failures
     return FailureCode(failures[0].code).name.lower() if failures else ""

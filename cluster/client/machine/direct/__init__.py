@@ -8,4 +8,6 @@ A module imports only modules from the lines below its own:
     owners                which owners are asked
     rounds                the requests of a round, and the count of its answers
     cluster_clock         the clock of the nodes, and the stamps of writes
+
+`polls` is independent of these modules: it sends the polls of a shared near cache to the replicas.
 """

@@ -60,12 +60,15 @@ class StoredValues:
     async def read_nearby(self, wanted: Loading) -> Any:
         """Return the value if it is fresh and in the near cache, else `MISSED`."""
         calls = self._calls
-        if calls._near is None:
+        near = calls._near
+        if near is None:
             return MISSED
         codec = wanted.codec or _PLAIN
         decode = partial(codec.decode, calls._values)
         key = calls._prefix + wanted.encoded
-        held = await calls._nearby(key, fresh_s=wanted.stale_s, decode=decode)
+        if near.is_rest_due(key):
+            await near.rest(min(calls._timeout_s, wanted.wait_s))
+        held = near.get(key, wanted.stale_s, decode)
         if type(held) in KEPT_DECODED and not codec.accepts(held):  # `get` may have decoded it
             return MISSED
         return MISSED if held is ABSENT else held

@@ -47,6 +47,9 @@ class Counters:
         direct_writes: writes on the direct path.
         direct_reads: reads on the direct path that several replicas get.
         direct_reads_at_one: reads on the direct path that only this replica gets.
+        polls_complete: polls of shared near caches that got all changes since the previous one.
+        polls_behind: polls for which there were more changes than fit into a reply.
+        polls_with_gap: polls whose position was not in the change log.
         direct_refused: requests on the direct path that were refused.
         direct_taken_over: writes that a client had begun on the direct path, and this node
             continued.
@@ -104,6 +107,9 @@ class Counters:
     direct_writes: int = 0
     direct_reads: int = 0
     direct_reads_at_one: int = 0
+    polls_complete: int = 0
+    polls_behind: int = 0
+    polls_with_gap: int = 0
     direct_refused: int = 0
     direct_taken_over: int = 0
     outcomes_forgotten: int = 0

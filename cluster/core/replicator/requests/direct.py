@@ -28,6 +28,9 @@ from cluster.core.messages.operations import (
     DirectRead,
     DirectWrite,
     FailureCode,
+    Poll,
+    PollReply,
+    Refused,
     ReplicaReadReply,
     ReplicaReply,
     ReplicaWriteReply,
@@ -39,9 +42,11 @@ from cluster.core.replicator.common.output import Output
 from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.replicator.common.settings import Settings
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
+from cluster.core.replicator.requests.polls import answer_poll
 from cluster.core.replicator.requests.replica import Replica
 from cluster.core.reserved_keys import PREFIX, any_reserved
 from cluster.core.storage import record as rec
+from cluster.core.storage.change_log import POLL_KEYS_MAX
 from cluster.core.storage.clock import (
     READING_BYTES,
     HybridClock,
@@ -160,6 +165,30 @@ class DirectOwner:
                 message.request_id, self._settings.boot, higher=[], refused=refused
             )
         return replica.write_checked(message.request_id, keys, records)
+
+    def poll(self, message: Poll, *, same_ring: bool) -> PollReply | Refused:
+        """Answer the poll of a shared near cache."""
+        view, settings = self._routes.view, self._settings
+        if not same_ring or view is None or view.digest != message.ring:
+            return Refused(message.request_id, FailureCode.NOT_OWNER, "this node has another ring")
+        if len(message.prefixes) > POLL_KEYS_MAX:
+            return Refused(message.request_id, FailureCode.INVALID, "too many key prefixes")
+        reply = answer_poll(
+            message,
+            self._replicas.table,
+            view,
+            node=settings.node_id,
+            boot=settings.boot,
+            wall_ms=self._time.wall_ms,
+            non_voting_in=self._replica.non_voting_in,
+        )
+        if reply.has_gap:
+            self._counters.polls_with_gap += 1
+        elif reply.has_more:
+            self._counters.polls_behind += 1
+        else:
+            self._counters.polls_complete += 1
+        return reply
 
     def report_missed(self, message: DirectMissed, *, same_ring: bool) -> list[bytes]:
         """Report the local records of keys as missed by the owners that a client names.

@@ -10,6 +10,7 @@ from cluster.core.messages.operations import (
     DirectMissed,
     DirectRead,
     DirectWrite,
+    Poll,
     ReplicaReadReply,
     chain_of,
 )
@@ -79,6 +80,8 @@ class ClientFrames:
             elif isinstance(request, DirectMissed):
                 records = self._direct.report_missed(request, same_ring=same_ring)
                 work_on_missed(self._trace.hops, ctx.path, records)
+            elif isinstance(request, Poll):
+                self._output.answer(session_id, self._direct.poll(request, same_ring=same_ring))
             else:
                 to_coordinate.append(request)
         if self._spans is not None:

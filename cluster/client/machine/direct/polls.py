@@ -1,0 +1,90 @@
+"""Sends the polls of a shared near cache to the nodes, and collects their replies.
+
+A poll is never retried or sent to another node. It ends at its deadline, or as soon as only a
+minority of late nodes is left to wait for. Missing replies can only cause cache misses.
+"""
+
+from bisect import bisect_right
+from itertools import accumulate
+from typing import Any, Final
+
+from cluster.client.machine.in_flight.operations import OperationsInFlight
+from cluster.client.machine.links import ClientLink, Links
+from cluster.client.machine.operation import POLL_TAG, PollOperation
+from cluster.core.messages.operations import Poll, PollReply, Refused
+from cluster.core.values import ITEM_BYTES
+
+LIST_BYTES_MAX: Final = 64 * 1024
+"""Maximum size of each list of keys in a poll."""
+
+
+class Polls:
+    """The polls that one client has in flight."""
+
+    def __init__(self, links: Links, operations: OperationsInFlight) -> None:
+        self._links: Final = links
+        self._operations: Final = operations
+        self._open: Final[dict[int, tuple[PollOperation, list[ClientLink]]]] = {}
+        """Each poll with the nodes that it still waits for, by request id."""
+
+    def submit(self, operation: PollOperation) -> None:
+        """Queue a request for each node that can be expected to answer in time."""
+        if not self._operations.open.admit(operation):
+            return
+        requests = self._operations.requests
+        request_id = requests.new_id()
+        asked = []
+        for node, poll in operation.polls.items():
+            link = self._links.up.get(node)
+            if link is None or link.request_tag_max < POLL_TAG:
+                continue
+            if link.silent or link.distance_s >= operation.wait_s:
+                continue
+            poll.request_id, poll.deadline = request_id, operation.deadline
+            poll.keys, poll.used = self._fitting(poll.keys), self._fitting(poll.used)
+            link.poll = poll
+            link.outstanding += 1
+            requests.send_now(link)
+            asked.append(link)
+        self._open[request_id] = operation, asked
+        self.settle()
+
+    def _fitting(self, keys: list[bytes]) -> list[bytes]:
+        bytes_max = min(LIST_BYTES_MAX, self._operations.request_bytes_max // 4)
+        sizes = list(accumulate(len(key) + ITEM_BYTES for key in keys))
+        return keys[: bisect_right(sizes, bytes_max)]
+
+    def fetch(self, link: ClientLink, now: float) -> list[Poll]:
+        """Return the request for a node, if there is one to send now."""
+        poll, link.poll = link.poll, None
+        if poll is None or poll.request_id not in self._open:
+            return []
+        link.unanswered_since = min(link.unanswered_since, now)
+        return [poll]
+
+    def take(self, link: ClientLink, reply: Any) -> bool:
+        """Handle a message; returns False if it does not belong to a poll."""
+        if type(reply) not in (PollReply, Refused) or reply.request_id not in self._open:
+            return type(reply) is PollReply
+        operation, awaited = self._open[reply.request_id]
+        if link in awaited:
+            awaited.remove(link)
+            link.outstanding -= 1
+            if type(reply) is PollReply and not operation.done:
+                operation.replies[link.node_id] = reply
+            self.settle()
+        return True
+
+    def settle(self) -> None:
+        """End the polls that have nothing left to wait for, or whose callers have returned."""
+        for request_id, (operation, awaited) in list(self._open.items()):
+            left = [link for link in awaited if link.is_up]
+            can_spare = len(left) < len(operation.replies) and all(x.is_awaited for x in left)
+            if left and not can_spare and not operation.done:
+                continue
+            del self._open[request_id]
+            # The silence of these nodes still counts, so that a frozen one becomes late.
+            for link in awaited:
+                link.outstanding -= 1
+            operation.set_outcome(0, None)
+            self._operations.open.complete_if_ready(operation)

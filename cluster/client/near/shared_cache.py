@@ -1,0 +1,246 @@
+"""Connects a client to the near cache that it shares with other processes; see `shared_store`.
+
+There is no background task. Twice per `age`, one reader per host polls the nodes before it reads.
+The others never wait for that poll: they are served from the cache, or ask the nodes.
+"""
+
+import logging
+from collections import deque
+from collections.abc import Callable
+from math import inf
+from typing import TYPE_CHECKING, Any, Final
+
+import attrs
+
+from cluster.client.drivers.time_check import check_time
+from cluster.client.machine.operation import BatchOperation, PollOperation, ReadOperation
+from cluster.client.machine.statistics import NearStatistics
+from cluster.client.near.near_cache import BaseNearCache
+from cluster.client.near.options import Near
+from cluster.client.near.outcomes import ABSENT, MISSED
+from cluster.client.near.shared_file import SharedFile
+from cluster.client.near.shared_store import FORMAT, SharedStore
+from cluster.client.near.shared_table import SharedTable, Ticket
+from cluster.client.near.store import Asked
+from cluster.core.ring.ring import RingView
+from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_lease
+from cluster.core.values import Level
+from cluster.errors import InvalidValue
+
+if TYPE_CHECKING:
+    from cluster.client.drivers.base import Driver
+
+POLLS_PER_AGE: Final = 2
+POLL_WAIT_S_MAX: Final = 0.25
+"""A reader waits for a poll no longer than this, than `age`, or than half of its timeout."""
+
+CHECK_S: Final = 0.01
+"""A client notices within this time that its file was deleted or truncated. Operations wait as long
+after a file is opened, so that its predecessor is no longer in use."""
+REOPEN_S: Final = 1.0
+"""Seconds between attempts to create the file, or to find a usable ring."""
+
+USED_MAX: Final = 128
+"""How many of a client's latest reads its poll reports, so that nodes do not evict hot keys."""
+
+
+@attrs.define
+class _Request:
+    """A store, and the tickets that were taken from it before an operation was sent."""
+
+    store: SharedStore
+    tickets: dict[bytes, Ticket]
+
+    def saw(self, key: bytes, _stamp: bytes) -> None:
+        self.store.invalidate(key)
+
+    def distrust(self, key: bytes, _now: float) -> None:
+        self.store.invalidate(key)
+
+
+class SharedCache(BaseNearCache[_Request]):
+    """One client of a shared near cache; `identity` selects the file."""
+
+    def __init__(
+        self,
+        near: Near,
+        driver: "Driver",
+        decode: Callable[[bytes], Any],
+        now: Callable[[], float],
+        rest_every: int,
+        identity: bytes,
+    ) -> None:
+        super().__init__(near, driver, decode, now, rest_every)
+        self._identity: Final = b"%d %b" % (FORMAT, identity)
+        self._has_warned = False
+        self._file: SharedFile | None = None
+        self._file_check_at = self._usable_at = -inf
+        self._store = self._open()
+        self._view: RingView | None = None
+        """None while nothing may be served."""
+        self._check_at = -inf
+        """When to check whether a poll is due."""
+        self._used: Final = deque[bytes](maxlen=USED_MAX)
+        self._polls = self._failed_polls = 0
+
+    def _open(self) -> SharedStore | None:
+        memory, rng = self._near.shared, self._driver.rng
+        if isinstance(memory, bool | str):
+            try:
+                memory = self._file = SharedFile(self._identity, self._near.bytes)
+            except OSError as error:
+                self._file = None
+                self._warn(f"its file cannot be created ({error})")
+                return None
+            self._usable_at = self._now() + CHECK_S
+        return SharedStore(SharedTable(memory, rng), rng)
+
+    def _current_store(self) -> SharedStore | None:
+        """Return the store, after following the other processes if its file was deleted."""
+        file, now = self._file, self._now()
+        if now >= self._file_check_at and not self._driver.is_closed:
+            if self._store is None or (file is not None and not file.is_current()):
+                self._store = self._open()  # the old file closes with its last reference
+            self._file_check_at = now + (REOPEN_S if self._store is None else CHECK_S)
+        return self._store
+
+    def close(self) -> None:
+        """Release the file."""
+        if self._file is not None:
+            self._file.close()
+
+    def _warn(self, reason: str) -> None:
+        if not self._has_warned:
+            self._has_warned = True
+            logging.getLogger("cluster.client").warning(
+                "The shared near cache is not used because %s. Reads go to the nodes.", reason
+            )
+
+    # ---------------------------------------------------------------- reads
+
+    def is_rest_due(self, key: bytes) -> bool:
+        """Whether a poll may be due, or other tasks should run."""
+        if self._now() >= self._check_at:
+            self._used.append(key)  # so that the poll asks for its confirmation
+            return True
+        return self._rest_every > 0 and self._hits >= self._rest_at
+
+    async def rest(self, timeout_s: float) -> float:
+        """Poll if no other client has done so recently; see `BaseNearCache.rest`."""
+        self._driver.deadline(0.0)  # raises `WrongContext`
+        self._rest_at = self._hits + self._rest_every - 1
+        await self._driver.sleep(0)
+        now = self._now()
+        if now < self._check_at:
+            return timeout_s
+        every_s = self._near.age / POLLS_PER_AGE
+        self._check_at = now + min(every_s, REOPEN_S)
+        store = self._current_store()
+        view = self._view = self._usable_view()
+        if store is None or view is None or self._driver.core.all_away:
+            return timeout_s
+        if due_in_s := store.claim_poll(now, every_s):
+            self._check_at = now + due_in_s
+            return timeout_s
+        await self._poll(store, view, min(self._near.age, POLL_WAIT_S_MAX, timeout_s / 2))
+        return max(timeout_s - (self._now() - now), timeout_s / 2)
+
+    def _usable_view(self) -> RingView | None:
+        core, view = self._driver.core, self._view
+        if not core.can_poll:
+            self._warn("a node runs release 0.6.0 or earlier")
+            return None
+        if core.home is None:
+            return None
+        ring = core.home.ring  # `core.view` may only be computed under the driver's lock
+        return view if view is not None and view.digest == ring.digest else RingView.of(ring)
+
+    async def _poll(self, store: SharedStore, view: RingView, wait_s: float) -> None:
+        plan = store.plan(view, list(self._used.copy()), self._now())
+        self._used.clear()
+        deadline = self._driver.deadline(wait_s)
+        operation = PollOperation(Level.QUORUM, deadline, [b"poll"], plan.polls, wait_s)
+        self._polls += 1
+        await self._driver.run(operation)
+        replies = operation.replies
+        is_applied = bool(replies) and store.apply(plan, replies)
+        complete = sum(not reply.has_more for reply in replies.values())
+        self._failed_polls += not is_applied or complete < len(plan.polls)
+
+    def get(
+        self, key: bytes, fresh_s: float = 0.0, decode: Callable[[bytes], Any] | None = None
+    ) -> Any:
+        """See `BaseNearCache.get`."""
+        if self._rest_every:
+            self._driver.deadline(0.0)  # raises `WrongContext` outside the client's event loop
+        view, now = self._view, self._now()
+        store = self._store if now < self._file_check_at else self._current_store()
+        found = None
+        if store is not None and view is not None and not self._driver.is_closed:
+            found = store.get(key, view, now - self._near.age, now + fresh_s)
+        if found is None:
+            self._misses += 1
+            return MISSED
+        record, current_at = found
+        self._used.append(key)
+        self._hits += 1
+        age_s = now - current_at
+        self._age_s += age_s
+        if age_s > self._oldest_s:  # noqa: PLR1730 - a call of max takes longer
+            self._oldest_s = age_s
+        if not record or not record[FLAGS_AT] & ENCODING_MASK:
+            return ABSENT
+        try:
+            return (decode or self._decode)(record)
+        except InvalidValue:  # the read from the nodes raises the error
+            return MISSED
+
+    def statistics(self) -> NearStatistics:
+        """Return the counters of this client."""
+        return attrs.evolve(
+            super().statistics(), polls=self._polls, failed_polls=self._failed_polls
+        )
+
+    # ---------------------------------------------------------------- operations
+
+    async def run(self, operation: BatchOperation, name: str = "") -> None:
+        """See `BaseNearCache.run`. Entries are still served while a write is in flight."""
+        if operation.level is Level.ONE:  # a single replica may be behind or ahead of the cache
+            operation.level = Level.QUORUM
+        store = self._current_store()
+        await self._wait_until_usable()
+        tickets = {} if store is None else {key: store.ticket(key) for key in operation.keys}
+        asked = Asked(self._now())
+        try:
+            await self._driver.run(operation, name)
+            if type(operation) is ReadOperation:
+                await check_time(self._driver, operation.deadline)
+        finally:
+            current = self._current_store()
+            if store is not None and current is store:
+                self._rules[type(operation)](_Request(store, tickets), operation, asked)
+            elif current is not None:
+                for key in operation.keys:
+                    current.invalidate(key)
+        await self._wait_until_usable()
+
+    async def _wait_until_usable(self) -> None:
+        if (left_s := self._usable_at - self._now()) > 0:
+            await self._driver.sleep(left_s)
+
+    def _keep(
+        self,
+        request: _Request,
+        key: bytes,
+        record: bytes | None,
+        asked: Asked,
+        life_s: float | None = None,
+        /,
+    ) -> None:
+        if not has_value(record):
+            life_s = inf if self._near.absent is None else self._near.absent
+        elif is_lease(record):  # readers of a lock need its current holder
+            life_s = -inf
+        elif life_s is None:
+            life_s = self._life_s(record)
+        request.store.note(key, record or b"", request.tickets[key], asked.at, asked.at + life_s)

@@ -1,0 +1,226 @@
+"""Clients that share a near cache, on a simulated cluster."""
+
+from contextlib import asynccontextmanager
+
+import pytest
+import trio
+
+from actors.testing import virtual
+from cluster.client import Consistency, Near
+from cluster.client.near import shared_file
+from cluster.client.near.shared_store import SharedStore
+from cluster.client.near.shared_table import PlainMemory
+from cluster.core.identity.proofs import digest_of
+from cluster.core.storage.change_log import REPORT
+from cluster.core.storage.memory.popularity import Popularity
+from cluster.core.values import hash_of
+from cluster.errors import ConfigError, InvalidValue, Timeout, Unavailable
+from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
+
+pytestmark = pytest.mark.slow
+
+AGE = 0.1
+ITEMS = {f"k{number}": bytes(30 * number) for number in range(20)}
+
+
+def shared():
+    return Near(shared=PlainMemory(1 << 20), age=AGE)
+
+
+@asynccontextmanager
+async def host(nodes=3, **options):
+    """Yield a cluster, two clients with one shared cache, and a client without it."""
+    near = shared()
+    async with (
+        memory_cluster(nodes, **QUIET, **options) as cluster,
+        cluster.client(near=near) as reader,
+        cluster.client(near=near) as local,
+        cluster.client() as remote,
+    ):
+        await remote.set_many(ITEMS)
+        assert await misses_within(reader, 1) == len(ITEMS)
+        yield cluster, reader, local, remote
+
+
+async def misses_within(cache, seconds):
+    before, until = cache.statistics().near.misses, trio.current_time() + seconds
+    while trio.current_time() < until:
+        assert await cache.get_many(ITEMS) == ITEMS
+        await trio.sleep(AGE / 3)
+    return cache.statistics().near.misses - before
+
+
+async def expire_soon(cache, key):
+    await cache.expire(key, 0.01)
+    await trio.sleep(0.02)
+
+
+CHANGES = [
+    (lambda cache, key: cache.set(key, 2), 2),
+    (lambda cache, key: cache.set(key, 2, consistency="LINEARIZABLE"), 2),
+    (lambda cache, key: cache.incr(key), 2),
+    (lambda cache, key: cache.update(key, lambda old: old + 1), 2),
+    (lambda cache, key: cache.delete(key), None),
+    (lambda cache, key: cache.clear(key), None),
+    (expire_soon, None),
+]
+
+
+@pytest.mark.parametrize("is_local", [True, False])
+@pytest.mark.parametrize("create", ["set", "add"])
+@virtual()
+async def test_local_changes_show_at_once_and_others_within_the_age(is_local, create):
+    async with host(5) as (_, reader, local, remote):
+
+        async def check(key, expected):
+            await trio.sleep(0 if is_local else AGE)
+            assert await reader.get(key) == expected
+            await trio.sleep(3 * AGE)
+            hits = reader.statistics().near.hits
+            assert await reader.get(key) == expected
+            assert reader.statistics().near.hits == hits + 1, key
+
+        writer = local if is_local else remote
+        for number, (change, expected) in enumerate(CHANGES):
+            key = f"changed:{number}"
+            await check(key, None)
+            await getattr(writer, create)(key, 1)
+            await check(key, 1)
+            await change(writer, key)
+            await check(key, expected)
+
+
+@virtual()
+async def test_clients_share_entries_writes_and_polls():
+    async with host() as (_, reader, local, _remote):
+        await reader.set_many(ITEMS, ttl=60)
+        before = reader.statistics().near.polls
+        async with trio.open_nursery() as nursery:
+            for cache in (reader, local) * 3:
+                nursery.start_soon(misses_within, cache, 1)
+        counters = local.statistics().near
+        assert (counters.hit_rate, counters.failed_polls) == (1, 0)
+        assert counters.age_max_s < AGE
+        assert 10 <= counters.polls + reader.statistics().near.polls - before <= 21
+        assert (await local.get_entry("k1", consistency="ONE")).level is Consistency.QUORUM
+
+
+@virtual()
+async def test_loaded_values_are_hits_until_they_expire():
+    async with host() as (_, reader, local, _remote):
+        values = iter((1, 2))
+
+        async def load():
+            return next(values)
+
+        for cache in (reader, reader, local):
+            assert await cache.get_or_load("page", load, ttl=2) == 1
+            await trio.sleep(3 * AGE)
+        assert local.statistics().near.hit_rate == 1
+        await trio.sleep(2)
+        assert await local.get_or_load("page", load, ttl=2) == 2
+
+
+@virtual()
+async def test_a_rolling_restart_causes_no_misses():
+    async with host() as (cluster, reader, _local, _remote):
+        for name in cluster.names:
+            cluster.kill(name)
+            assert await misses_within(reader, 0.5) == 0
+            await cluster.start(name, seeds=tuple(cluster.names), **QUIET)
+            assert await misses_within(reader, 5) == 0
+
+
+@virtual()
+async def test_entries_survive_a_ring_change():
+    async with host(4) as (cluster, reader, _local, remote):
+        await cluster.ask("n1", "change", leave="n4")
+        assert await misses_within(reader, 5) <= 2 * len(ITEMS)
+        assert reader.statistics().ring_epoch == 3
+        assert await misses_within(reader, 1) == 0
+        await remote.delete_many(ITEMS)
+        await trio.sleep(AGE)
+        assert await reader.get_many(ITEMS) == {}
+
+
+@virtual()
+async def test_hits_need_a_majority_of_the_owners():
+    async with host() as (cluster, reader, _local, remote):
+        cluster.kill("n1")
+        await trio.sleep(AGE)
+        await remote.set_many(ITEMS)
+        await trio.sleep(AGE)
+        assert await misses_within(reader, 1) == len(ITEMS)
+        assert reader.statistics().near.failed_polls > 0
+        cluster.kill("n2")
+        await trio.sleep(AGE)
+        with pytest.raises((Unavailable, Timeout)):
+            await reader.get("k1")
+
+
+@virtual()
+async def test_hits_count_as_uses_for_eviction(monkeypatch):
+    async with host(memory_max_bytes=64 << 20) as (_, reader, _local, _remote):
+        used = []
+        monkeypatch.setattr(Popularity, "note", lambda _, keys: used.extend(keys))
+        assert await misses_within(reader, 1) == 0
+        assert used.count(b"k7") > 3 * 20
+
+
+@virtual()
+async def test_a_poll_reports_only_keys_that_the_token_may_read(tmp_path, monkeypatch):
+    (tmp_path / "secret").write_text("0123456789abcdef" * 4)
+    rules = '[peer]\nsecret_file = "secret"\n'
+    for token, rest in (("web", ""), ("job", 'key_prefixes = ["job:"]\n')):
+        rules += f'[[token]]\nid = "{token}"\nsha256 = "{digest_of(token).hex()}"\n'
+        rules += f'scopes = ["read", "write"]\n{rest}'
+    (tmp_path / "auth.toml").write_text(rules)
+    reported, apply = set(), SharedStore.apply
+
+    def record(store, plan, replies):
+        reported.update(dict(REPORT.iter_unpack(replies["n1"].reports)))
+        return apply(store, plan, replies)
+
+    monkeypatch.setattr(SharedStore, "apply", record)
+    async with (
+        memory_cluster(1, auth_file=str(tmp_path / "auth.toml")) as cluster,
+        cluster.client(token="web") as web,
+        cluster.client(token="job", near=shared()) as job,
+    ):
+        for value in range(3):
+            await web.set_many({"job:1": value, "user:1": value})
+            await trio.sleep(AGE)
+            assert await job.get("job:1") == value
+    assert reported == {hash_of(b"job:1")}
+
+
+@pytest.mark.parametrize("obstacle", ["old nodes", "no file"])
+@virtual()
+async def test_the_client_falls_back_with_one_warning(obstacle, monkeypatch, tmp_path, caplog):
+    if obstacle == "old nodes":
+        monkeypatch.setattr("cluster.wire.handshake.REQUEST_TAG_MAX", 19)
+    monkeypatch.setattr(shared_file, "DIRECTORY", tmp_path / "missing")
+    near = shared() if obstacle == "old nodes" else Near(shared=True)
+    async with memory_cluster(1) as cluster, cluster.client(near=near) as cache:
+        await cache.set_many(ITEMS)
+        await misses_within(cache, 0.5)
+        assert (cache.statistics().near.hits, cache.statistics().near.polls) == (0, 0)
+    assert [each.levelname for each in caplog.records] == ["WARNING"]
+
+
+@virtual()
+async def test_a_token_function_needs_a_named_cache():
+    async with memory_cluster(1) as cluster:
+        with pytest.raises(ConfigError):
+            async with cluster.client(token=lambda: "web", near=Near(shared=True)):
+                pass
+
+
+@pytest.mark.parametrize(
+    "options",
+    [{"age": 1}, {"shared": ""}, {"shared": 1}]
+    + [{"shared": True} | each for each in ({"age": 0}, {"lease": 60}, {"follow": False})],
+)
+def test_invalid_options_are_refused(options):
+    with pytest.raises(InvalidValue):
+        Near(**options)
