@@ -156,7 +156,7 @@ def test_a_likely_mistake_is_one_warning(monkeypatch, capfd):
     err = capfd.readouterr().err
     assert err.count("\n") == 1
     assert "WARNING n7" in err
-    assert "node2:7946 seems to be one" in err
+    assert "node2:7946 appears to be remote" in err
 
 
 def test_options_that_every_user_can_change_are_a_warning(monkeypatch, capfd, tmp_path):

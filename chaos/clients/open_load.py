@@ -75,7 +75,9 @@ class Period:
     def latency_s(self, share: float = 0.5) -> float:
         """Return this latency quantile of the successful calls; infinite if there are none."""
         if not 0 < share <= 1:
-            raise ScenarioError(f"latency_s: a share above 0 and at most 1, not {share!r:.80}")
+            raise ScenarioError(
+                f"latency_s: expected a fraction above 0 and at most 1, not {share!r:.80}"
+            )
         took_s = sorted(call.ended_s - call.began_s for call in self._calls if not call.error)
         return took_s[math.ceil(share * len(took_s)) - 1] if took_s else math.inf
 
@@ -193,4 +195,4 @@ class OpenLoad:
 def _check_positive(method: str, **values: float) -> None:
     for name, value in values.items():
         if not 0 < value < math.inf:
-            raise ScenarioError(f"{method}: {name} is a number above 0, not {value!r:.80}")
+            raise ScenarioError(f"{method}: {name} must be a number above 0, not {value!r:.80}")

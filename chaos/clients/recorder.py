@@ -109,7 +109,9 @@ class RecordingClient:
         if level not in Consistency.__members__:
             raise ScenarioError(f"there is no level {level!r:.80}; there are {LEVELS}")
         if not all(isinstance(value, str) for value in values):
-            raise ScenarioError("values are text, so that they can be told apart in the history")
+            raise ScenarioError(
+                "values must be strings, so that they can be told apart in the history"
+            )
         recorder = self._recorder
         timeout_s = timeout_s or self._timeout_s
         calls = RecordedCall(

@@ -50,7 +50,7 @@ MIXED: Final = "+"
 
 def _positive(_instance: object, attribute: "attrs.Attribute[Any]", value: float) -> None:
     if not value > 0:
-        raise ScenarioError(f"workload: {attribute.name} is above 0, not {value!r:.80}")
+        raise ScenarioError(f"workload: {attribute.name} must be above 0, not {value!r:.80}")
 
 
 @attrs.frozen(kw_only=True)
@@ -104,7 +104,7 @@ class WorkloadPlan:
     def __attrs_post_init__(self) -> None:
         unknown = [kind for kind in self.mix if kind not in KINDS]
         if unknown or not self.mix:
-            raise ScenarioError(f"workload: mix knows {', '.join(KINDS)}, not {unknown!r:.80}")
+            raise ScenarioError(f"workload: mix accepts {', '.join(KINDS)}, not {unknown!r:.80}")
         single = [level for mixed in self.levels for level in mixed.split(MIXED)]
         if any(level not in Level.__members__ for level in single) or not single:
             raise ScenarioError(

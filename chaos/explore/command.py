@@ -90,7 +90,7 @@ def add_explore_parser(subparsers: Any) -> None:
 
 def _above_0(text: str) -> int:
     if not text.isdecimal() or not int(text):
-        raise argparse.ArgumentTypeError(f"{text!r} is no whole number above 0")
+        raise argparse.ArgumentTypeError(f"{text!r} is not a whole number above 0")
     return int(text)
 
 
@@ -113,7 +113,7 @@ def _replay(text: str) -> int:
             _check_arguments(world, step)
         broken = play_out(world, schedule.steps)
     except (ScheduleError, TypeError, CoreError) as error:
-        sys.stderr.write(f"chaos: the schedule cannot be played: {error}\n")
+        sys.stderr.write(f"chaos: the schedule cannot be run: {error}\n")
         return 2
     _say(f"FAILED {broken}" if broken else "the schedule holds")
     return int(broken is not None)

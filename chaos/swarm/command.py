@@ -131,11 +131,11 @@ def _order(arguments: argparse.Namespace) -> BatchOrder:
     if arguments.report and (why := why_no_file(Path(arguments.report))):
         raise ValueError(f"--report: {why}")
     if arguments.minutes is not None and not arguments.minutes > 0:
-        raise ValueError(f"--minutes is a time above 0, not {arguments.minutes}")
+        raise ValueError(f"--minutes must be a time above 0, not {arguments.minutes}")
     if arguments.twice < 0:
-        raise ValueError(f"--twice is a number of seeds, not {arguments.twice}")
+        raise ValueError(f"--twice must be a number of seeds, not {arguments.twice}")
     if arguments.nodes is not None and not NODES_MIN <= arguments.nodes <= NODES_MAX:
-        raise ValueError(f"--nodes is {NODES_MIN} to {NODES_MAX}, not {arguments.nodes}")
+        raise ValueError(f"--nodes must be {NODES_MIN} to {NODES_MAX}, not {arguments.nodes}")
     return BatchOrder(
         first=first,
         seeds=arguments.seeds,

@@ -72,7 +72,7 @@ class World(OpenLoads, Changes, Settling):
     async def sleep(self, seconds: float) -> None:
         """Sleep, after all previously injected faults have taken effect."""
         if not seconds >= 0:
-            raise ScenarioError(f"sleep: seconds from 0, not {seconds!r:.80}")
+            raise ScenarioError(f"sleep: seconds must be 0 or more, not {seconds!r:.80}")
         await self.confirmed()
         await trio.sleep(seconds)
 

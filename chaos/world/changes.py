@@ -115,7 +115,9 @@ class Changes(WorldBase):
             How many seconds it waited.
         """
         if not timeout > 0:
-            raise ScenarioError(f"changed: a timeout above 0 seconds, not {timeout!r:.80}")
+            raise ScenarioError(
+                f"changed: the timeout must be above 0 seconds, not {timeout!r:.80}"
+            )
         asked = [self.node(each) for each in nodes]
         await self.confirmed()
         began_s = self.now_s()
@@ -135,7 +137,7 @@ class Changes(WorldBase):
             try:
                 seen[node] = SeenRing.of(await self.ask(node, RING))
             except ClusterError as error:
-                return [f"{node} does not tell its ring: {error}"]
+                return [f"{node} did not report its ring: {error}"]
         return differences(seen)
 
     async def _note_dropped(self, epoch: int) -> None:
@@ -181,7 +183,7 @@ def _arguments(kind: str, nodes: list[str], more: Mapping[str, Any]) -> dict[str
     if kind not in CHANGES:
         raise ScenarioError(f"there is no change {kind!r:.80}; there are {', '.join(CHANGES)}")
     if not nodes:
-        raise UnknownName(f"change: who is to {kind}?")
+        raise UnknownName(f"change: name a node to {kind}")
     arguments = dict(more)
     if kind == REPLACE:
         if len(nodes) != 2:  # noqa: PLR2004 - a pair

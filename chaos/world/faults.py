@@ -252,10 +252,12 @@ class Faults(WorldBase):
         Without this fault, simulated work takes no time. The shares of several faults multiply.
         """
         if not 0 < share <= 1:
-            raise NotPossible(f"limit_cpu: a share above 0 and at most 1, not {share!r}")
+            raise NotPossible(
+                f"limit_cpu: expected a fraction above 0 and at most 1, not {share!r}"
+            )
         chosen = self.select(nodes)
         if not chosen.among(self.nodes):
-            raise NotPossible(f"limit_cpu: only nodes have a processor, and {chosen} is none")
+            raise NotPossible(f"limit_cpu: only nodes can be limited, and {chosen} is not a node")
         text = f"limit {chosen} to {share:g} of a core"
         return self._handle(text, self._limit_cpu(chosen, share))
 
@@ -463,4 +465,4 @@ class Faults(WorldBase):
 
 def _positive(fault: str, ms: float) -> None:
     if not ms > 0:
-        raise NotPossible(f"{fault}: milliseconds above 0, not {ms!r}")
+        raise NotPossible(f"{fault}: milliseconds must be above 0, not {ms!r}")

@@ -82,7 +82,7 @@ class OpenLoads(Bursts, Transacting):
         """
         if not callable(call):
             raise ScenarioError(
-                f"open_load: an async function that takes a number, not {call!r:.80}"
+                f"open_load: expected an async function that takes a number, not {call!r:.80}"
             )
         await self.confirmed()
         self._open_loads += 1
@@ -114,7 +114,7 @@ class OpenLoads(Bursts, Transacting):
         if kind not in MIXES:
             raise ScenarioError(f"recorded_calls: kinds are {', '.join(MIXES)}, not {kind!r:.80}")
         if not min(clients, keys, timeout_s) > 0:
-            raise ScenarioError("recorded_calls: clients, keys and timeout_s are above 0")
+            raise ScenarioError("recorded_calls: clients, keys and timeout_s must be above 0")
         if kind in (REDIS, ORDERED) and not self.has_redis:
             raise NotPossible(f"recorded_calls: {kind} needs simulated nodes with the option resp")
         self._call_sources += 1

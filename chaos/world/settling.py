@@ -105,7 +105,7 @@ class Settling(Transacting):
             idle_s: seconds for which to check that idle nodes are silent; 0: do not.
         """
         if not timeout > 0:
-            raise ScenarioError(f"settle: a timeout above 0 seconds, not {timeout!r:.80}")
+            raise ScenarioError(f"settle: the timeout must be above 0 seconds, not {timeout!r:.80}")
         await self.confirmed()
         number = self.event("phase", SETTLE, lasting=True)
         first_new = len(self.violations)
@@ -262,7 +262,9 @@ class Settling(Transacting):
             How many seconds it waited.
         """
         if not timeout > 0:
-            raise ScenarioError(f"hints_drained: a timeout above 0 seconds, not {timeout!r:.80}")
+            raise ScenarioError(
+                f"hints_drained: the timeout must be above 0 seconds, not {timeout!r:.80}"
+            )
         await self.confirmed()
         began_s = self.now_s()
         try:
@@ -271,7 +273,7 @@ class Settling(Transacting):
                 await trio.sleep(HINTS_POLL_S)
                 held = await self._hints()
         except ClusterError as error:
-            self._not_live(f"nobody says which hints there are: {error}")
+            self._not_live(f"cannot list the pending hints: {error}")
             return self.now_s() - began_s
         if held:
             shown = ", ".join(held[:NAMED_MAX])
@@ -303,7 +305,7 @@ class Settling(Transacting):
             readable = await self._with_owners_up(keys, _is_quorum)
             complete = await self._with_owners_up(keys, _is_all)
         except ClusterError as error:
-            self._not_live(f"the owners of keys cannot be had: {error}")
+            self._not_live(f"cannot look up the owners of keys: {error}")
             return
         self._tell_gone(keys, readable, complete)
         readable = [key for key in readable if key not in own_keys]
@@ -318,7 +320,7 @@ class Settling(Transacting):
         all_keys = counted(len(keys), "key")
         if keys and not readable:
             up = ", ".join(self.living())
-            self._not_live(f"no key can be looked at: no quorum of owners is up, only {up}")
+            self._not_live(f"no key can be checked: no quorum of owners is up, only {up}")
         elif gone:
             self._not_looked_at(f"{gone} of {all_keys}: no quorum of their owners is up")
         behind = len(readable) - len(complete)
@@ -382,7 +384,7 @@ class Settling(Transacting):
                 await trio.sleep(POLL_S)
                 strays = await self._strays(keys)
         except ClusterError as error:
-            self._not_live(f"nobody says who holds what it does not own: {error}")
+            self._not_live(f"cannot check for stray replicas: {error}")
             return
         self.found(strays_of.check(strays, self.now_s()))
 
@@ -407,7 +409,7 @@ class Settling(Transacting):
             ring = await self.ask(self.someone(), RING)
             counters = {node: (await self.ask(node, "stats"))["replicator"] for node in steady}
         except ClusterError as error:
-            self._not_live(f"nobody says who has which share: {error}")
+            self._not_live(f"cannot read the replica distribution: {error}")
             return
         self.at_rest = AtRest(
             self.now_s(),
@@ -485,7 +487,7 @@ class Settling(Transacting):
                 if not moved:
                     break
         except ClusterError as error:
-            self._not_live(f"the counters of an idle node cannot be had: {error}")
+            self._not_live(f"the counters of an idle node cannot be read: {error}")
             return
         if self.calls_so_far() != calls:
             self._not_looked_at("idle silence: clients went on with their calls")

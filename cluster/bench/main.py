@@ -200,9 +200,9 @@ def make_plan(options: argparse.Namespace) -> ContestPlan:
     if options.no_bare and options.only_bare:
         raise ValueError("--no-bare and --only-bare leave nothing to measure")
     if options.target and (options.only_bare or options.memory):
-        raise ValueError("--target does not go with --only-bare or --memory")
+        raise ValueError("--target cannot be combined with --only-bare or --memory")
     if options.only_bare and options.memory:
-        raise ValueError("--memory is about the product, --only-bare leaves it out")
+        raise ValueError("--memory measures the product, which --only-bare skips")
     if options.keys * options.value_size > DATA_BYTES_MAX:
         raise ValueError(f"--keys times --value-size is above {DATA_BYTES_MAX:,} bytes")
     cells = _cells(options)
@@ -238,7 +238,7 @@ def job_of(options: argparse.Namespace) -> Job:
     mode, *other_modes = modes
     for name in (*other_modes, *_CONTEST):
         if getattr(options, name):
-            raise ValueError(f"--{mode} does not go with --{name.replace('_', '-')}")
+            raise ValueError(f"--{mode} cannot be combined with --{name.replace('_', '-')}")
     if mode in ("overload", "isolation"):
         return overload_job_of(options)
     if options.growth:

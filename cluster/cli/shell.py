@@ -49,7 +49,7 @@ def _target(text: str) -> str:
             host_fixed_port(meant)
         except ValueError:
             raise refusal from None
-    hint = "; not the port for HTTP, but that of --bind" if "http" in scheme else ""
+    hint = "; use the --bind port, not the HTTP port" if "http" in scheme else ""
     raise ValueError(f"{text!r} is no address; write host:port, as in {meant}{hint}")
 
 
@@ -57,7 +57,9 @@ def _token(text: str) -> str:
     """Check a token; the error message does not show the text."""
     bare = text.removeprefix("Bearer ")
     if not bare.isprintable() or " " in bare or not bare:
-        raise ValueError("holds no token: a string without blanks and line breaks")
+        raise ValueError(
+            "does not contain a token: expected a string without spaces or line breaks"
+        )
     return text
 
 
@@ -71,7 +73,7 @@ def _url(text: str) -> ClusterUrl:
 def _timeout(text: str) -> float:
     value = seconds(text)
     if value > TIMEOUT_S_MAX:
-        raise ValueError(f"{text!r} is too long; {TIMEOUT_S_MAX:.0f}s is the most")
+        raise ValueError(f"{text!r} is too long; the maximum is {TIMEOUT_S_MAX:.0f}s")
     return value
 
 

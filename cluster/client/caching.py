@@ -175,7 +175,7 @@ def cached(
     """
     ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
     if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
-        raise InvalidValue(f"refresh is a part of the ttl, {ttl_s!r} s, not {refresh_s!r}")
+        raise InvalidValue(f"refresh must be less than the ttl, {ttl_s!r} s, not {refresh_s!r}")
     Loading("-", _nothing, ttl, 0.0)  # raises InvalidValue if the ttl is not allowed
     wait_s = None if timeout is None else check_timeout(timeout)
     ignored = (ignore,) if isinstance(ignore, str) else tuple(ignore)
@@ -233,13 +233,15 @@ class _Options:
         is_text = type(name) is str and name.isprintable() and 0 < len(name) <= NAME_CHARS_MAX
         if name is not None and (not is_text or "(" in name or "<" in name):
             raise InvalidValue(
-                f"name is a str of 1 to {NAME_CHARS_MAX} characters without ( or <, "
-                f"not {name!r:.80}"
+                f"name must be a str of 1 to {NAME_CHARS_MAX} characters without ( or <, not "
+                f"{name!r:.80}"
             )
         if self.ignore and self.key is not None:
             raise InvalidValue("give either `key` or `ignore`: `key` decides which arguments count")
         if store_if is not None and (not callable(store_if) or _is_async(store_if)):
-            raise InvalidValue(f"store_if is a plain function of the result, not {store_if!r:.80}")
+            raise InvalidValue(
+                f"store_if must be a plain function of the result, not {store_if!r:.80}"
+            )
 
 
 def _is_async(function: Any) -> bool:
@@ -395,8 +397,8 @@ class _Results:
         is_same = self.key_of(*args, **kwargs) == key  # though a `cached_property` may be filled
         if not is_same and (keys is None or keys.keys_to_load(*args, **kwargs)[0] != key):
             raise RuntimeError(
-                f"{self._name} has another key in the background: its arguments were changed, or "
-                "its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"
+                f"{self._name} has a different key in the background: its arguments were changed, "
+                "or its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"
             )
 
 

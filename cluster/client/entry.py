@@ -46,9 +46,9 @@ class Stamp(bytes):
         try:
             stamp = cls(bytes.fromhex(clock) + bytes.fromhex(boot))
         except ValueError:
-            raise InvalidValue(f"a stamp is hexadecimal, unlike {text!r}") from None
+            raise InvalidValue(f"a stamp must be hexadecimal, not {text!r}") from None
         if len(stamp) != STAMP_BYTES:  # fromhex skips blanks
-            raise InvalidValue(f"a stamp is hexadecimal, unlike {text!r}")
+            raise InvalidValue(f"a stamp must be hexadecimal, not {text!r}")
         return stamp
 
     @property

@@ -122,9 +122,9 @@ class RateLimit(Generic[H]):
     ) -> None:
         limit = plain_number(limit)
         if type(limit) is not int or limit < 0:
-            raise InvalidValue(f"a limit is a number of hits from 0 up, not {limit!r:.80}")
+            raise InvalidValue(f"a limit must be a non-negative number of hits, not {limit!r:.80}")
         if not ttl_to_ms(per, "per"):
-            raise InvalidValue("a limit is for so many seconds: give per")
+            raise InvalidValue("a limit needs a time window: pass per, in seconds")
         self._cache = cache
         self._name = encode_key(name)
         self._suffix = SUFFIX
@@ -145,7 +145,7 @@ class RateLimit(Generic[H]):
         """
         cost = plain_number(cost)
         if type(cost) is not int or cost < 1:
-            raise InvalidValue(f"a hit counts as 1 or more, not {cost!r:.80}")
+            raise InvalidValue(f"the cost of a hit must be 1 or more, not {cost!r:.80}")
         key = encode_key(self._name + b":" + encode_key(who) + self._suffix)
         cost = min(check_amount(cost), self._rule.limit + 1)  # more could overflow the counter
         hit: H = run_with(cache_from(self._cache), partial(self._hit, key, cost))

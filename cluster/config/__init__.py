@@ -103,12 +103,12 @@ class Config(
             raise ConfigError("--join: needs --seed, the address of a node to join")
         if self.frame_max_bytes < FRAME_VALUES_MIN * self.value_max_bytes:
             raise ConfigError(
-                f"--frame-max: {self.frame_max_bytes} bytes are too few for --value-max "
+                f"--frame-max: {self.frame_max_bytes} bytes is too small for --value-max "
                 f"{self.value_max_bytes} bytes; a frame needs {FRAME_VALUES_MIN} times a value"
             )
         if self.probe_timeout_s > self.probe_interval_s:
             raise ConfigError(
-                f"--probe-timeout: {self.probe_timeout_s:g} s are more than --probe-interval "
+                f"--probe-timeout: {self.probe_timeout_s:g} s is longer than --probe-interval "
                 f"{self.probe_interval_s:g} s"
             )
         least_s = self.hint_ttl_s + TOMBSTONE_MARGIN_S
@@ -120,7 +120,7 @@ class Config(
             )
         if 0 < self.memory_max_bytes < MEMORY_VALUES_MIN * self.value_max_bytes:
             raise ConfigError(
-                f"--memory-max: {self.memory_max_bytes} bytes are too few for --value-max "
+                f"--memory-max: {self.memory_max_bytes} bytes is too small for --value-max "
                 f"{self.value_max_bytes} bytes; there must be room for {MEMORY_VALUES_MIN} values"
             )
         self.check_encryption()
@@ -150,9 +150,9 @@ class Config(
         needed = FRAME_VALUES_MIN * value_bytes
         if self.frame_max_bytes < needed:
             raise ConfigError(
-                f"--frame-max: {self.frame_max_bytes} bytes are too few for a value of "
-                f"{value_bytes} bytes in --data-dir; start all nodes with --frame-max {needed}B or "
-                "more, and delete such values before you lower it"
+                f"--frame-max: {self.frame_max_bytes} bytes is too small for a value of "
+                f"{value_bytes} bytes in --data-dir; start all nodes with --frame-max {needed}B "
+                "or more, and delete such values before you lower it"
             )
 
     @property
@@ -178,8 +178,8 @@ class Config(
             return ""
         option = "--advertise" if self.advertise else "--bind"
         return (
-            f"{option} {own} leads other machines to themselves, and {remote[0]} seems to be one; "
-            f"write {option} with the address at which it can reach this node"
+            f"{option} {own} is not reachable from other machines, and {remote[0]} appears to be "
+            f"remote; set {option} to an address at which it can reach this node"
         )
 
     def openness(self) -> str:
@@ -200,7 +200,7 @@ class Config(
             if not ways or is_encrypted:
                 return ""
             return (
-                f"tokens that are sent {' or '.join(ways)} can be read on the way: encrypt with "
+                f"tokens that are sent {' or '.join(ways)} can be read in transit: encrypt with "
                 "--tls-cert, or confirm with --insecure that the network is trusted"
             )
         return (

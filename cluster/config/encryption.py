@@ -72,8 +72,8 @@ class EncryptionOptions:
         if self.tls_mode == "require":
             return ""
         return (
-            "connections without TLS are still taken, and can be read on the way: start this node "
-            "without --tls-mode prefer once all others, and all clients, use TLS"
+            "connections without TLS are still accepted and can be read in transit: start this "
+            "node without --tls-mode prefer once all others, and all clients, use TLS"
         )
 
     def check_encryption(self) -> None:

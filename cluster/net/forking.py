@@ -28,7 +28,7 @@ from typing import Any, Final, NoReturn, Protocol
 
 import trio
 
-FORKED: Final = "it belongs to the process that this one was forked off from"
+FORKED: Final = "it belongs to the parent of this forked process"
 """Why this process cannot use a connection."""
 
 _RUN_MODULE: Final = "trio._core._run"
@@ -126,9 +126,9 @@ class _ExitAfterStep(trio.abc.Instrument):
     def after_task_step(self, task: trio.lowlevel.Task) -> NoReturn:  # noqa: ARG002  # trio's signature
         """End the process: the task that forked has yielded to trio, or has ended."""
         warning = (
-            "this process was forked off within trio.run and cannot go on there: with trio "
-            f"{trio.__version__} it would take events from its parent. Start processes by "
-            "trio.run_process or multiprocessing's 'spawn', or leave this one by os._exit.\n"
+            "this process was forked inside trio.run and cannot continue there: with trio "
+            f"{trio.__version__} it would take events from its parent. Start processes with "
+            "trio.run_process or multiprocessing's 'spawn', or exit this one with os._exit.\n"
         )
         os.write(2, warning.encode())
         os._exit(1)

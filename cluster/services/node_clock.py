@@ -100,8 +100,8 @@ class NodeClock:
             whom = "those of most members" if self._time.has_majority() else "that of another one"
             self._say(
                 "warning",
-                f"the clock of this machine is {abs(ahead_ms) / 1000:.1f} s {where} {whom}, by "
-                f"which this node goes; run a time service (chrony, ntpd) on all machines",
+                f"the clock of this machine is {abs(ahead_ms) / 1000:.1f} s {where} {whom}, which "
+                "this node follows instead; run a time service (chrony, ntpd) on all machines",
             )
 
     def _is_sure(self) -> bool:

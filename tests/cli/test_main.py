@@ -50,7 +50,7 @@ def no_variables(monkeypatch):
         (["get", "k", "--fast"], "--fast"),
         (["get", "k", "--target", "nowhere:"], "--target: 'nowhere:' is no address"),
         (["get", "k", "--target", "ws://h:5/x"], "write host:port, as in h:5"),
-        (["get", "k", "--target", "http://h:8946"], "not the port for HTTP, but that of --bind"),
+        (["get", "k", "--target", "http://h:8946"], "use the --bind port, not the HTTP port"),
         (["get", "k", "--target", "a!b"], "'a!b'"),
         (["get", "k", "--timeout", "0"], "--timeout"),
         (["get", "k", "--timeout", "2h"], "--timeout"),

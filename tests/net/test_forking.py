@@ -121,4 +121,4 @@ def test_a_trio_that_has_moved_its_parts_still_leaves_the_parent_its_connections
 
     run_and_fork(main)
     assert ended_with == [int(goes_on)]
-    assert ("cannot go on there: with trio" in capfd.readouterr().err) == goes_on
+    assert ("cannot continue there: with trio" in capfd.readouterr().err) == goes_on

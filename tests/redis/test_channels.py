@@ -314,7 +314,7 @@ async def test_many_publishers_learn_together_that_the_majority_is_gone():
         cluster.network.faults.partition("n1", ["n2", "n3"])
         began = trio.current_time()
         answers = await publish_together(links, "b")
-        assert all("too few nodes took the message" in each.text for each in answers)
+        assert all("too few nodes acknowledged the message" in each.text for each in answers)
         assert trio.current_time() - began < 4
 
 

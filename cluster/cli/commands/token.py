@@ -41,7 +41,8 @@ def _scopes(text: str) -> Sequence[str]:
     scopes = [each.strip().lower() for each in text.split(",")]
     if not set(scopes) <= {each.value for each in Scope}:
         raise ValueError(
-            f"{text!r:.80} are no scopes; write one or more of {_KNOWN}, as in read,write"
+            f"{text!r:.80} is not a valid scope list; write one or more of {_KNOWN}, as in "
+            "read,write"
         )
     return list(dict.fromkeys(scopes))
 
@@ -52,10 +53,10 @@ def _day(text: str) -> str:
     except ValueError:
         day = None
     if day is None:
-        raise ValueError(f"{text!r:.80} is no day; write it as in 2030-01-31")
+        raise ValueError(f"{text!r:.80} is not a date; write it as in 2030-01-31")
     if day <= dt.datetime.now(dt.UTC).date():  # noqa: TID251 - a program for people
         raise ValueError(
-            f"{text} is not in the future: the token would never be valid; name a later day"
+            f"{text} is not in the future: the token would never be valid; use a later date"
         )
     return text
 
@@ -182,8 +183,8 @@ def _write_new(path: Path, text: str, like: Path | None = None) -> None:
                 copy_rights(like, descriptor)
             except PermissionError:
                 raise ConfigError(
-                    f"token: {like} is unchanged: you may not give a new file its user and group, "
-                    "so nodes might not be able to read it; run this as root"
+                    f"token: {like} is unchanged: you lack permission to preserve its owner and "
+                    "group, so nodes might not be able to read it; run this as root"
                 ) from None
         file.write(text)
         file.flush()

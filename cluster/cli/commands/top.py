@@ -78,7 +78,7 @@ async def look(shell: Shell) -> View:
     try:
         _, overview = await first_answer(shell, "overview", {})
     except InvalidValue as error:
-        raise Unavailable(f"nodes of an earlier release do not know this: {error}") from None
+        raise Unavailable(f"nodes of an earlier release do not support this: {error}") from None
     members = [each for each in await find_members(shell) if each.state == ALIVE]
     clients = await _busiest_clients(shell, members)
     try:
@@ -157,7 +157,7 @@ class _Watch:
 
         console = self._live.console
         parts = [
-            f"NO ANSWER, so this is old: {self._error}" if self._error else "",
+            f"NO ANSWER, showing stale data: {self._error}" if self._error else "",
             page(self._view, self._sort, console.width),
         ]
         text = Text.from_ansi("\n\n".join(filter(None, parts)))  # tables have styles

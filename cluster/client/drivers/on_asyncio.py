@@ -317,7 +317,7 @@ class AsyncioDriver:
             return
         self._is_forked = True
         self._closed = (
-            "this process was forked off from the one that connected this client: connect in each "
+            "this process was forked from the one that connected this client: connect in each "
             "process, after the fork"
         )
         for connection in self._by_address.values():

@@ -156,8 +156,8 @@ class TrioDriver:
             raise (WrongContext if self._is_forked else Unavailable)(self._closed)
         if trio.lowlevel.current_trio_token() is not self._run:
             raise WrongContext(
-                "this client was connected in another trio.run: connect once in each, or pass the "
-                "call on by trio.from_thread.run"
+                "this client was connected in another trio.run: connect once in each, or forward "
+                "the call with trio.from_thread.run"
             )
         begin(operation, name, self.now())
         core.submit(operation)
@@ -227,7 +227,7 @@ class TrioDriver:
             return
         self._is_forked = True
         self._closed = (
-            "this process was forked off from the one that connected this client: connect in each "
+            "this process was forked from the one that connected this client: connect in each "
             "process, after the fork; from within trio, start processes by multiprocessing's "
             "'spawn' or by trio.run_process"
         )

@@ -209,7 +209,7 @@ class AtomicCache(DataCache):
                     kind, condition = AtomicKind.ADD, NO_LOCK
                 if inspect.iscoroutine(value):
                     value.close()
-                    raise InvalidValue("update: its function is async: give a plain one")
+                    raise InvalidValue("update: its function is async: pass a synchronous function")
                 stamp, _ = await self._decide(
                     key,
                     kind,
@@ -222,7 +222,7 @@ class AtomicCache(DataCache):
                     return value
                 await waiting.pause(
                     Contended(
-                        "update: others changed the key at every attempt; nothing was "
+                        "update: other clients changed the key on every attempt; nothing was "
                         "written: try again, or wait longer (timeout)"
                     )
                 )

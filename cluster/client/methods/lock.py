@@ -78,7 +78,9 @@ class LockBlock(AbstractAsyncContextManager[Lock], AsyncContextDecorator):
             WrongContext: it was entered before, perhaps by another thread that still holds it.
         """
         if self._is_entered:
-            raise WrongContext("a lock is for one block: call `cache.lock(...)` again for each")
+            raise WrongContext(
+                "a lock object can be used only once: call `cache.lock(...)` again for each block"
+            )
         self._is_entered = True
         return self.held
 
@@ -124,8 +126,8 @@ async def hold(
             await line.leave()
     if lease.lost:
         raise LockLost(
-            f"a lock ended before its block did: {lease.lost}; another client may "
-            "have it since: see what was done, then lock again"
+            f"a lock was lost before its block ended: {lease.lost}; another client may have "
+            "acquired it: check what was done, then lock again"
         )
 
 
@@ -136,7 +138,8 @@ async def _take(lease: Lease, line: LockLine, waiting: Waiting) -> None:
             if await line.try_take(lease, waiting):
                 return
             why: ClusterError = Contended(
-                "the lock was held by others all the time; wait longer (timeout) or try again"
+                "the lock was held by others until the timeout expired; wait longer (timeout) or "
+                "try again"
             )
         except PASSING as error:
             why = error

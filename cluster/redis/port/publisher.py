@@ -59,7 +59,7 @@ MESSAGE_BYTES: Final = 256
 """Each message counts as so many more, which limits their number."""
 
 NOT_BEGUN: Final = "a message needs a majority of the nodes: nothing was done"
-NO_MAJORITY: Final = "this node reaches too few others to get all messages of channels"
+NO_MAJORITY: Final = "this node reaches too few others to get all channel messages"
 
 Pairs: TypeAlias = Sequence[Sequence[bytes]]
 """Messages, as the full name of the channel and the content."""
@@ -229,7 +229,9 @@ class Publisher:
         slowest = ", ".join(sorted(publishing.waiting))
         add_steps([(now, "wait", f"the answer of {slowest}", "", 0, now - since)])
         if publishing.missing > 0:
-            raise Timeout("too few nodes took the message: it may or may not have taken effect")
+            raise Timeout(
+                "too few nodes acknowledged the message: it may or may not have taken effect"
+            )
         return publishing.heard
 
     def _send_next(self, node: str) -> None:
@@ -356,7 +358,7 @@ class Publisher:
                 found.patterns.update(map(from_base64, answer["patterns"]))
 
         if not await self._reaches_majority(collect, PUBLISH_S):
-            raise Unavailable("too few nodes tell their subscriptions")
+            raise Unavailable("too few nodes reported their subscriptions")
         return found
 
     # ------------------------------------------------------------------ missed messages

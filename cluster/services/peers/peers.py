@@ -317,8 +317,8 @@ class Peers(Behaviour[PeersMessage]):
             self._linked.pop(node, None)
             self._accepted.pop(node, None)
             text = (
-                f"{node} was unreachable for long and owned nothing, so it was removed from "
-                "the members"
+                f"{node} was unreachable for a long time and owned nothing, so it was removed "
+                "from the members"
             )
             self._node.log("info", text, peer=node)
             self._tell_detector(ForgetMember(node))

@@ -234,8 +234,8 @@ class ReplicaRecovery:
         while disk is not None and disk.fenced:
             node = disk.fenced.pop()
             text = (
-                f"{node} has not started again with the others: a majority of the owners goes on "
-                "without it, and it pulls its replicas from them when it returns"
+                f"{node} has not started again with the others: a majority of the owners "
+                "continues without it, and it pulls its replicas from them when it returns"
             )
             decision = Decision("goes on without the disk of", [node])
             self._node.announce(ctx, "warning", text, decision, kind="loss", peer=node)
@@ -283,8 +283,8 @@ class ReplicaRecovery:
 
     def _report_set_aside(self, ctx: Context[RecoveryTimer], count: int) -> None:
         text = (
-            f"{count} records are set aside: this node may have taken them while it ran as a "
-            "separate cluster, and passes them on only if that is proven"
+            f"{count} records are quarantined: this node may have accepted them while it ran as a "
+            "separate cluster, and forwards them only if that is proven"
         )
         decision = Decision("sets aside possible stray writes", amount=count)
         self._node.announce(ctx, "warning", text, decision, kind="recovery")
@@ -292,7 +292,7 @@ class ReplicaRecovery:
     def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Pass on the records that are set aside: the cluster is older than this boot."""
         if count := len(self.recovery.stray_writes.aside):
-            text = f"this node has run as a separate cluster, and passes on {count} records"
+            text = f"this node has run as a separate cluster, and is forwarding {count} records"
             decision = Decision("passes on stray writes", amount=count)
             self._node.announce(ctx, "info", text, decision, kind="recovery")
             self.recovery.stray_writes.release()
@@ -310,9 +310,7 @@ class ReplicaRecovery:
         if given_up and are_unproven:
             self._log_unproven(given_up)
         elif given_up:
-            self._log_stray_writes(
-                given_up, "their replicas were full or out of reach for too long"
-            )
+            self._log_stray_writes(given_up, "their replicas were full or unreachable for too long")
         self._plan_stray_writes(ctx)
 
     def on_stop(self) -> None:
@@ -320,18 +318,18 @@ class ReplicaRecovery:
         if count := len(self.recovery.stray_writes.aside):
             self._log_unproven(count)
         elif count := len(self.recovery.stray_writes):
-            self._log_stray_writes(count, "it stops before it has passed them on")
+            self._log_stray_writes(count, "it is stopping before it has forwarded them")
 
     def _log_unproven(self, count: int) -> None:
         on_disk = "" if self._journal is None else "; the files that end in .old keep them"
         self._node.log(
             "warning",
-            f"{count} records that were set aside are not passed on: they are outdated, unless "
-            f"this node took them while it ran as a separate cluster{on_disk}",
+            f"{count} quarantined records are not forwarded: they are outdated, unless this node "
+            f"accepted them while it ran as a separate cluster{on_disk}",
         )
 
     def _log_stray_writes(self, count: int, why: str) -> None:
-        taken = "this node took them while it ran as a separate cluster"
+        taken = "this node accepted them while it ran as a separate cluster"
         self._node.log("error", f"{count} writes may be lost: {taken}, and {why}")
 
     def _repeat_progress(self, epoch: int) -> None:
@@ -556,7 +554,7 @@ class ReplicaRecovery:
     def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
         """Report that local replicas were discarded for those of a peer."""
         text = (
-            f"{peer} has gone on without the last writes of this node: its replicas of these "
+            f"{peer} has continued without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
         )
         decision = Decision("discards copies in favour of those of", [peer])
@@ -564,7 +562,7 @@ class ReplicaRecovery:
 
     def _report_too_large(self, ctx: Context[RecoveryTimer]) -> None:
         text = (
-            "the replicas on the disk do not fit, and are set aside; the other owners have room "
+            "the replicas on the disk do not fit, and are quarantined; the other owners have room "
             "and keep all values: give this node their --memory-max"
         )
         decision = Decision("discards copies that do not fit into its memory")

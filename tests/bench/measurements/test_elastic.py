@@ -27,7 +27,7 @@ def test_it_is_measured_alone(other, capsys):
         main(["--elastic", *other.split()])
     assert ended.value.code == 2
     printed = capsys.readouterr().err
-    assert "does not go with" in printed
+    assert "cannot be combined with" in printed
     assert "--elastic" in printed
 
 

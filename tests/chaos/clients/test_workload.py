@@ -283,7 +283,7 @@ def test_values_are_text_and_never_written_twice():
             await client.set("key", "value")
             with pytest.raises(ScenarioError, match="written twice"):
                 await client.set("other", "value")
-            with pytest.raises(ScenarioError, match="text"):
+            with pytest.raises(ScenarioError, match="strings"):
                 await client.set("other", 7)
             with pytest.raises(ScenarioError, match="MOST"):
                 await client.get("key", level="MOST")

@@ -56,7 +56,7 @@ def test_the_command_takes_every_step_that_a_search_draws():
 )
 def test_a_malformed_schedule_is_a_usage_error(text, capsys):
     assert explore("--replay", text) == 2
-    assert "cannot be played" in capsys.readouterr().err
+    assert "cannot be run" in capsys.readouterr().err
 
 
 @pytest.mark.swarm

@@ -66,9 +66,9 @@ def test_the_number_of_nodes_can_be_chosen(capsys):
         (["--faults", "rain"], "unknown fault kind 'rain'; choose from drop, delay"),
         (["--from", "3", "--only", "999"], "this plan has no step '999'; it has 1, 2"),
         (["--only", "1/2/3/4"], "STEPS/LOADS/SITES"),
-        (["--nodes", "2"], "--nodes is 3 to 24, not 2"),
-        (["--nodes", "25"], "--nodes is 3 to 24, not 25"),
-        (["--twice", "-1"], "--twice is a number of seeds"),
+        (["--nodes", "2"], "--nodes must be 3 to 24, not 2"),
+        (["--nodes", "25"], "--nodes must be 3 to 24, not 25"),
+        (["--twice", "-1"], "--twice must be a number of seeds"),
         (["--seeds", "2", "--report", "x.html"], "add --seeds 1"),
     ],
 )

@@ -89,7 +89,7 @@ def test_bad_arguments_are_refused():
             with pytest.raises(ScenarioError, match="recorded_calls"):
                 await world.recorded_calls(**arguments).__aenter__()
         async with world.open_load(trio.sleep) as load:
-            with pytest.raises(ScenarioError, match="rate is a number above 0"):
+            with pytest.raises(ScenarioError, match="rate must be a number above 0"):
                 await load.run(rate=0, seconds=1)
 
     play(scenario, nodes=1)

@@ -173,7 +173,7 @@ def test_a_cluster_of_which_nothing_can_be_looked_at_does_not_hold():
     assert run.verdict is Verdict.NOT_LIVE
     [violation] = run.violations
     assert violation.property == LIVENESS
-    assert "no key can be looked at" in violation.text
+    assert "no key can be checked" in violation.text
     assert violation.text.endswith("only n3")
 
 

@@ -69,7 +69,7 @@ def test_a_name_that_nobody_has_is_refused_and_named(call):
         (lambda world: world.freeze_actor("n1", "nobody"), "no actor 'nobody'"),
         (lambda world: world.fill_mailbox("n1", "nobody"), "no actor 'nobody'"),
         (lambda world: world.workload(speed=3), "speed"),
-        (lambda world: world.workload(rate=0), "rate is above 0"),
+        (lambda world: world.workload(rate=0), "rate must be above 0"),
         (lambda world: world.workload(mix={"eat": 1}), "eat"),
         (lambda world: world.workload(levels=("MOST",)), "MOST"),
     ],

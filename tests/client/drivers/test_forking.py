@@ -91,7 +91,7 @@ def test_the_child_is_told_and_the_parent_goes_on_with_the_same_connections():
                         said += f" A new client reads {await fresh.get('k')}."
                     os.write(writing, said.encode())
                     os._exit(0)
-        assert "forked off" in said
+        assert "forked" in said
         assert "connect in each process, after the fork" in said
         assert "nothing" not in said
         assert said.endswith(" A new client reads 1.")

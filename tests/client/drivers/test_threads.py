@@ -497,7 +497,7 @@ def test_a_loader_that_is_async_is_refused(cache):
 
     with pytest.raises(InvalidValue, match="is an async function: give a plain one"):
         cache.get_or_load("k", load)
-    with pytest.raises(InvalidValue, match="is async: give a plain one"):
+    with pytest.raises(InvalidValue, match="is async: pass a synchronous function"):
         cache.update("k", lambda _: load())
     assert cache.get("k") is None
 

@@ -146,9 +146,7 @@ async def test_an_update_that_others_always_overtake_ends(town):
         for node in town.nodes:
             node.script = script
         started = trio.current_time()
-        with pytest.raises(
-            Contended, match=r"others changed the key .* nothing was written"
-        ) as why:
+        with pytest.raises(Contended, match=r"changed the key .* nothing was written") as why:
             await cache.update("k", lambda held: held + 1)
         assert why.value.executed is False
         assert 0.4 < trio.current_time() - started <= 1.1

@@ -177,7 +177,9 @@ def test_a_second_block_is_refused_and_does_not_release_the_first():
     driver = Alone()
     block = blocking._Block(None, block_of(driver))  # as a module may keep it for all threads
     with block:
-        with pytest.raises(WrongContext, match=r"a lock is for one block: call `cache.lock\("):
+        with pytest.raises(
+            WrongContext, match=r"a lock object can be used only once: call `cache.lock\("
+        ):
             block.__enter__()
         assert driver.held is not None
     assert driver.held is None
@@ -277,7 +279,7 @@ async def test_the_block_is_cancelled_when_somebody_deletes_the_lock(town):
                 await trio.sleep(10)
                 went_on = True
 
-        with pytest.raises(LockLost, match="ended before its block did: somebody deleted"):
+        with pytest.raises(LockLost, match="was lost before its block ended: somebody deleted"):
             await work()
         assert not went_on
 

@@ -127,12 +127,12 @@ async def test_they_are_set_aside_until_another_founder_gives_the_proof(any_seed
     async with with_stray_writes(any_seed, 3, have_others_restarted=True) as split:
         cuts = split.cluster.network.faults.partition(("n2", "n3"), ("n1", *OTHERS))
         await split.mend(*OTHERS)
-        assert split.cluster.logged("40 records are set aside")
-        assert not split.cluster.logged("passes on 40 records")
+        assert split.cluster.logged("40 records are quarantined")
+        assert not split.cluster.logged("forwarding 40 records")
         for cut in cuts:
             cut.stop()
         await trio.sleep(3 * NOTICED_S)
-        assert split.cluster.logged("passes on 40 records")
+        assert split.cluster.logged("forwarding 40 records")
         assert await split.read() == STRAY
 
 
@@ -174,7 +174,7 @@ async def test_the_log_says_how_many_were_never_proven(any_seed, monkeypatch):
         split.cluster.kill("n2")
         split.cluster.kill("n3")
         await split.mend(*OTHERS)
-        assert split.cluster.logged("40 records that were set aside are not passed on")
+        assert split.cluster.logged("40 quarantined records are not forwarded")
 
 
 @pytest.mark.parametrize("is_full", [False, True])
@@ -195,7 +195,7 @@ async def test_unproven_ones_yield_only_to_a_full_cache(any_seed, is_full, monke
                 with suppress(Unavailable):  # two of its owners may be cut off
                     await cache.set(f"page:{number}", "p" * 2000)
         await trio.sleep(1)
-        assert split.cluster.logged("n1", "set aside are not passed on") is is_full
+        assert split.cluster.logged("n1", "records are not forwarded") is is_full
         assert (0 < aside_bytes(registry) <= limit // sizing.ASIDE_SHARE) is is_full
 
 
@@ -237,7 +237,7 @@ async def test_the_log_says_how_many_were_given_up(any_seed, monkeypatch):
     monkeypatch.setattr(stray_writes, "GIVE_UP_S", 3.0)
     async with with_stray_writes(any_seed, 1) as split:
         await split.mend("m1")
-        assert split.cluster.logged("writes may be lost", "out of reach")
+        assert split.cluster.logged("writes may be lost", "unreachable")
 
 
 @virtual()
@@ -245,7 +245,7 @@ async def test_the_log_says_how_many_are_left_at_a_stop(any_seed):
     async with with_stray_writes(any_seed, 1) as split:
         await split.mend("m1")
         await split.cluster.stop("n1")
-        assert split.cluster.logged("writes may be lost", "it stops")
+        assert split.cluster.logged("writes may be lost", "it is stopping")
 
 
 @virtual()

@@ -53,7 +53,7 @@ def test_passwords_are_hidden_and_the_rest_is_said(text, said):
         "line 2 is no TOML: 'zone = n1': Invalid value; write strings as in node_id = \"n1\"",
         "[peer] secret_file: a secret is shorter than 32 characters; by: openssl rand -hex 32",
         "tls: make it with ssl.create_default_context(cafile=...) and no purpose",
-        "--token: holds no token: a string without blanks and line breaks",
+        "--token: does not contain a token: expected a string without spaces or line breaks",
         "connect needs the address of a node, like 127.0.0.1:7946",
     ],
 )

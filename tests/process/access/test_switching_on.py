@@ -114,7 +114,7 @@ async def test_no_request_fails_while_a_cluster_gets_tls_and_identities(tmp_path
             "others restarted after it"
         )
         for said in told:
-            assert "connections without TLS are still taken" in said
+            assert "connections without TLS are still accepted" in said
             assert "without the secret" in said
             assert "anonymous clients" in said
         async with connect(*cluster.addresses, **access) as cache:

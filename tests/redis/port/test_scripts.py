@@ -176,7 +176,7 @@ async def test_a_script_alone_says_what_became_of_its_writes():
         assert answer.startswith("-ERR the script takes too long")
         assert await say("GET k") == b"1"
         for outcome, start in (
-            (None, "-ERR others changed the key at every attempt; nothing was written"),
+            (None, "-ERR other clients changed the key on every attempt; nothing was written"),
             (Timeout("perhaps"), "-ERR perhaps"),
             ([TOO_LONG], "-ERR the script was executed in part: string exceeds"),
         ):

@@ -391,7 +391,7 @@ class Coordinator:
         """
         self._counters.requests += 1
         self._counters.requests_overloaded += 1
-        text = f"{session.under_way} writes of this client are under way: wait for their outcomes"
+        text = f"{session.under_way} writes of this client are in progress: wait for their outcomes"
         refused = Refused(request.request_id, FailureCode.OVERLOADED, text, RETRY_AFTER_MS)
         self.output.answer(session.session_id, refused)
 

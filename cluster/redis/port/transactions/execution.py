@@ -162,7 +162,7 @@ class Execution:
     """
 
     _discarded, _in_part = DISCARDED, IN_PART
-    _contended = "ERR others changed a key at every attempt"
+    _contended = "ERR other clients changed a key on every attempt"
     _is_one_script = False
 
     def __init__(self, shared: Transactions, room: AnswerRoom) -> None:
@@ -447,7 +447,7 @@ class ScriptExecution(Execution):
 
     _discarded = "ERR the script has written nothing: "
     _in_part = "ERR the script was executed in part: "
-    _contended = "ERR others changed the key at every attempt; nothing was written"
+    _contended = "ERR other clients changed the key on every attempt; nothing was written"
     _is_one_script = True
 
     async def evaluate(self, entry: Scripted) -> Answer:

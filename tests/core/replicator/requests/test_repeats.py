@@ -48,7 +48,7 @@ def test_a_write_beyond_the_reply_cache_limit_is_refused_and_not_begun(monkeypat
     refused = cluster.reply(ids[2])
     assert isinstance(refused, Refused)
     assert refused.code is FailureCode.OVERLOADED
-    assert "2 writes of this client are under way" in refused.message
+    assert "2 writes of this client are in progress" in refused.message
     assert cluster.nodes["n1"].coordinator.counters.requests_overloaded == 1
     cluster.cut = set()
     cluster.run(3)
