@@ -244,7 +244,7 @@ class Cache:
             value: T = given()
             if inspect.iscoroutine(value):
                 value.close()
-                raise InvalidValue("the loader is an async function: give a plain one")
+                raise InvalidValue("the loader is an async function: pass a synchronous function")
             return value
 
         vars(load)["__wrapped__"] = given  # names the loader in the log

@@ -111,7 +111,7 @@ def encode_key(key: Key, prefix: bytes = b"") -> bytes:
     elif isinstance(key, str | bytes):
         return encode_key(_text_of_key(key) if isinstance(key, str) else bytes(key), prefix)
     else:
-        raise InvalidKey(f"a key is str or bytes, not {type_name(key)}{_unawaited(key)}")
+        raise InvalidKey(f"a key must be str or bytes, not {type_name(key)}{_unawaited(key)}")
     if not 0 < len(data) <= KEY_BYTES_MAX:
         raise InvalidKey(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(data)}")
     if prefix:

@@ -122,7 +122,7 @@ def check_key(key: bytes) -> bytes:
         InvalidKeyError: it is not `bytes` of 1 to `KEY_BYTES_MAX` bytes.
     """
     if type(key) is not bytes:
-        raise InvalidKeyError(f"a key is bytes, not {type(key).__name__}")
+        raise InvalidKeyError(f"a key must be bytes, not {type(key).__name__}")
     if not 0 < len(key) <= KEY_BYTES_MAX:
         raise InvalidKeyError(f"a key has 1 to {KEY_BYTES_MAX} bytes, not {len(key)}")
     return key

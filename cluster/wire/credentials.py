@@ -176,7 +176,7 @@ def check_token(token: Any) -> None:
         ConfigError: it is invalid.
     """
     if type(token) is not str or not 0 < len(token) <= TOKEN_CHARS_MAX:
-        raise ConfigError(f"a token is a string of 1 to {TOKEN_CHARS_MAX} characters")
+        raise ConfigError(f"a token must be a string of 1 to {TOKEN_CHARS_MAX} characters")
     if not token.isprintable() or " " in token:
         raise ConfigError("a token must not contain spaces or line breaks: strip it after reading")
 

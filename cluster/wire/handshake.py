@@ -334,8 +334,8 @@ def judge(
     """
     if _is_stranger(hello, mine, cluster_ids, is_new=is_new):
         return Reject(
-            f"node {mine.node_id} at {mine.address} is of another cluster with the same name; "
-            "if the two nodes belong together, give one of them the other as --seed"
+            f"node {mine.node_id} at {mine.address} belongs to another cluster with the same "
+            "name; if the two nodes belong together, give one of them the other as --seed"
         )
     keeps_id = not stops and (ring is not None or mine.address < hello.address)
     refusal = _refusal(hello, mine, known_boot, without_journal, keeps_id=keeps_id)
@@ -363,11 +363,13 @@ def objection(welcome: Welcome, hello: Hello) -> str | None:
     """Why the dialler refuses a `Welcome`; None if it accepts it. Correct nodes are accepted."""
     if not hello.version_min <= welcome.version <= hello.version_max:
         return (
-            f"node {welcome.node_id} chose protocol version {welcome.version}, "
-            f"spoken here: {hello.version_min} to {hello.version_max}"
+            f"node {welcome.node_id} chose protocol version {welcome.version}, supported here: "
+            f"{hello.version_min} to {hello.version_max}"
         )
     if hello.cluster and welcome.cluster != hello.cluster:
-        return f"node {welcome.node_id} is of cluster {welcome.cluster!r}, not {hello.cluster!r}"
+        return (
+            f"node {welcome.node_id} belongs to cluster {welcome.cluster!r}, not {hello.cluster!r}"
+        )
     if hello.role == ROLE_PEER and welcome.virtual_nodes != hello.virtual_nodes:
         return (
             f"node {welcome.node_id} has {welcome.virtual_nodes} virtual nodes, "
@@ -397,11 +399,11 @@ def _refusal(
             f"{mine.version_min} to {mine.version_max} at node {mine.node_id}"
         )
     if hello.role not in (ROLE_PEER, ROLE_CLIENT):
-        return Reject(f"role is {ROLE_PEER!r} or {ROLE_CLIENT!r}, not {hello.role!r:.80}")
+        return Reject(f"role must be {ROLE_PEER!r} or {ROLE_CLIENT!r}, not {hello.role!r:.80}")
     peer = hello.role == ROLE_PEER
     if hello.cluster != mine.cluster and (peer or hello.cluster):
         return Reject(
-            f"node {mine.node_id} is of cluster {mine.cluster!r}, not {hello.cluster!r:.80}"
+            f"node {mine.node_id} belongs to cluster {mine.cluster!r}, not {hello.cluster!r:.80}"
         )
     if not peer:
         return None
@@ -435,7 +437,7 @@ def _boot_refusal(hello: Hello, mine: LocalNode, known_boot: int) -> Reject | No
         return None
     return Reject(
         f"node {mine.node_id} knows node {hello.id} in boot {known_boot:016x}, later than its "
-        f"{hello.boot:016x}: its clock was ahead in an earlier life, or another node has its id",
+        f"{hello.boot:016x}: its clock was ahead in an earlier run, or another node has its id",
         known_boot=known_boot,
     )
 
@@ -468,5 +470,5 @@ def _peer_refusal(hello: Hello, mine: LocalNode) -> Reject | None:
     try:
         check_address(hello.address)
     except CoreError as error:
-        return Reject(f"node {hello.id} gives no address to dial it at: {error}")
+        return Reject(f"node {hello.id} advertises no usable address: {error}")
     return None

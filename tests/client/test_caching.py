@@ -249,7 +249,7 @@ async def test_results_that_cannot_be_kept_are_told_about_once(town):
 
             assert await pair() == await pair() == (1, range(2))
     (line,) = lines
-    assert "pair is called each time: its result is not kept" in line
+    assert "pair is called each time: its result is not cached" in line
 
 
 @in_both()

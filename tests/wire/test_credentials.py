@@ -124,7 +124,7 @@ def test_a_function_gives_a_token_for_each_connection():
         _, keys = credential.prove(*talked(credential), "127.0.0.1:1")
         assert keys == (digest_of(expected),)
     assert credential.prove(*talked(credential), "127.0.0.1:1") == (Proof(), ())
-    for said in ("must not contain spaces or", "is a string", "StopIteration"):
+    for said in ("must not contain spaces or", "must be a string", "StopIteration"):
         with pytest.raises(HandshakeRefused, match=said):
             credential.prove(*talked(credential), "127.0.0.1:1")
     with pytest.raises(HandshakeRefused, match="SystemExit"):

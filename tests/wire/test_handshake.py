@@ -75,15 +75,15 @@ def test_the_highest_common_version_is_chosen(theirs, chosen):
         ({"version_min": 5, "version_max": 6}, "no common protocol version"),
         ({"cluster": "red"}, "cluster 'blue', not 'red'"),
         ({"cluster": ""}, "cluster 'blue', not ''"),
-        ({"role": "king"}, "role is"),
+        ({"role": "king"}, "role must be"),
         ({"id": ""}, "a node id must have"),
         ({"id": "n 2"}, "a node id must have"),
         ({"id": "n1"}, "node id n1 is taken by the node at n1:7946"),
         ({"virtual_nodes": 512}, "1024 virtual nodes, not 512"),
         ({"replication_factor": 2}, "replication factor 3, not 2"),
-        ({"address": ""}, "no address"),
-        ({"address": "n2:99999"}, "no address"),
-        ({"address": "n2 or so"}, "no address"),
+        ({"address": ""}, "no usable address"),
+        ({"address": "n2:99999"}, "no usable address"),
+        ({"address": "n2 or so"}, "no usable address"),
     ],
 )
 def test_a_peer_that_differs_is_refused_with_the_reason(change, reason):
@@ -121,7 +121,7 @@ def test_a_client_is_welcome_to_any_cluster_or_to_the_one_it_names():
     ("change", "reason"),
     [
         ({"version": 9}, "chose protocol version 9"),
-        ({"cluster": "red"}, "of cluster 'red', not 'blue'"),
+        ({"cluster": "red"}, "belongs to cluster 'red', not 'blue'"),
         ({"virtual_nodes": 1}, "1 virtual nodes"),
     ],
 )

@@ -388,7 +388,7 @@ def _bytes(value: Any, what: str) -> bytes:
     if type(value) is dict and [*value] == ["b64"] and type(value["b64"]) is str:
         with suppress(ValueError):
             return base64.b64decode(value["b64"], validate=True)
-    raise ValueError(f'{what} is a string in quotes, or {{"b64": ...}} with base64')
+    raise ValueError(f'{what} must be a string in quotes, or {{"b64": ...}} with base64')
 
 
 def _expiry_in(fields: dict[str, Any], wall_ms: Callable[[], int]) -> int:

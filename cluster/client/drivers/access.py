@@ -50,7 +50,9 @@ class ClientAccess:
 
             check_given(self.token)
         if self.mutual_auth and self.token is None:
-            raise ConfigError("mutual_auth: needs a token, which nodes then prove to know")
+            raise ConfigError(
+                "mutual_auth: needs a token, which the nodes must prove that they know"
+            )
 
     @property
     def is_opaque(self) -> bool:

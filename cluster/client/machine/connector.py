@@ -171,7 +171,7 @@ class Connector:
         if has_diverged or ring.lineage != known.lineage:
             self.ring_conflicts += 1
             link.is_second_way = True
-            self.close(link, f"node {link.node_id} is of another cluster: its ring differs")
+            self.close(link, f"node {link.node_id} belongs to another cluster: its ring differs")
             return False
         return ring.epoch >= known.epoch
 

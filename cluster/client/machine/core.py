@@ -565,7 +565,7 @@ class ClientCore:
         elif type(message) is ProtocolFailure:
             self._connector.close(link, f"node {link.node_id} says: {message.reason}")
         else:
-            self._connector.close(link, f"a client takes no {type(message).__name__}")
+            self._connector.close(link, f"a client does not accept {type(message).__name__}")
 
     def _handle_ring(self, link: ClientLink, message: RingState, now: float) -> None:
         """Adopt the ring that a node has sent, unless it is outdated or of another cluster."""

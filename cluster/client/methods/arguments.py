@@ -57,8 +57,8 @@ def locate(
     for seed in seeds:
         if not isinstance(seed, str):
             raise ConfigError(
-                f"a seed is a string like '127.0.0.1:7946', not a {type(seed).__name__}: give each "
-                "one as an argument of its own, connect(*seeds)"
+                f"a seed must be a string like '127.0.0.1:7946', not a {type(seed).__name__}: "
+                "pass each one as a separate argument, connect(*seeds)"
             )
     text = ",".join(seeds)  # also mends a URL that a framework has split at its commas
     if seeds and "://" not in text and "@" not in text:
@@ -139,19 +139,19 @@ def check_arguments(
     level, timeout_s = check_level(consistency), check_timeout(timeout)
     read_level = level if read_consistency is None else check_level(read_consistency)
     if codec not in ("msgpack", "json"):
-        raise ConfigError(f"codec is msgpack or json, not {codec!r}")
+        raise ConfigError(f"codec must be msgpack or json, not {codec!r}")
     lacking = [name for name in ("dumps", "loads") if not hasattr(serializer, name)]
     if serializer is not None and lacking:
         raise ConfigError(
-            f"a serializer has the methods dumps and loads; {serializer!r:.80} has no "
+            f"a serializer must have the methods dumps and loads; {serializer!r:.80} has no "
             f"{' and no '.join(lacking)}"
         )
     near_options = None if near is None else Near.of(near)
     if near_options is not None and read_level not in (Consistency.QUORUM, Consistency.ALL):
         name = "consistency" if read_consistency is None else "read_consistency"
         raise ConfigError(
-            f"near keeps what is read at QUORUM or ALL; with {name}={read_level.name} it "
-            "is of no use: leave one of the two, and give single calls another level"
+            f"near caches reads at QUORUM or ALL; with {name}={read_level.name} it has no effect: "
+            "remove one of the two options, and set the level on individual calls"
         )
     try:
         encoded_prefix = encode_prefix(prefix)

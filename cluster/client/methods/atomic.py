@@ -298,5 +298,5 @@ class AtomicCache(DataCache):
         """Encode keys, and refuse duplicates: an atomic operation runs once per key."""
         encoded = self._encode_keys(items)
         if len(set(encoded)) != len(encoded):
-            raise InvalidKey("a key is there twice, as str and as bytes: give it once")
+            raise InvalidKey("a key appears twice, as str and as bytes: give it once")
         return encoded

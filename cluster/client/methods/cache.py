@@ -213,7 +213,7 @@ class Cache(AtomicCache):
 
         def failed(error: ClusterError) -> None:
             self._failed_watch_reads += 1
-            warn("watch: a read has failed, and is repeated", error)
+            warn("watch: a read failed and will be retried", error)
 
         encoded = encode_key(key, self._prefix)
         every_s = check_timeout(every, "every")

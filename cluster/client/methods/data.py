@@ -213,7 +213,7 @@ class DataCache(Calls):
             await self._runner.run(operation, "delete")
             return Stamp(single(operation.outcomes))
         if consistency is not None:
-            raise InvalidValue("delete with `expected` is always LINEARIZABLE: leave consistency")
+            raise InvalidValue("delete with `expected` is always LINEARIZABLE: omit consistency")
         condition = has_stamp(expected)
         stamp, _ = await self._decide(key, AtomicKind.DELETE, condition=condition, timeout=timeout)
         return Stamp(stamp) if stamp else None
@@ -236,7 +236,9 @@ class DataCache(Calls):
             InvalidValue: the ttl is not allowed.
         """
         if ttl is None:
-            raise InvalidValue("touch needs a ttl in seconds; expire takes None, for no end")
+            raise InvalidValue(
+                "touch needs a ttl in seconds; to remove the expiry, call expire with None"
+            )
         level, deadline = self._level_and_deadline(consistency, timeout)
         operation = TouchOperation(level, deadline, [encode_key(key, self._prefix)], ttl_to_ms(ttl))
         await self._runner.run(operation, "touch")

@@ -58,17 +58,19 @@ class Near:
     def __attrs_post_init__(self) -> None:
         if not _is_number(self.lease) or not 0 < self.lease <= LEASE_S_MAX:
             raise InvalidValue(
-                f"near: a lease is seconds above 0, up to a day, not {self.lease!r:.80}"
+                "near: the lease must be a positive number of seconds, at most one day, not "
+                f"{self.lease!r:.80}"
             )
         if self.absent is not None and not (
             _is_number(self.absent) and 0 <= self.absent <= (inf if self.shared else self.lease)
         ):
             raise InvalidValue(
-                f"near: absent is seconds from 0 up to the lease, not {self.absent!r:.80}"
+                "near: absent must be a number of seconds between 0 and the lease, not "
+                f"{self.absent!r:.80}"
             )
         for name, given in (("entries", self.entries), ("bytes", self.bytes)):
             if type(given) is not int or given < 1:
-                raise InvalidValue(f"near: {name} is an integer above 0, not {given!r:.80}")
+                raise InvalidValue(f"near: {name} must be an integer above 0, not {given!r:.80}")
         self._check_sharing()
 
     def _check_sharing(self) -> None:
@@ -102,7 +104,7 @@ class Near:
             return given
         if _is_number(seconds_of(given)):
             return cls(lease=given)
-        raise InvalidValue(f"near is a Near(...) or the seconds of its lease, not {given!r:.80}")
+        raise InvalidValue(f"near must be a Near(...) or a lease in seconds, not {given!r:.80}")
 
 
 def _is_number(given: Any) -> bool:

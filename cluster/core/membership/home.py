@@ -28,7 +28,7 @@ class Home:
     def objection(self, name: str, cluster_ids: Sequence[BootId], ring: RingSpec | None) -> str:
         """Why a node that describes itself so is a stranger; empty if it is of this cluster."""
         if name != self.name:
-            return f"is of another cluster: {name!r:.80}, not {self.name!r:.80}"
+            return f"belongs to another cluster: {name!r:.80}, not {self.name!r:.80}"
         if ring is None:
             return (
                 "has not found this cluster yet"
@@ -36,7 +36,7 @@ class Home:
                 else ""
             )
         if ring.lineage != self.ring.lineage or are_strangers(self.cluster_ids, cluster_ids):
-            return "is of another cluster with the same name"
+            return "belongs to another cluster with the same name"
         return ""
 
     def leading_seeds(self, seeds: Sequence[str]) -> Sequence[str]:

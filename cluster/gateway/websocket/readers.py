@@ -436,7 +436,7 @@ class ClientReader:
         elif isinstance(message, CallReport):
             self._take_report(message, arrived_at)
         else:
-            raise ProtocolError(f"a client sends no {type(message).__name__}")
+            raise ProtocolError(f"a client must not send {type(message).__name__}")
 
     def _take_report(self, report: CallReport, arrived_at: float) -> None:
         """Record a call. A key that the client may not use is left out: its users would see it."""

@@ -253,7 +253,7 @@ def _key(place: str, shown: Any) -> bytes:
     try:
         return check_key(bytes_of(shown))
     except (CoreError, ValueError) as error:
-        text = f'{place}: a key is a string, or {{"b64": "..."}} for any bytes: {error}'
+        text = f'{place}: a key must be a string, or {{"b64": "..."}} for any bytes: {error}'
         raise InvalidKey(text) from None
 
 

@@ -135,5 +135,5 @@ def _read(path: str, option: str) -> str:
     # Comments may be in any encoding, but `ssl` takes a text in ASCII only.
     text = data.removeprefix(BOM_UTF8).decode("ascii", errors="replace").replace("\ufffd", "?")
     if text.count("-----BEGIN ") != text.count("-----END "):
-        raise ConfigError(f"{option}: {path} is incomplete: its last entry has no end")
+        raise ConfigError(f"{option}: {path} is incomplete: its last entry is truncated")
     return text

@@ -47,8 +47,7 @@ class ClientTrust:
             self._context = self._read()
         else:
             raise ConfigError(
-                "tls: takes the path of a file of authorities or an ssl.SSLContext, "
-                f"not {given!r:.80}"
+                f"tls: takes the path of a CA file or an ssl.SSLContext, not {given!r:.80}"
             )
 
     def context_for(self, address: str) -> ssl.SSLContext:

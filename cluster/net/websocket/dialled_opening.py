@@ -61,7 +61,7 @@ class ClientWebSocket(WebSocketProtocol):
         if end < 0:
             self._needed = len(data) + 1
             if len(data) >= HEAD_BYTES_MAX:
-                self.ended = "no websocket there: the answer has no end"
+                self.ended = "no websocket there: the response headers are too long"
             return 0
         first, *lines = data[:end].split(b"\r\n")
         headers = dict(_header(line) for line in lines)

@@ -495,7 +495,7 @@ def test_a_loader_that_is_async_is_refused(cache):
     async def load():
         raise AssertionError("never awaited")
 
-    with pytest.raises(InvalidValue, match="is an async function: give a plain one"):
+    with pytest.raises(InvalidValue, match="is an async function: pass a synchronous function"):
         cache.get_or_load("k", load)
     with pytest.raises(InvalidValue, match="is async: pass a synchronous function"):
         cache.update("k", lambda _: load())

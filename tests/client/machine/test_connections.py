@@ -138,7 +138,7 @@ def test_a_node_of_another_cluster_at_the_address_of_a_member_is_not_used():
     for number in range(50):
         assert type(world.set(b"key%d" % number).outcomes[0]) is bytes
     assert other.requests == []
-    assert "n2 is of another cluster" in world.closed[-1][1]
+    assert "n2 belongs to another cluster" in world.closed[-1][1]
     assert len(world.dialled) < 20, "it is looked at now and then"
 
 

@@ -92,7 +92,7 @@ async def test_an_address_that_a_member_has_left_leads_no_client_or_node_astray(
             assert await staging.reachable("n3") == ["n2", "n3"]
             await stop_all(prod)
             await trio.sleep(REDIAL_S)
-            with pytest.raises(Unavailable, match="n3 is of another cluster"):
+            with pytest.raises(Unavailable, match="n3 belongs to another cluster"):
                 await cache.set("whose", "lost")
             await start_all(prod, ("n1", "n2", "moved"), **DISK)
             await trio.sleep(REDIAL_S)
@@ -108,7 +108,7 @@ async def test_a_stranger_at_the_address_of_a_dead_member_is_asked_nothing():
         for name in ("n1", "n2"):
             await prod.start(name, seeds=("n1",), **DISK)
         await prod.serving()
-        assert prod.logged("n1 warning", f"n3 at n3:{PORT} is of another cluster")
+        assert prod.logged("n1 warning", f"n3 at n3:{PORT} belongs to another cluster")
         assert await addresses_told(staging, "n3") == {"x1", "x2", "n3"}
         ask = TargetsAsker([f"n1:{PORT}"], prod._environment("shell", "shell"))
         for name in ("n1", "n2"):

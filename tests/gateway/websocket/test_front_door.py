@@ -145,7 +145,7 @@ async def test_a_non_client_message_from_a_client_ends_its_connection(message):
             await caller.send(write(1))
             await caller.send(message)
             name = type(message).__name__
-            with pytest.raises(ConnectionLost, match=f"1002.*a client sends no {name}"):
+            with pytest.raises(ConnectionLost, match=f"1002.*a client must not send {name}"):
                 await caller.connection.receive()
             await trio.sleep(0.1)
             assert world.gauge("client") == 1

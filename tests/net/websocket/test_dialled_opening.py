@@ -124,7 +124,7 @@ def test_pieces_over_the_limit_together_end_it():
         (b"HTTP/1.1 503 Service Unavailable\r\n\r\n9 are open here\n", "refused: 9 are open here"),
         (b"HTTP/1.1 101 Yes\r\nSec-WebSocket-Accept: x\r\n\r\n", "HTTP status 101"),
         (b"\x16\x03\x01 something else altogether", "not HTTP"),
-        (b"HTTP/1.1 200 OK\r\n" + b"x" * 20_000, "no end"),
+        (b"HTTP/1.1 200 OK\r\n" + b"x" * 20_000, "too long"),
     ],
 )
 def test_a_failed_upgrade_ends_the_websocket_with_a_reason(answer, words):

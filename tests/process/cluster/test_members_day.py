@@ -98,7 +98,7 @@ async def test_everybody_says_what_is_wrong_and_the_cluster_goes_on(local_cluste
 
             status, text = await until("both seeds are named", named)
             assert status == 503
-            assert "is of cluster 'default', not 'other'" in text
+            assert "belongs to cluster 'default', not 'other'" in text
             assert "management port" in text
             await until("the seed is in the log", lambda: first.http in log.read_text())
             refusals = [line for line in log.read_text().splitlines() if "not 'other'" in line]

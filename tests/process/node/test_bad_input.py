@@ -53,7 +53,7 @@ BAD_FRAMES = {
     "message of a peer": (
         frame([22, 1, 1, [], 0]),
         PROTOCOL_ERROR,
-        "a client sends no ReplicaWriteReply",
+        "a client must not send ReplicaWriteReply",
     ),
     "int for bytes": (frame(write_row([1 << 30], [b"\x01v"])), PROTOCOL_ERROR, "expected bytes"),
     "int for list": (frame(write_row(1 << 30, [b"\x01v"])), PROTOCOL_ERROR, "Write.keys"),
@@ -154,8 +154,14 @@ HANDSHAKES = {
 }
 
 REFUSED_HELLOS = {
-    "client of another cluster": (client_hello(1, "other"), "of cluster 'default', not 'other'"),
-    "peer of another cluster": (peer_hello(cluster="other"), "of cluster 'default', not 'other'"),
+    "client of another cluster": (
+        client_hello(1, "other"),
+        "belongs to cluster 'default', not 'other'",
+    ),
+    "peer of another cluster": (
+        peer_hello(cluster="other"),
+        "belongs to cluster 'default', not 'other'",
+    ),
     "other partitions": (peer_hello(virtual_nodes=512), "has 1024 virtual nodes, not 512"),
     "other replicas": (peer_hello(replication_factor=2), "has replication factor 3, not 2"),
     "newer protocol": (
@@ -164,8 +170,8 @@ REFUSED_HELLOS = {
     ),
     "bad node id": (peer_hello(id="no good"), "a node id must have 1 to 64 letters"),
     "its own name": (peer_hello(id="n1"), "node id n1 is taken by the node at"),
-    "no address": (peer_hello(address=""), "gives no address"),
-    "no role": (peer_hello(role="boss"), "role is 'peer' or 'client'"),
+    "no address": (peer_hello(address=""), "advertises no usable address"),
+    "no role": (peer_hello(role="boss"), "'peer' or 'client'"),
 }
 
 

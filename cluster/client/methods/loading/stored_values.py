@@ -201,7 +201,7 @@ class StoredValues:
         _remember(self._refused, wanted.encoded)
         if wanted.name not in self._warned:
             _remember(self._warned, wanted.name)
-            warn(f"{wanted.name} is called each time: its result is not kept: {why}")
+            warn(f"{wanted.name} is called each time: its result is not cached: {why}")
 
 
 def _remember(known: set[AnyStr], item: AnyStr) -> None:

@@ -154,7 +154,7 @@ class BrowsingEndpoints:
     async def _edit(self, key: bytes, stamp: Stamp | None, source: object) -> None:
         """Replace a value by its edited text, if it still has this stamp; its expiry stays."""
         if stamp is None or not isinstance(source, str):
-            raise InvalidValue("change: source is a string, and needs the stamp of the value")
+            raise InvalidValue("change: source must be a string, and needs the stamp of the value")
         record = await self._record(key)
         if rec.value_stamp_of(record) != stamp:
             raise _changed()
@@ -204,9 +204,11 @@ def _names(given: Arguments) -> list[bytes]:
     try:
         names = [bytes_of(each) for each in shown]
     except ValueError:
-        raise InvalidKey('describe: a key is a string, or {"b64": "..."} for any bytes') from None
+        raise InvalidKey(
+            'describe: a key must be a string, or {"b64": "..."} for any bytes'
+        ) from None
     if len(set(names)) < len(names):
-        raise InvalidKey("describe: a key is there twice")
+        raise InvalidKey("describe: a key appears twice")
     return names
 
 
