@@ -159,6 +159,20 @@ async def test_hits_need_a_majority_of_the_owners():
 
 
 @virtual()
+async def test_silent_nodes_delay_one_poll_and_extend_no_timeout():
+    async with host() as (cluster, reader, _local, _remote):
+        cluster.network.faults.blackhole("n1", "client-1")
+        await misses_within(reader, 0.5)
+        for _ in range(20):
+            with trio.fail_after(AGE / 2):
+                assert await misses_within(reader, AGE / 10) == 0
+        cluster.network.faults.blackhole(["n2", "n3"], "client-1")
+        await trio.sleep(AGE)
+        with trio.fail_after(0.32), pytest.raises(Timeout):
+            await reader.get("k1", timeout=0.3)
+
+
+@virtual()
 async def test_hits_count_as_uses_for_eviction(monkeypatch):
     async with host(memory_max_bytes=64 << 20) as (_, reader, _local, _remote):
         used = []
