@@ -57,6 +57,8 @@ from cluster.process.output import count_dropped, output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.process.stall_detector import StallDetector
+from cluster.process.starting import SEED_ON_STDIN
+from cluster.unix import require_unix
 
 EXIT_FAILED: Final = 1
 EXIT_USAGE: Final = 2
@@ -64,6 +66,7 @@ EXIT_USAGE: Final = 2
 
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run a node until it is stopped. Returns the exit code."""
+    require_unix("a node process")
     config: Config | None = None
     with output_in_threads():
         try:
@@ -211,4 +214,6 @@ def _is_port_taken(error: BaseException | None) -> bool:
 
 if __name__ == "__main__":
     gc.enable()
+    if os.environ.pop(SEED_ON_STDIN, None):
+        sys.argv += ["--seed", sys.stdin.readline().strip()]
     sys.exit(main())

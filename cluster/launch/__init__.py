@@ -13,6 +13,7 @@ The launcher does not watch the nodes. A node that dies stays dead until `restar
 ports are reserved for it.
 """
 
+import io
 import os
 import signal
 import subprocess
@@ -21,7 +22,7 @@ import tempfile
 from collections.abc import AsyncIterator, Callable, Sequence
 from contextlib import ExitStack, asynccontextmanager
 from pathlib import Path
-from typing import Final
+from typing import BinaryIO, Final
 
 import attrs
 import trio
@@ -29,7 +30,7 @@ from loguru import logger
 
 from cluster.errors import ClusterError
 from cluster.process.service_manager import EXIT_UNSAVED
-from cluster.process.starting import STOPPED_WITHIN_S, kept_port, node_environment
+from cluster.process.starting import SEED_ON_STDIN, STOPPED_WITHIN_S, kept_port, node_environment
 from cluster.unix import require_unix
 
 __all__ = ["LaunchError", "LocalCluster", "NodeProcess", "launch_cluster"]
@@ -100,6 +101,11 @@ class NodeProcess:
 
     async def start(self, bind: str, http: str, seeds: Sequence[str]) -> None:
         """Start the process; returns before it listens."""
+        await self._spawn(bind, http, seeds)
+
+    async def _spawn(
+        self, bind: str, http: str, seeds: Sequence[str], seed_pipe: BinaryIO | None = None
+    ) -> None:
         assert not self.running, f"node {self.id} is running"
         self.seeds = tuple(seeds)
         seed_options = [part for seed in seeds for part in ("--seed", seed)]
@@ -108,16 +114,19 @@ class NodeProcess:
             if address and flag in named:  # the port that it got before
                 named[named.index(flag) + 1] = address
         command = [*named, "--node-id", self.id, "--bind", bind, "--http", http]
+        environment = dict(node_environment())
+        if seed_pipe is not None:
+            environment[SEED_ON_STDIN] = "1"
         with ExitStack() as files:
             out = files.enter_context(self.out_path.open("ab"))
             log = files.enter_context(self.log_path.open("ab"))
             self._out_start_bytes = out.tell()
             self._process = await trio.lowlevel.open_process(
                 [*command, *seed_options],
-                stdin=subprocess.DEVNULL,
+                stdin=seed_pipe or subprocess.DEVNULL,
                 stdout=out,
                 stderr=log,
-                env=node_environment(),
+                env=environment,
                 # Ctrl-C in a terminal must reach only the launcher, which then stops the nodes
                 # cleanly.
                 start_new_session=True,
@@ -301,7 +310,7 @@ async def launch_cluster(
     Raises:
         LaunchError: a node ended or was not ready in time; all nodes are ended then.
     """
-    require_unix("a node")
+    require_unix("a node process")
     assert nodes >= 1, "a cluster has at least one node"
     addresses = list(binds) if binds is not None else [("127.0.0.1:0", "127.0.0.1:0")] * nodes
     assert len(addresses) == nodes, "one pair of addresses per node"
@@ -328,23 +337,52 @@ async def launch_cluster(
             founders = [make(name, *founding, *more) for name, more in zip(names, own, strict=True)]
             started = LocalCluster(tuple(founders), log_dir, make)
             try:
-                await _start(started.nodes, addresses, trio.current_time() + ready_timeout_s)
+                deadline = trio.current_time() + ready_timeout_s
+                # Another command may run a release that cannot read its seed from a pipe.
+                if tuple(command) == NODE_COMMAND:
+                    await _start_together(founders, addresses, deadline, stack)
+                else:
+                    await _start_in_turn(founders, addresses, deadline)
+                await _wait_serving(founders, deadline)
                 yield started
             finally:
                 with trio.CancelScope(shield=True):
                     await _end(started.nodes)
 
 
-async def _start(
+async def _start_together(
+    processes: Sequence[NodeProcess],
+    binds: Sequence[tuple[str, str]],
+    deadline: float,
+    pipes: ExitStack,
+) -> None:
+    """Start all nodes, and send the others the address of the first once it listens."""
+    first, *others = processes
+    await first.start(*binds[0], seeds=())
+    writers = []
+    for node, (bind, http) in zip(others, binds[1:], strict=True):
+        read_end, write_end = os.pipe()
+        reader = pipes.enter_context(io.FileIO(read_end))
+        writers.append(pipes.enter_context(io.FileIO(write_end, "w")))
+        await node._spawn(bind, http, (), reader)  # noqa: SLF001 - of this module
+    await first.wait_listening(deadline - trio.current_time())
+    for writer in writers:
+        writer.write(f"{first.ws}\n".encode())
+
+
+async def _start_in_turn(
     processes: Sequence[NodeProcess], binds: Sequence[tuple[str, str]], deadline: float
 ) -> None:
-    """Start the first node, then the others with its address as seed; wait until all serve."""
+    """Start the first node, then the others with its address as seed."""
     first, *others = processes
     await first.start(*binds[0], seeds=())
     await first.wait_listening(deadline - trio.current_time())
     for node, (bind, http) in zip(others, binds[1:], strict=True):
         await node.start(bind, http, seeds=(first.ws,))
-    for node in others:
+
+
+async def _wait_serving(processes: Sequence[NodeProcess], deadline: float) -> None:
+    for node in processes:
         await node.wait_listening(deadline - trio.current_time())
     for node in processes:
         await node.wait_ready(deadline - trio.current_time())

@@ -14,6 +14,12 @@ from cluster.net.addresses import parse_address
 SOCKET_VARIABLE: Final = "NOTIFY_SOCKET"
 """Names the socket of a service manager; see `service_manager`."""
 
+SEED_ON_STDIN: Final = "_HYPERCACHE_SEED_ON_STDIN"
+"""Set by the launcher for a node that reads its seed from standard input, after its imports.
+
+Imports take most of a node's start-up time. This way they overlap with those of the first node,
+whose address is not known until it listens."""
+
 STOPPED_WITHIN_S: Final = 45.0
 """How long to wait for a node to exit: longer than all timeouts of a clean shutdown together."""
 

@@ -13,7 +13,7 @@ import trio
 from loguru import logger
 
 from cluster.cli.commands import dev
-from cluster.launch import LaunchError, launch_cluster
+from cluster.launch import LaunchError, NodeProcess, launch_cluster
 from cluster.net.tls.files import TlsFiles
 
 PATIENCE_S = 30.0
@@ -302,3 +302,18 @@ async def test_dev_says_which_nodes_end_and_ends_after_the_last(monkeypatch, com
         assert "has ended with exit code -9; to start it again" in said
         own = ["--node-id", node.id, "--bind", node.ws, "--http", node.http]
         assert shlex.split(line)[1:] == ["node", *own, "--seed", other.ws]
+
+
+@pytest.mark.process
+async def test_real_nodes_all_start_before_the_first_listens(tmp_path, monkeypatch):
+    started = []
+
+    async def give_up(_node, _timeout_s):
+        started.extend(sorted(path.stem for path in tmp_path.glob("*.log")))
+        raise LaunchError("not listening")
+
+    monkeypatch.setattr(NodeProcess, "wait_listening", give_up)
+    with pytest.raises(LaunchError):
+        async with launch_cluster(3, log_dir=tmp_path):
+            pass
+    assert started == ["n1", "n2", "n3"]
