@@ -8,7 +8,3 @@
 `docs/chaos/scenarios.md` says how to write one. On the command line: `python -m chaos`.
 Only `chaos.world` and the names of the scenarios are public.
 """
-
-from cluster.unix import require_unix
-
-require_unix("chaos")

@@ -6,10 +6,16 @@ of the output has exited.
 """
 
 import argparse
+import io
 import os
+import signal
+import subprocess
 import sys
 from collections.abc import Sequence
-from typing import Final
+from typing import Final, NoReturn
+
+from cluster.errors import ConfigError
+from cluster.unix import IS_UNIX
 
 EXIT_USAGE: Final = 2
 
@@ -29,8 +35,8 @@ def main(arguments: Sequence[str] | None = None) -> int:
         # exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_PIPE
-    except OSError as error:
-        # A file of the run could not be written, most likely because the disk is full.
+    except (OSError, ConfigError) as error:
+        # A file of the run could not be written, or the command does not work on this system.
         sys.stderr.write(f"chaos: {error}\n")
         return EXIT_USAGE
     except KeyboardInterrupt:
@@ -73,9 +79,21 @@ def _act(arguments: Sequence[str] | None) -> int:
     return code
 
 
+def _restart() -> NoReturn:
+    """Run this command again in a new interpreter, and exit with its exit code."""
+    command = [sys.executable, *sys.orig_argv[1:]]
+    if IS_UNIX:
+        os.execv(sys.executable, command)  # noqa: S606 - this program
+    # On Windows, `execv` would return to the shell at once, with exit code 0.
+    signal.signal(signal.SIGINT, lambda *_: None)  # the child gets Ctrl-C too, and reports it
+    sys.exit(subprocess.call(command))  # noqa: S603 - this program
+
+
 if __name__ == "__main__":
     if sys.argv[1:2] == ["run"] and not os.environ.get("PYTHONHASHSEED"):
         # Application code that iterates over a set has to replay, too.
         os.environ["PYTHONHASHSEED"] = "0"
-        os.execv(sys.executable, [sys.executable, *sys.orig_argv[1:]])  # noqa: S606 - this program
+        _restart()
+    if isinstance(sys.stdout, io.TextIOWrapper):  # on Windows, a pipe cannot encode every key
+        sys.stdout.reconfigure(errors="backslashreplace")
     sys.exit(main())

@@ -1,4 +1,7 @@
-"""Whether this system has the calls of Unix. Nodes need them, and clients do not."""
+"""Whether this system has the calls of Unix.
+
+Node processes and their files need them. Clients, simulations and nodes in threads do not.
+"""
 
 import signal
 from typing import Final

@@ -13,11 +13,13 @@ import tempfile
 from collections import Counter
 from collections.abc import Iterator
 from contextlib import contextmanager
+from multiprocessing.connection import Connection
 from pathlib import Path
 from types import FrameType
 from typing import Any, Final
 
 import attrs
+from loguru import logger
 
 from actors.tracing import explain_calls
 from chaos.checkers.phrases import counted
@@ -28,6 +30,7 @@ from chaos.runner.files import why_no_file, why_no_folder
 from chaos.runner.scenario import Scenario, load, run_simulated
 from chaos.world.settling import NOT_LOOKED_AT, skipped_checks
 from cluster.cli.terminal.quoting import harmless
+from cluster.unix import IS_UNIX
 
 SEED_DEFAULT: Final = 1
 SHOWN_PER_PROPERTY: Final = 2
@@ -132,18 +135,15 @@ def _search(arguments: argparse.Namespace) -> Run | str:
 
 
 def _play_apart(arguments: argparse.Namespace) -> Run | str:
-    """Play one seed in a forked process, so that it leaves no state to the next one.
+    """Play one seed in a child process, so that it leaves no state to the next one.
 
     A replay of the next seed alone would lack that state of the application.
     """
     reader, writer = multiprocessing.Pipe(duplex=False)
-
-    def play() -> None:
-        signal.signal(signal.SIGINT, signal.SIG_DFL)  # the parent reports it
-        reader.close()
-        writer.send(_play_seed(arguments))
-
-    child = multiprocessing.get_context("fork").Process(target=play, daemon=True)
+    context = (
+        multiprocessing.get_context("fork") if IS_UNIX else multiprocessing.get_context("spawn")
+    )
+    child = context.Process(target=_play_in_child, args=(arguments, reader, writer), daemon=True)
     with reader, writer:
         child.start()
         writer.close()
@@ -153,6 +153,13 @@ def _play_apart(arguments: argparse.Namespace) -> Run | str:
             run = f"the process of seed {arguments.seed} has ended without a result"
     child.join()
     return run
+
+
+def _play_in_child(arguments: argparse.Namespace, reader: Connection, writer: Connection) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # the parent reports it
+    logger.remove()  # a spawned process starts with the default handler
+    reader.close()
+    writer.send(_play_seed(arguments))
 
 
 def bad_paths(arguments: argparse.Namespace) -> str:

@@ -74,7 +74,7 @@ def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str], end_s: f
         name = life.node.config.node_id
         numbers[name] += 1
         write_ring(_trace_of(life, end_s), folder / f"{name}-life{numbers[name]}.trace")
-    (folder / "nodes.log").write_text("".join(f"{line}\n" for line in log))
+    (folder / "nodes.log").write_text("".join(f"{line}\n" for line in log), encoding="utf-8")
 
 
 def _trace_of(life: Life, end_s: float) -> TraceLog:

@@ -11,7 +11,6 @@ import faulthandler
 import math
 import multiprocessing
 import os
-import resource
 import signal
 import time
 from collections.abc import Callable, Iterator
@@ -20,6 +19,11 @@ from multiprocessing.context import SpawnProcess
 from typing import Any, Final, Generic, TypeVar
 
 import attrs
+
+from cluster.unix import IS_UNIX, require_unix
+
+if IS_UNIX:
+    import resource
 
 TaskT = TypeVar("TaskT")
 DoneT = TypeVar("DoneT")
@@ -69,6 +73,7 @@ class Pool(Generic[TaskT, DoneT]):
             limit_s: returns the seconds of processor time that a task may take.
             hash_seed: hash seed of the first worker; each further one has the next.
         """
+        require_unix("this command")  # for the limit on CPU time
         self._work: Final = work
         self._jobs: Final = jobs
         self._limit_s: Final = limit_s

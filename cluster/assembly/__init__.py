@@ -5,7 +5,3 @@ real process. `membership_actors`, `replicator_actor`, `repair_actors` and `gate
 make the actors of one part of the tree, and set the limits of their mailboxes; `wiring` has what
 all of them need. These modules only connect the actors and decide nothing else.
 """
-
-from cluster.unix import require_unix
-
-require_unix("a node")

@@ -5,6 +5,7 @@ Pytest loads this file in every run of an environment that has the package, and 
 before a fixture is used, and all its fixtures begin with `hypercache`.
 """
 
+import os
 import sys
 import warnings
 from collections.abc import Iterator, Sequence
@@ -34,11 +35,11 @@ class _PlainImports:
     takes seconds, even in a project that uses only the client.
     """
 
-    _root: Final = Path(__file__).parents[__name__.count(".")]
+    _root: Final = Path(__file__).parents[__name__.count(".")].as_posix()
     _folders: Final = (f"{_root}/actors/", f"{_root}/chaos/", f"{_root}/cluster/")
 
     def find_spec(self, name: str, path: Sequence[str] | None, *_: object) -> ModuleSpec | None:
-        if path and any(f"{each}/".startswith(self._folders) for each in path):
+        if path and any(f"{each}/".replace(os.sep, "/").startswith(self._folders) for each in path):
             return PathFinder.find_spec(name, path)
         return None
 

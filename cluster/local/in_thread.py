@@ -20,7 +20,6 @@ from cluster.errors import ConfigError, WrongContext
 from cluster.local.flags import FREE_PORT, flags_of, redis_url, texts_of
 from cluster.net.simulation.fault_rules import CLIENTS, FaultRule, FaultTally, Hosts, names
 from cluster.process.starting import kept_port
-from cluster.unix import require_unix
 
 if TYPE_CHECKING:
     from cluster.assembly.boots import ProgramFaults
@@ -350,7 +349,6 @@ def _config_of(options: Mapping[str, object], name: str = "{node}") -> Config:
 
 
 def _check_system() -> None:
-    require_unix("a node")
     monkey = sys.modules.get("gevent.monkey")
     if monkey is not None and monkey.is_anything_patched():
         raise WrongContext(

@@ -2,7 +2,6 @@
 
 import contextlib
 import os
-import resource
 import threading
 from collections.abc import AsyncIterator, Callable, Iterator
 from concurrent.futures import Future
@@ -16,7 +15,7 @@ from cluster.assembly.node import Node
 from cluster.config import Config
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, NodeFailed
-from cluster.process.descriptors import BUDGET_MAX, PER_RELAYED, ConnectionBudget, share_out
+from cluster.process.descriptors import current_budget
 from cluster.process.otlp import check_exporter
 
 T = TypeVar("T")
@@ -109,7 +108,8 @@ class NodeThread(threading.Thread):
             return
         if self._config.otlp is not None:
             check_exporter()
-        with contextlib.closing(await Boots.open(self._config, _budget(self._config))) as boots:
+        budget = current_budget(has_transport=self._config.transport is not None)
+        with contextlib.closing(await Boots.open(self._config, budget)) as boots:
             boots.faults = self._faults
             node = await boots.run(self._attend)
         if node.unsaved:
@@ -144,17 +144,6 @@ def _for_people(error: BaseException) -> BaseException:
     if others or not isinstance(first, OSError | ClusterError):
         return error
     return NodeFailed(first.strerror or str(first)) if isinstance(first, OSError) else first
-
-
-def _budget(config: Config) -> ConnectionBudget:
-    """Divide the descriptors that the program has; its limit is not ours to raise."""
-    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
-    descriptors_per_connection = 1 if config.transport is None else PER_RELAYED
-    return (
-        BUDGET_MAX
-        if limit == resource.RLIM_INFINITY
-        else share_out(limit // descriptors_per_connection)
-    )
 
 
 class _Log:
@@ -198,4 +187,5 @@ class _Log:
 
 
 _LOG: Final = _Log()
-os.register_at_fork(after_in_child=_LOG.forked)
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_LOG.forked)

@@ -285,7 +285,7 @@ def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
     Raises:
         ConfigError: no directory is named, or an option is one that the directory decides.
     """
-    require_unix("a node")
+    require_unix("a shared node")
     if not os.fspath(directory):
         raise ConfigError("shared needs the path of a directory, not an empty text")
     texts = texts_of(options)

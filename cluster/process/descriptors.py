@@ -6,7 +6,6 @@ divided between kinds of connections. When clients have used up their share, fur
 refused, and everything else keeps working.
 """
 
-import resource
 from typing import Final
 
 import attrs
@@ -14,6 +13,10 @@ from loguru import logger
 
 from cluster.core.telemetry.metrics import Registry
 from cluster.errors import NodeFailed
+from cluster.unix import IS_UNIX
+
+if IS_UNIX:
+    import resource
 
 CONNECTIONS_MAX: Final = "hypercache_dist_connections_max"
 
@@ -87,6 +90,16 @@ def make_budget(*, has_transport: bool = False) -> ConnectionBudget:
             limit, budget.clients, FIX,
         )  # fmt: skip
     return budget
+
+
+def current_budget(*, has_transport: bool) -> ConnectionBudget:
+    """Divide the descriptors that this process has, without raising its limit."""
+    if not IS_UNIX:
+        return BUDGET_MAX  # Windows has no such limit for sockets
+    limit, _ = resource.getrlimit(resource.RLIMIT_NOFILE)
+    if limit == resource.RLIM_INFINITY:
+        return BUDGET_MAX
+    return share_out(limit // (PER_RELAYED if has_transport else 1))
 
 
 def share_out(limit: int) -> ConnectionBudget:

@@ -10,7 +10,6 @@ import contextlib
 import ctypes
 import errno
 import os
-import resource
 import sys
 import time
 from collections.abc import Callable, Iterator
@@ -24,6 +23,10 @@ import trio
 
 from cluster.core.storage.memory.sizing import MachineMemory, Spare, reserve_of
 from cluster.core.telemetry.metrics import Registry
+from cluster.unix import IS_UNIX
+
+if IS_UNIX:
+    import resource
 
 RESIDENT_BYTES: Final = "hypercache_dist_resident_memory_bytes"
 CONTAINER_BYTES: Final = "hypercache_dist_container_memory_bytes"

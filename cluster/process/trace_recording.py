@@ -4,7 +4,6 @@ The trace itself, its file format and the program that reads the files belong to
 """
 
 import errno
-import fcntl
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -17,6 +16,10 @@ from actors import CrashReport, TraceFormatError
 from actors.tracing import TraceLog, TraceReader, TraceWriter, line_of
 from cluster.core.telemetry.metrics import Counter, Registry
 from cluster.errors import NodeFailed
+from cluster.unix import IS_UNIX, require_unix
+
+if IS_UNIX:
+    import fcntl
 
 LAST_LINES_MAX: Final = 20
 """Lines of the flight recorder that are logged with a crash."""
@@ -55,10 +58,12 @@ async def recording(
 
     Raises:
         NodeFailed: the file cannot be created.
+        ConfigError: this system is Windows.
     """
     if path is None:
         yield
         return
+    require_unix("--trace")
     failures = registry.counter(
         TRACE_FAILURES, "Times that tracing ended because its file could not be written."
     ).labels()

@@ -168,6 +168,8 @@ def _contents_of(frame: bytes) -> Contents:
 class MemoryPoller:
     """A `Poller` of simulated connections. Like a system, it does not see what streams buffer."""
 
+    can_wait = True
+
     def __init__(self, processor: Processor) -> None:
         self._processor: Final = processor
         self._readable: dict[MemoryStream, None] = {}

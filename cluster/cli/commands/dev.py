@@ -136,7 +136,7 @@ async def run(arguments: argparse.Namespace) -> int:
     Raises:
         ConfigError: an option is bad, a port is taken, or the machine lacks `HOST`.
     """
-    require_unix("a node")
+    require_unix("a node process")
     _check_loopback()
     binds = pick_binds(arguments.nodes, arguments.base_port)
     resp, no_resp = pick_resp(arguments.nodes, arguments.base_port, is_required=arguments.resp)

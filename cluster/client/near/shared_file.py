@@ -28,8 +28,9 @@ from pathlib import Path
 from typing import Final
 
 from cluster.client.near.shared_table import LAYOUT, memory_size
+from cluster.unix import IS_UNIX
 
-if sys.platform != "win32":
+if IS_UNIX:
     import fcntl
 
 DIRECTORY: Final = Path("/dev/shm")  # noqa: S108 - only a private subdirectory is used

@@ -131,7 +131,9 @@ class RedisActor(Behaviour[ToRedisPort]):
     ) -> None:
         self._client: Final = client
         self._local: Final = services.store.local
-        self._lone: Final = LoneCommands(services, next(iter(ports.values())).poller())
+        poller = next(iter(ports.values())).poller()
+        self._can_poll: Final = poller.can_wait
+        self._lone: Final = LoneCommands(services, poller)
         self._ports: Final = ports
         self._places: Final = places
         self._connections_max: Final = connections_max
@@ -170,7 +172,8 @@ class RedisActor(Behaviour[ToRedisPort]):
         ctx.start_task(self._client.run, name="client")
         ctx.start_task(self._local.run, ctx.ref, name="requests")
         ctx.start_task(self._local.own.run, self._services.store.read, name="own_copy")
-        ctx.start_task(self._lone.run, name="lone_commands")
+        if self._can_poll:
+            ctx.start_task(self._lone.run, name="lone_commands")
         ctx.start_task(self._lone.tick, name="ticks")
         ctx.start_task(self._activity.run, name="activity")
         ctx.start_task(self._services.publisher.run, ctx.ref, name="channels")
@@ -515,7 +518,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 is_first
                 or pipeline.is_input_ended
                 or parser.unfinished_bytes
-                or not (connection.is_plain and pipeline.is_idle)
+                or not (self._can_poll and connection.is_plain and pipeline.is_idle)
             ):
                 data = await self._receive(client, pipeline)
                 may_be_tls = is_first and self._certificates is None  # later bytes may be a value

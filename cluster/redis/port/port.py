@@ -62,6 +62,9 @@ Handle: TypeAlias = Callable[[RespStream], Awaitable[None]]
 class Poller(Protocol):
     """Lets one task wait for many connections."""
 
+    can_wait: bool
+    """False on Windows. Each connection is then read by its own task, which is only slower."""
+
     def add(self, stream: RespStream) -> None:
         """Watch a connection; this is cheap if it is watched already."""
 
@@ -102,6 +105,7 @@ class SocketPoller:
 
     def __init__(self) -> None:
         self._selector: Final = selectors.DefaultSelector()
+        self.can_wait = hasattr(self._selector, "fileno")
         self._watched: Final[dict[RespStream, int]] = {}
         """The descriptor that each stream had when it was added."""
 

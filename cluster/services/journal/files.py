@@ -20,7 +20,7 @@ from cluster.core.journal.frames import Stored
 from cluster.errors import ConfigError
 from cluster.services.journal.paged_file import PagedFile
 from cluster.services.journal.syncing import sync_directory, sync_file
-from cluster.unix import IS_UNIX
+from cluster.unix import IS_UNIX, require_unix
 
 if IS_UNIX:
     import fcntl
@@ -103,6 +103,7 @@ class Directory:
 
     def __init__(self, path: str) -> None:
         """Create the directory if there is none, and lock it."""
+        require_unix("--data-dir")
         self._path: Final = Path(path)
         self.disk_s = 0.0
         try:

@@ -9,10 +9,12 @@ import asyncio
 import contextlib
 import importlib
 import io
+import json
 import os
 import pkgutil
 import re
 import select
+import selectors
 import signal
 import sys
 import time
@@ -58,6 +60,11 @@ ADDRESS, CA, CLOSED = sys.argv[1:]
 URL = f"hypercaches://{ADDRESS}?tls_ca={CA}"
 LARGE = dict.fromkeys("abcdefgh", bytes(900_000))
 NEEDS = "needs Linux or macOS: "
+SCENARIO = """
+async def scenario(world):
+    async with world.cache() as cache:
+        await cache.set("cart", "tea")
+"""
 
 
 def import_all():
@@ -131,16 +138,38 @@ def use_commands():
         command(f"trace node.trace {view}")
 
 
+def use_a_node_in_a_thread():
+    selectors.DefaultSelector = selectors.SelectSelector
+    redis = importlib.import_module("redis")  # now, so that it notices that `poll` is missing
+    with (
+        local.node(resp=True, virtual_nodes=256) as node,
+        redis.from_url(node.redis_url, socket_timeout=60) as client,
+    ):
+        assert [client.incr("visits") for _ in range(3)] == [1, 2, 3]
+        assert client.info()["hypercache_node"] == node.id
+
+
+def run_a_scenario():
+    Path("one.py").write_text(SCENARIO)
+    os.environ["PYTHONHASHSEED"] = "0"  # or the command would restart this program
+    assert json.loads(command("chaos run one.py --nodes 1 --json"))["verdict"] == "held"
+
+
 def try_the_rest():
     with_files = "export a", "restore . --to-file a", "token web --file a"
-    for line in ("node -h", "dev --base-port 0", "chaos list", "bench -h", *with_files):
+    for line in ("node -h", "dev --base-port 0", "bench -h", "chaos swarm", *with_files):
         assert NEEDS in command(line, 2), line
 
     async def start_processes():
         async with launch.launch_cluster(1):
             pass
 
-    starts = local.node, local.nodes, lambda: local.shared("a"), lambda: trio.run(start_processes)
+    starts = (
+        lambda: local.node(data_dir="a"),
+        lambda: local.node(trace="a"),
+        lambda: local.shared("a"),
+        lambda: trio.run(start_processes),
+    )
     for start in starts:
         with pytest.raises(ConfigError, match=NEEDS):
             start()
@@ -157,4 +186,6 @@ asyncio.run(use_async_client(on_asyncio.connect))
 use_blocking_client()
 use_frameworks()
 use_commands()
+use_a_node_in_a_thread()
+run_a_scenario()
 try_the_rest()
