@@ -21,7 +21,7 @@ is_new_enough() { "$1" -c 'import sys, venv; sys.exit(sys.version_info < (3, 11)
 
 find_python() {
   local candidate
-  for candidate in python3.11 python3.12 python3.13 python3.14 python3; do
+  for candidate in python3.11 python3.12 python3.13 python3.14 python3.15 python3; do
     if is_new_enough "$candidate"; then
       printf '%s\n' "$candidate"
       return

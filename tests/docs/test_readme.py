@@ -60,7 +60,7 @@ def test_the_readme_sets_everything_up_in_two_commands():
     assert sum("pip install" in line for line in lines) == 2
     (cluster,) = [line for line in lines if line.endswith("dev --nodes 3")]
     assert cluster.startswith("python3 -m venv .venv && ")
-    assert " -e '.[redis,lua]' " in cluster
+    assert " -e '.[quickstart]' " in cluster
 
 
 @pytest.mark.slow
