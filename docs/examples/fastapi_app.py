@@ -44,7 +44,7 @@ async def report(user: int) -> Report:
 
 async def within_limit(request: Request) -> None:
     """Allow each address 100 requests a minute."""
-    hit = await calls.hit(request.client.host)
+    hit = await calls.hit(request.client.host if request.client else "unknown")
     if not hit.is_allowed:
         raise HTTPException(429, headers={"Retry-After": str(ceil(hit.retry_after_s))})
 
@@ -73,4 +73,5 @@ async def visits(key: Annotated[str, Depends(session_key)]) -> dict[str, int]:
         session = session or {}
         return session | {"visits": session.get("visits", 0) + 1}
 
-    return await app.state.cache.update(key, count, ttl=SESSION_S)
+    updated: dict[str, int] = await app.state.cache.update(key, count, ttl=SESSION_S)
+    return updated
