@@ -38,6 +38,7 @@ from cluster.net.interface import ConnectionLimits
 from cluster.net.simulation.fault_rules import Fault, FaultRule, FaultTable, FaultTally
 from cluster.net.simulation.faulty_transport import FaultyTransport
 from cluster.net.websocket.transport import WebSocketTransport
+from cluster.plugins import StreamTransport
 
 ANSWER_TIMEOUT_S: Final = 15.0
 """Timeout of a question: a node that lags needs many passes of its event loop to answer."""
@@ -64,7 +65,12 @@ class ProcessWorld(World):
     slowness: ClassVar[float] = 12.0
 
     def __init__(
-        self, seed: int, local: LocalCluster, nursery: trio.Nursery, trace_dir: Path
+        self,
+        seed: int,
+        local: LocalCluster,
+        nursery: trio.Nursery,
+        trace_dir: Path,
+        streams: StreamTransport | None,
     ) -> None:
         """Take over a cluster that is ready.
 
@@ -73,7 +79,9 @@ class ProcessWorld(World):
             local: the cluster; its nodes were started with `--chaos`.
             nursery: runs the background tasks.
             trace_dir: where the nodes write their traces.
+            streams: the transport of the nodes, for clients and control requests; None: TCP.
         """
+        self._streams: Final = streams
         self._local: Final = local
         self._trace_dir: Final = trace_dir
         self._started_at: Final = trio.current_time()
@@ -136,7 +144,8 @@ class ProcessWorld(World):
     async def _ask(
         self, node: str, topic: str, arguments: Mapping[str, Any], timeout_s: float
     ) -> Any:
-        return await ask_node(self._local.node(node).ws, topic, arguments, timeout_s)
+        address = self._local.node(node).ws
+        return await ask_node(address, topic, arguments, timeout_s, streams=self._streams)
 
     async def copy_of(self, node: str, key: str) -> str | None:
         """Return the version of the node's own replica, or None.
@@ -244,8 +253,7 @@ class ProcessWorld(World):
 
     async def _order(self, process: NodeProcess, order: Arguments) -> None:
         """Send an order, and add the new hits that its answer reports to the tallies."""
-        arguments: dict[str, Any] = dict(order)
-        answer: Any = await ask_node(process.ws, "faults", arguments, ANSWER_TIMEOUT_S)
+        answer = await self._ask(process.id, "faults", order, ANSWER_TIMEOUT_S)
         for fault_id in self._tallies.keys() & answer.get("frames", ()):
             new = max(0, answer["frames"][fault_id] - self._counted[process.pid, fault_id])
             self._counted[process.pid, fault_id] += new
@@ -274,9 +282,8 @@ class ProcessWorld(World):
         """
         limits = ConnectionLimits(frame_bytes_max=CLIENT_FRAME_BYTES_MAX)
         rng = random_stream(self.seed, f"faults/{name}")
-        transport = FaultyTransport(
-            WebSocketTransport(limits), name, self._table, self._name_of, rng, limits=limits
-        )
+        network = WebSocketTransport(limits, streams=self._streams)
+        transport = FaultyTransport(network, name, self._table, self._name_of, rng, limits=limits)
         environment = RealEnvironment(
             random_stream(self.seed, f"client/{name}").getrandbits(64), transport
         )

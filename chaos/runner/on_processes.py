@@ -27,6 +27,8 @@ from cluster.config import Config
 from cluster.errors import ConfigError
 from cluster.launch import LaunchError, launch_cluster
 from cluster.parsing.option_table import Option, options_of
+from cluster.parsing.plugin_classes import plugin_of
+from cluster.plugins import StreamTransport
 
 NODES_MAX: Final = 15
 HORIZON_S: Final = 3600.0
@@ -120,6 +122,7 @@ class _ProcessStage(ScenarioStage):
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes has 1 to {NODES_MAX} nodes: {self._nodes}")
         values = checked_options(self._nodes, by_field(self._options))
+        streams = plugin_of(StreamTransport, "--transport", values.get("transport"))
         partitions = (
             () if "--virtual-nodes" in flags else ("--virtual-nodes", str(VIRTUAL_NODES_DEFAULT))
         )
@@ -129,7 +132,7 @@ class _ProcessStage(ScenarioStage):
             launch_cluster(self._nodes, options=options, log_dir=folder) as local,
             trio.open_nursery() as nursery,
         ):
-            self.world = world = ProcessWorld(self._seed, local, nursery, folder)
+            self.world = world = ProcessWorld(self._seed, local, nursery, folder, streams)
             world.may_evict = bool(values.get("memory_max_bytes"))
             world.sync_interval_s = values.get("sync_interval_s", world.sync_interval_s)
             try:

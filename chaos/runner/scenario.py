@@ -56,6 +56,7 @@ TRACEBACKS_MAX: Final = 5
 NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
 NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unrecognized yield")
 """How code for asyncio fails on trio."""
+TRANSPORT_IGNORED: Final = "the simulation ignores the option transport; use --processes to test it"
 
 Play = Callable[[World], Awaitable[object]]
 
@@ -328,6 +329,8 @@ class _SimulatedStage(ScenarioStage):
 
     async def _run(self) -> None:
         options = checked_options(self._nodes, by_field(self._options))
+        if options.pop("transport", None):
+            sys.stderr.write(f"chaos: warning: {TRANSPORT_IGNORED}\n")
         failure: BaseException | None = None
         async with trio.open_nursery() as nursery:
             try:

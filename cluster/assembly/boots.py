@@ -16,7 +16,7 @@ import trio
 from loguru import logger
 
 from cluster.assembly.node import Node
-from cluster.assembly.wiring import plugins_of
+from cluster.assembly.wiring import NodePlugins, plugins_of
 from cluster.config import Config
 from cluster.config.redis_ports import PortKind
 from cluster.core.journal.found import FoundJournal
@@ -33,6 +33,7 @@ from cluster.management.control.fault_topic import NodeFaults
 from cluster.management.http.actor import open_http
 from cluster.net.forking import notify_after_fork
 from cluster.net.interface import ConnectionLimits
+from cluster.net.plugged.streams import PluggedStreams
 from cluster.net.simulation.fault_rules import FaultTable
 from cluster.net.simulation.faulty_connection import FaultyConnection
 from cluster.net.simulation.faulty_stream import serve_with_faults
@@ -41,7 +42,6 @@ from cluster.net.tcp.stream import TcpStream
 from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from cluster.net.websocket.transport import LinkTransport
-from cluster.plugins import StreamTransport
 from cluster.process.descriptors import ConnectionBudget
 from cluster.process.loop_steps import steps_watched
 from cluster.process.otlp import exported
@@ -193,7 +193,7 @@ class Boots:
         if journal is not None and self._is_rolled_back:
             journal.found.note_rolled_back()
         environment, faults = _environment(
-            config, self._budget, certificates, self.faults, self._plugins.transport
+            config, self._budget, certificates, self.faults, self._plugins
         )
         node = Node(
             config,
@@ -367,14 +367,17 @@ def _warn_of_exposure(files: TlsFiles) -> None:
 
 def _environment(
     config: Config, budget: ConnectionBudget, certificates: Certificates | None = None,
-    given: ProgramFaults | None = None, streams: StreamTransport | None = None,
+    given: ProgramFaults | None = None, plugins: NodePlugins | None = None,
 ) -> tuple[RealEnvironment, NodeFaults | None]:  # fmt: skip
     """Return the environment of this machine; with `--chaos`, also the control over its faults."""
     limits = ConnectionLimits(
         frame_bytes_max=config.frame_max_bytes, connections_max=budget.clients + budget.peers
     )
+    plugged = None
+    if plugins is not None and plugins.transport is not None:
+        plugged = PluggedStreams(plugins.transport, plugins.failures, also_tcp=config.also_tcp)
     transport = LinkTransport(
-        limits, trust=certificates, certificates=certificates, streams=streams
+        limits, trust=certificates, certificates=certificates, streams=plugged
     )
     now = trio.lowlevel.current_clock().current_time
     environment = RealEnvironment(None, transport, now)

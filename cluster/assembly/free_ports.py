@@ -19,7 +19,7 @@ def flags_for_taken_ports(config: Config) -> str:
     reserved = {port_of(address) for address in config.ports.values()}
     flags = []
     for flag, address in config.ports.items():
-        is_tcp = flag != "--bind" or config.transport is None
+        is_tcp = flag != "--bind" or config.transport is None or config.also_tcp
         if is_tcp and is_taken(address):
             free = _next_free(address, reserved)
             reserved.add(port_of(free))

@@ -156,6 +156,7 @@ class Node:
             emit_span,
             threads=threads,
             has_http=bool(http_listeners),
+            plugin_failures=self._plugins.failures,
             journal=found,
             trace=trace,
             find_actor=self._find_actor,

@@ -17,6 +17,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.plugin_failures import PluginFailures
 from cluster.core.telemetry.spans import EndedSpan
 from cluster.core.values import BootId
 from cluster.environment import Environment
@@ -42,6 +43,7 @@ class NodePlugins:
 
     transport: StreamTransport | None
     seed_source: SeedSource | None
+    failures: PluginFailures = attrs.field(factory=PluginFailures)
 
 
 def plugins_of(config: Config) -> NodePlugins:
@@ -72,6 +74,7 @@ class Wiring:
         table: RecordTable,
         threads: bool,
         has_http: bool,
+        plugin_failures: PluginFailures,
         journal: FoundJournal | None = None,
         machine: MachineMemory | None = None,
     ) -> None:
@@ -79,6 +82,7 @@ class Wiring:
         self.boot: Final = boot
         self.threads: Final = threads
         self._has_http: Final = has_http
+        self._plugin_failures: Final = plugin_failures
         self.registry: Final = Registry()
         self.events: Final = EventLog()
         replay = None if journal is None else journal.replay
@@ -111,7 +115,13 @@ class Wiring:
         kept: KeptBytes = KeptBytes(config.value_max_bytes, budget.size_bytes, environment.buggify)
         kept.add_metrics(self.registry)
         self.access_control: Final = AccessControl(
-            config.node_id, identities, self.environment, self.registry, threads=threads, kept=kept
+            config.node_id,
+            identities,
+            self.environment,
+            self.registry,
+            threads=threads,
+            kept=kept,
+            plugin_failures=plugin_failures,
         )
 
     @cached_property
@@ -131,6 +141,7 @@ class Wiring:
             happened=self.happened,
             spans=self._spans,
             token=self.access_control.authority.own_token,
+            plugin_failures=self._plugin_failures,
         )
 
     def budget_access(self) -> BudgetAccess:

@@ -308,7 +308,7 @@ def _make_serializer(serializer: Any) -> Serializer | None:
     """Return the serializer for an option that is an object, a class or the path of one."""
     if isinstance(serializer, str):
         try:
-            serializer = import_string(serializer)
+            serializer = import_string(serializer.replace(":", "."))
         except ImportError as error:
             raise ImproperlyConfigured(f"CACHES, OPTIONS, serializer: {error}") from error
     made: Serializer | None = serializer() if callable(serializer) else serializer

@@ -115,6 +115,10 @@ class JoiningOptions:
     """It is written like `--seed-source`. The ports for HTTP and Redis stay on TCP. See
     docs/plugins.md."""
 
+    also_tcp: bool = switch("also-tcp", "with --transport, also accept TCP connections at --bind")
+    """The blocking and asyncio clients, Django and Flask need this, since they only use TCP. The
+    node still dials other nodes through the transport."""
+
     @property
     def has_seeds(self) -> bool:
         """Whether this node looks for other nodes."""

@@ -5,12 +5,13 @@ import inspect
 import re
 import threading
 from collections.abc import Mapping
+from importlib.machinery import PathFinder
 from typing import Any, Final
 
 from cluster.errors import ConfigError
 from cluster.parsing.plugin_errors import described
 
-CLASS_NAME: Final = r"[A-Za-z_][\w.]*:[A-Za-z_]\w*"
+CLASS_NAME: Final = r"[A-Za-z_][\w.]*[:.][A-Za-z_]\w*"
 SLOW_S: Final = 10.0
 """A class that takes longer to be imported and made is named in the log."""
 
@@ -47,14 +48,14 @@ def make_plugin(interface: type, where: str, place: str, options: Mapping[str, A
     Args:
         interface: the class of `cluster.plugins` whose methods it needs.
         where: the option that names it; errors begin with this.
-        place: `module:Class`.
+        place: `module:Class` or `module.Class`.
         options: the keyword arguments of the class.
 
     Raises:
         ConfigError: there is no such class, it cannot be made, or it lacks a method.
     """
     subject = f"{where} {place}"
-    module, _, name = place.partition(":")
+    module, _, name = place.replace(":", ".").rpartition(".")
     warning = threading.Timer(SLOW_S, _warn_of_delay, [subject])
     warning.start()
     try:
@@ -88,9 +89,11 @@ def _check_methods(interface: type, subject: str, plugin: object) -> None:
 def _why(error: BaseException, options: Mapping[str, Any]) -> str:
     secrets = [str(value) for name, value in options.items() if _OF_SECRET.search(name) and value]
     why = described(error, secrets)
-    if isinstance(error, ModuleNotFoundError):
-        return f"{why}; install it, or add its folder to PYTHONPATH"
-    return why
+    if not isinstance(error, ModuleNotFoundError):
+        return why
+    if error.name and "." not in error.name and PathFinder.find_spec(error.name, [""]):
+        return f"{why}; it is in the working directory, which is not searched: set PYTHONPATH=."
+    return f"{why}; install it, or add its folder to PYTHONPATH"
 
 
 def _warn_of_delay(subject: str) -> None:

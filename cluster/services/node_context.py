@@ -8,6 +8,7 @@ import attrs
 from actors import Context, Ref
 from actors.tracing import TraceLog
 from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.plugin_failures import PluginFailures
 from cluster.core.values import BootId, NodeId
 from cluster.services.decisions import Decision, record_decision
 from cluster.services.inboxes import NodeRefs
@@ -42,6 +43,7 @@ class NodeContext:
         spans: makes and emits spans of traced requests; None: tracing is off.
         token: returns the token with which this node sends requests to other nodes as a client;
             None: the cluster has no identities.
+        plugin_failures: the latest error of each plug-in.
     """
 
     node_id: NodeId
@@ -57,6 +59,7 @@ class NodeContext:
     happened: Callable[[str, str, str], None]
     spans: Spans | None = None
     token: Callable[[], str | None] = lambda: None
+    plugin_failures: PluginFailures = attrs.field(factory=PluginFailures)
 
     def announce(
         self,

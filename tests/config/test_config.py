@@ -76,7 +76,7 @@ def test_every_option_can_come_from_each_source(tmp_path):
         "ordered-steps-max": "5000", "ordered-bytes-max": "8MiB", "script-steps-max": "5000",
         "tls-cert": "/c", "tls-key": "/k", "tls-ca": "/a", "tls-client-auth": "required",
         "tls-mode": "prefer", "allowed-host": "cache.example",
-        "transport": "a:B,c=d", "seed-source": "e:F",
+        "transport": "a:B,c=d", "seed-source": "e:F", "also-tcp": "true",
         "data-dir": "/d", "fsync-interval": "2s",
         "resp": "127.0.0.1:3", "resp-master": "web", "resp-redeliver": "all",
         "notify-keyspace-events": "KEA",

@@ -55,6 +55,19 @@ def test_a_mistake_is_named_with_its_flag(flag, text, said):
         plugins_of(load([flag, text], {}))
 
 
+def test_a_class_may_follow_a_dot():
+    config = load(["--seed-source", f"{__name__}.Source,at=a.b:1"], {})
+    assert plugins_of(config).seed_source.options == {"at": "a.b:1"}
+
+
+def test_a_module_in_the_working_directory_gets_the_setting_that_finds_it(tmp_path, monkeypatch):
+    (tmp_path / "only_here.py").touch()
+    monkeypatch.chdir(tmp_path)
+    monkeypatch.setattr("sys.path", [])
+    with pytest.raises(ConfigError, match=r"PYTHONPATH=\.$"):
+        plugins_of(load(["--transport", "only_here:B"], {}))
+
+
 def test_a_constructor_that_hangs_is_named_meanwhile(monkeypatch):
     """The constructor of `Slow` returns only once the warning about it is logged."""
     monkeypatch.setattr(plugin_classes, "SLOW_S", 0.0)

@@ -34,6 +34,7 @@ from cluster.core.identity.usage import Usages
 from cluster.core.telemetry.busiest_clients import BusiestClients
 from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.telemetry.metrics import Registry
+from cluster.core.telemetry.plugin_failures import PluginFailures, PluginKind
 from cluster.core.telemetry.spans import TRACE_ID_BYTES
 from cluster.errors import ConfigError, Forbidden, Overloaded, Unauthorized, Unavailable
 from cluster.gateway.access.buffer_limit import KeptBytes
@@ -199,6 +200,7 @@ class AccessControl:
         registry: for metrics of refusals.
         threads: whether verifiers may run in threads; never under virtual time.
         kept: see above; None: one for a node with plenty of memory.
+        plugin_failures: records the errors of the token verifier.
     """
 
     def __init__(
@@ -210,6 +212,7 @@ class AccessControl:
         *,
         threads: bool,
         kept: KeptBytes | None = None,
+        plugin_failures: PluginFailures | None = None,
     ) -> None:
         self.authority: Final = identities.authority
         self.usages: Final = Usages()
@@ -219,6 +222,7 @@ class AccessControl:
         self._identities: Final = identities
         self._environment: Final = environment
         self._limiter: Final = trio.CapacityLimiter(VERIFIED_AT_ONCE_MAX) if threads else None
+        self._plugin_failures: Final = plugin_failures or PluginFailures()
         self._attempts: Final = FailedAttempts()
         self._log: Final = logger.bind(node=node_id).patch(
             lambda line: line.update({"name": AUDIT_MODULE})
@@ -358,6 +362,7 @@ class AccessControl:
                 found = await whose_token(verifier, token, self._limiter)
             except VerifierFailed as failure:  # the client may have given up by now
                 self._log_refusal("unknown", "log in", remote, failure.for_log)
+                self._plugin_failures.record(PluginKind.VERIFIER, failure.for_log, now)
                 raise Unavailable(str(failure)) from None
         if found is None:
             authority.forget_verified(claim)

@@ -223,6 +223,9 @@ class ControlAccess:
             self._faults.names.update({each.address: each.id for each in members})
         return (await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)).view is not None
 
+    def _plugin_failures(self) -> list[dict[str, Any]]:
+        return self._node.plugin_failures.recent(self._node.environment.now())
+
     def _why_not_ready(
         self,
         ring: RingStatus,
@@ -237,6 +240,7 @@ class ControlAccess:
             )
             found = [f"no ring yet: {ring.known} members known, {wants}"]
             found += [ring.conflict, ring.obstacle]
+            found += [each["error"] for each in self._plugin_failures()]
             found += [f"no connection to {each.address}: {each.reason}" for each in unreachable]
             return "; ".join(filter(None, found))
         if ring.conflict and ring.yields:
@@ -424,6 +428,7 @@ class ControlApi(ControlAccess):
             "ending": self._drain.ending or self.events.over,
             "role": self._role(ring),
             "silent": silent_rows(silent),
+            "plugin_failures": self._plugin_failures(),
             "ring": ring_head(ring.view),
             "members": len(members),
             "members_alive": sum(each.state == STATE_ALIVE for each in members),

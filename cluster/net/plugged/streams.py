@@ -9,6 +9,7 @@ from typing import Any, Final, NoReturn, TypeAlias
 import trio
 
 from cluster.core.telemetry.metrics import Counter
+from cluster.core.telemetry.plugin_failures import PluginFailures, PluginKind
 from cluster.errors import ConnectionLost
 from cluster.net.addresses import PORT_MAX, format_address, parse_address
 from cluster.net.dial_causes import NotListening
@@ -30,9 +31,23 @@ _Handle: TypeAlias = Callable[[TcpStream], Awaitable[None]]
 
 
 class PluggedStreams:
-    """Opens and accepts the streams of one transport."""
+    """Opens and accepts the streams of one transport.
 
-    def __init__(self, transport: StreamTransport) -> None:
+    Args:
+        transport: the plug-in.
+        failures: where a node records its errors.
+        also_tcp: whether the node listens on TCP too, at the same address.
+    """
+
+    def __init__(
+        self,
+        transport: StreamTransport,
+        failures: PluginFailures | None = None,
+        *,
+        also_tcp: bool = False,
+    ) -> None:
+        self.also_tcp: Final = also_tcp
+        self._failures: Final = failures or PluginFailures()
         self._transport: Final = transport
         self.name: Final = type(transport).__name__
         self._log: Final = ThrottledLog()
@@ -46,22 +61,12 @@ class PluggedStreams:
             return await adopt(nursery, stream, address, self._log_failure)
         except (TransportFailed, OSError, ValueError) as error:
             is_refused = isinstance(error.__cause__, ConnectionRefusedError)
+            if isinstance(error, TransportFailed) and not is_refused:
+                self._record(error)
             kind = NotListening if is_refused else ConnectionLost
             raise kind(f"cannot connect to {address}: {error}") from error
 
-    async def serve(
-        self, address: str, handle: _Handle, failures: Counter, task_status: trio.TaskStatus[str]
-    ) -> None:
-        """Run `handle` for each accepted stream, until cancelled; see `Transport.serve`."""
-        listener, bound = await self._listen(address)
-        async with trio.open_nursery() as nursery:
-            try:
-                task_status.started(bound)
-                await self._accept_all(listener, nursery, handle, failures)
-            finally:
-                await close(listener, self._log_failure)
-
-    async def _listen(self, address: str) -> tuple[trio.abc.Listener[Any], str]:
+    async def listen(self, address: str) -> tuple[trio.abc.Listener[Any], str]:
         """Return a listener and its address. For port 0, try random ports until one is free."""
         host, port = parse_address(address)
         ports = [port] if port else _CHANCE.sample(FREE_PORTS, PORTS_TRIED_MAX)
@@ -79,26 +84,33 @@ class PluggedStreams:
                     raise OSError(errno.EIO, f"cannot listen on {bound}: {failure}") from failure
                 if not ports:
                     text = f"cannot listen on {bound}: address already in use"
+                    if self.also_tcp:  # another --bind would not help, so this is no EADDRINUSE
+                        text += f"; with --also-tcp, {self.name} must leave that TCP port free"
+                        raise OSError(errno.EIO, text) from None
                     raise OSError(errno.EADDRINUSE, text) from failure
             else:
                 return listener, bound
 
-    async def _accept_all(
+    async def accept_all(
         self,
         listener: trio.abc.Listener[Any],
+        failures: Counter,
         nursery: trio.Nursery,
         handle: _Handle,
-        failures: Counter,
     ) -> NoReturn:
-        while True:
-            try:
-                stream = await call(listener, "accept", returns=(trio.abc.Stream,))
-            except TransportFailed as failure:
-                failures.value += 1
-                self._log_failure(failure)
-                await trio.sleep(PAUSE_S)
-            else:
-                nursery.start_soon(self._serve_one, stream, handle, failures)
+        """Start `handle` for each accepted stream until cancelled, and then close the listener."""
+        try:
+            while True:
+                try:
+                    stream = await call(listener, "accept", returns=(trio.abc.Stream,))
+                except TransportFailed as failure:
+                    failures.value += 1
+                    self._log_failure(failure)
+                    await trio.sleep(PAUSE_S)
+                else:
+                    nursery.start_soon(self._serve_one, stream, handle, failures)
+        finally:
+            await close(listener, self._log_failure)
 
     async def _serve_one(self, stream: trio.abc.Stream, handle: _Handle, failures: Counter) -> None:
         # A stream need not have an address, so it gets a made-up one.
@@ -112,6 +124,10 @@ class PluggedStreams:
             else:
                 await handle(adopted)
 
+    def _record(self, failure: Exception) -> None:
+        self._failures.record(PluginKind.TRANSPORT, f"--transport: {failure}", trio.current_time())
+
     def _log_failure(self, failure: Exception) -> None:
+        self._record(failure)
         method = str(failure).partition(" ")[0]  # the rest may differ each time
         self._log.say(method, f"the transport {self.name} fails: {failure}")

@@ -30,8 +30,12 @@ class TlsStream:
         """The other end as `host:port`; `unknown:0` if it had closed already."""
         self.certificate_names: Final = names_in(session.certificate)
         """Names in the certificate that the other side has shown; empty if it has shown none."""
-        self.trouble = ""
-        """Why TLS has ended the connection, as half a sentence; empty if it has not."""
+        self._trouble = ""
+
+    @property
+    def trouble(self) -> str:
+        """Why TLS or a transport plug-in has ended the connection; empty if neither has."""
+        return self._trouble or self._tcp.trouble
 
     @property
     def has_unsent(self) -> bool:
@@ -106,7 +110,7 @@ class TlsStream:
         try:
             self._plain = self._session.receive(sealed)
         except TlsFailed as error:
-            self.trouble = str(error)
+            self._trouble = str(error)
             raise trio.BrokenResourceError(self.trouble) from None
         finally:
             self._send_tls_messages()

@@ -7,7 +7,7 @@
 """
 
 import contextlib
-from collections.abc import Callable, Iterator
+from collections.abc import Awaitable, Callable, Iterator
 from functools import partial
 from typing import TYPE_CHECKING, Final
 
@@ -78,13 +78,22 @@ class WebSocketListener:
     ) -> None:
         """Accepts connections until cancelled; see `Transport.serve`."""
         accept = partial(self._accept, handler)
-        if self._plugged is not None:
-            await self._plugged.serve(address, accept, self.turned_away["accept"], task_status)
-            return
-        listeners, bound = await _listen(address)
+        plugged, bound = self._plugged, address
+        loops: list[Callable[..., Awaitable[None]]] = []
+        with contextlib.ExitStack() as on_failure:
+            if plugged is None or plugged.also_tcp:
+                listeners, bound = await _listen(address)
+                for each in listeners:
+                    on_failure.enter_context(each.socket)
+                    loops.append(partial(self._acceptor.run, each))
+            if plugged is not None:
+                # With the same address as TCP, the members that clients learn of suit both.
+                listener, bound = await plugged.listen(bound)
+                loops.append(partial(plugged.accept_all, listener, self.turned_away["accept"]))
+            on_failure.pop_all()
         async with trio.open_nursery() as nursery:
-            for listener in listeners:
-                nursery.start_soon(self._acceptor.run, listener, nursery, accept)
+            for loop in loops:
+                nursery.start_soon(loop, nursery, accept)
             task_status.started(bound)
 
     async def _accept(self, handler: Handler, stream: TcpStream) -> None:

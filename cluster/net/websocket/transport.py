@@ -57,7 +57,7 @@ class WebSocketTransport:
         on_error: OnError | None = None,
         trust: "Trust | None" = None,
         certificates: "Certificates | None" = None,
-        streams: StreamTransport | None = None,
+        streams: "StreamTransport | PluggedStreams | None" = None,
     ) -> None:
         """Prepares the transport; opens nothing yet.
 
@@ -189,10 +189,10 @@ class LinkTransport(WebSocketTransport):
         return await open_link(nursery, stream, address, self._limits.frame_bytes_max)
 
 
-def _plugged(streams: StreamTransport) -> "PluggedStreams":
+def _plugged(streams: "StreamTransport | PluggedStreams") -> "PluggedStreams":
     from cluster.net.plugged.streams import PluggedStreams  # noqa: PLC0415 - most clients use TCP
 
-    return PluggedStreams(streams)
+    return streams if isinstance(streams, PluggedStreams) else PluggedStreams(streams)
 
 
 async def _open_tcp(address: str) -> TcpStream:

@@ -13,6 +13,7 @@ import trio
 
 from actors import Behaviour, Context, Outcome
 from cluster.core.ring.ring_spec import MEMBERS_MAX
+from cluster.core.telemetry.plugin_failures import PluginKind
 from cluster.parsing.plugin_errors import described
 from cluster.parsing.values import host_fixed_port
 from cluster.plugins import SeedSource
@@ -114,6 +115,7 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
         elif answer != self._found or self._is_failing:
             self._found = answer
             self._is_failing = False
+            self._node.plugin_failures.clear(PluginKind.SEED_SOURCE)
             named = ", ".join(answer.addresses) or "no other node"
             self._node.log("info", f"--seed-source names {named}")
             if answer.is_cut:
@@ -125,7 +127,10 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
         """Announce the first failure of a series, and only log the others."""
         self._failures.value += 1
         name = type(self._source).__name__
-        text = f"--seed-source: {name}.seeds {why}; the node keeps the addresses that it knows"
+        error = f"--seed-source: {name}.seeds {why}"
+        now = self._node.environment.now()
+        self._node.plugin_failures.record(PluginKind.SEED_SOURCE, error, now)
+        text = f"{error}; the node keeps the addresses that it knows"
         if self._is_failing:
             self._node.log("warning", text)
             return

@@ -56,6 +56,7 @@ async def test_status():
             "ending": False,
             "role": "owner",
             "silent": [],
+            "plugin_failures": [],
             "ring": {"epoch": 1, "digest": f"{view.digest:016x}", "phase": "stable"},
             "members": 3,
             "members_alive": 2,

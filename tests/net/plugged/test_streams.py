@@ -9,8 +9,10 @@ from loguru import logger
 from cluster.client import connect
 from cluster.client.control.link import ask_node
 from cluster.client.drivers import client_connections
+from cluster.core.telemetry.plugin_failures import REPORTED_S, PluginFailures
 from cluster.errors import ConfigError, ConnectionLost, Timeout, Unavailable
 from cluster.net.plugged import relay, streams
+from cluster.net.tcp.bind import is_taken, open_listeners
 from cluster.net.websocket.transport import LinkTransport, WebSocketTransport
 from tests.kit.transports import Wrapped
 from tests.net.worlds import DIAL_S, PluggedWorld, RelayedWorld, connected, echo, serving
@@ -59,6 +61,31 @@ async def test_a_failure_to_listen_is_an_error_of_the_port(how, monkeypatch):
 async def test_a_failure_to_dial_is_a_lost_connection(how):
     with pytest.raises(ConnectionLost, match=f"connect to n1:1: Wrapped.dial {SAID[how]}"):
         await round_trip(broken("dial", how), "n1:1")
+
+
+async def test_a_failure_is_reported_for_a_while_but_a_refused_connection_is_none():
+    world, failures = RelayedWorld(), PluginFailures()
+    plugged = streams.PluggedStreams(world.streams, failures)
+    for how, expected in (("", []), ("raises", ["transport"])):
+        (world.folder / "dial").write_text(how)
+        with pytest.raises(ConnectionLost):
+            await plugged.dial(None, "n1:1")
+        assert [row["plugin"] for row in failures.recent(trio.current_time())] == expected
+    assert failures.recent(trio.current_time() + REPORTED_S) == []
+
+
+async def test_the_tcp_port_is_freed_if_the_transport_cannot_listen():
+    asked = []
+
+    class OnTcp:
+        async def listen(self, address):
+            asked.append(address)
+            await open_listeners(address, 1)
+
+    server = WebSocketTransport(streams=streams.PluggedStreams(OnTcp(), also_tcp=True))
+    with pytest.raises(OSError, match="--also-tcp"):
+        await server.serve("127.0.0.1:0", echo)
+    assert [is_taken(address) for address in asked] == [False]
 
 
 async def test_a_dial_that_hangs_names_the_transport():

@@ -11,8 +11,12 @@ import pytest
 import trio
 from loguru import logger
 
+from chaos.history.result import Verdict
+from chaos.runner.on_processes import run_processes
+from chaos.runner.scenario import TRANSPORT_IGNORED, Scenario, run_simulated
 from cluster import local
-from cluster.client import connect
+from cluster.client import blocking, connect
+from cluster.client.control.link import ask_node
 from cluster.errors import InvalidValue, Timeout, Unavailable
 from cluster.gateway.access import token_verifier
 from cluster.launch import launch_cluster
@@ -91,6 +95,31 @@ async def test_injected_faults_act_on_a_transport():
                 await cache.set("key", 2, timeout=0.3)
 
 
+def test_a_tcp_client_reaches_all_nodes_only_with_also_tcp():
+    options = {"transport": WRAPPED, "virtual_nodes": 256, "membership": "static"}
+    with local.node(**options) as node, pytest.raises(Unavailable):
+        blocking.connect(node.address, timeout=0.2)
+    with local.nodes(2, also_tcp=True, **options) as cluster:
+        for count, address in enumerate(cluster.addresses, 1):
+            assert Path(address).is_socket()
+            with blocking.connect(address, timeout=PATIENCE_S) as cache:
+                assert cache.incr("visits") == count
+
+
+def test_a_scenario_uses_the_transport_on_processes_and_warns_in_a_simulation(capsys):
+    async def play(world):
+        world.delay("n1", "n2", 1, 2)
+        async with world.cache(timeout=PATIENCE_S) as cache:
+            await cache.set("key", 1, consistency="ALL")
+
+    scenario = Scenario("plugged", play, nodes=2, options={"transport": WRAPPED})
+    assert run_simulated(scenario, seed=1).verdict is Verdict.HELD
+    assert TRANSPORT_IGNORED in capsys.readouterr().err
+    run = run_processes(scenario, seed=1)
+    assert run.verdict is Verdict.HELD, run.error
+    assert sum(each.is_socket() for each in Path().iterdir()) == 2
+
+
 class Moody:
     """A verifier and a serializer that do what their argument says."""
 
@@ -120,6 +149,9 @@ async def test_a_failing_verifier_or_serializer_fails_one_call(monkeypatch, requ
             async with connect(node.address, token=f"Bearer {how}", timeout=PATIENCE_S):
                 pass
         assert f"audit: refused: the token verifier {said}" in "".join(log)
+        status = await ask_node(node.address, "status", {}, PATIENCE_S, token="Bearer good")
+        [failure] = status["plugin_failures"]
+        assert (failure["plugin"], said in failure["error"]) == ("verifier", True)
 
     with local.node(auth_file="auth.toml", log=True) as node:
         options = {"token": "Bearer good", "serializer": Moody(), "timeout": PATIENCE_S}
