@@ -45,7 +45,7 @@ def failing(error):
 def test_a_bad_option_is_one_line_and_exit_2(capfd):
     assert node.main(["--weight", "heavy"]) == 2
     out, err = capfd.readouterr()
-    assert (out, err) == ("", "hypercache: --weight: 'heavy' is no number\n")
+    assert (out, err) == ("", "hypercache: --weight: 'heavy' is not a number\n")
 
 
 @pytest.mark.parametrize(

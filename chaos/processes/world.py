@@ -183,7 +183,7 @@ class ProcessWorld(World):
         deadline_s = self.now_s() + REACHED_S
         while missing := await self.why_unwell():
             if self.now_s() > deadline_s:
-                raise LaunchError(f"the cluster does not come together: {'; '.join(missing)}")
+                raise LaunchError(f"the cluster did not form: {'; '.join(missing)}")
             await trio.sleep(POLL_S)
 
     async def _keep_sampling(self) -> None:
@@ -376,7 +376,7 @@ class ProcessWorld(World):
     def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
         raise NotPossible(
             f"slow_actor({node!r}, {path!r}, {ms:g}): real processes freeze an actor or let the "
-            "whole node lag; a slow actor is to be had in a simulation only"
+            "whole node lag; a slow actor is available only in a simulation"
         )
 
     def _begin_node_fault(self, node: str, begin: Arguments, end: Arguments) -> Stop:

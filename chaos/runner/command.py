@@ -79,7 +79,7 @@ def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser
 def _option(text: str) -> tuple[str, Any]:
     name, equals, value = text.partition("=")
     if not equals:
-        raise argparse.ArgumentTypeError(f"an option is NAME=VALUE, not {text!r}")
+        raise argparse.ArgumentTypeError(f"an option must be NAME=VALUE, not {text!r}")
     for kind in (int, float):
         try:
             return name, kind(value)
@@ -121,7 +121,7 @@ def _search(arguments: argparse.Namespace) -> Run | str:
 
     Return the first run that does not hold, or else the last one. A text says why there is no run.
     """
-    run: Run | str = f"--seeds: at least 1, not {arguments.seeds}"
+    run: Run | str = f"--seeds: must be at least 1, not {arguments.seeds}"
     held = 0
     while held < arguments.seeds:
         run = _play_apart(arguments)

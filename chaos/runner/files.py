@@ -23,7 +23,7 @@ def why_no_folder(path: Path) -> str:
         return f"{path} is a file; name a folder, for the traces of all nodes"
     there = next(each for each in (path, *path.absolute().parents) if each.exists())
     if not there.is_dir():
-        return f"{there} is a file, no folder"
+        return f"{there} is a file, not a directory"
     return _why_not_in(there, path)
 
 

@@ -96,7 +96,7 @@ def load(path: str | Path) -> Scenario:
     file = _find(Path(path))
     spec = importlib.util.spec_from_file_location(f"chaos_scenario_{file.stem}", file)
     if spec is None or spec.loader is None:
-        raise BadScenario(f"{file} is no Python file")
+        raise BadScenario(f"{file} is not a Python file")
     module = sys.modules[spec.name] = importlib.util.module_from_spec(spec)
     folder = file.resolve().parent
     if folder != SCENARIOS.resolve():
@@ -118,7 +118,7 @@ def load(path: str | Path) -> Scenario:
         isinstance(name, str) for name in options
     )
     if type(nodes) is not int or not has_named_options:
-        raise BadScenario(f"{file}: NODES is a number, OPTIONS a dict of options of a node")
+        raise BadScenario(f"{file}: NODES must be a number, and OPTIONS a dict of node options")
     return Scenario(file.stem, play, str(path), nodes, dict(options))
 
 
@@ -396,7 +396,7 @@ class _SimulatedStage(ScenarioStage):
             return attrs.evolve(run, flows=flows, counters=counters_of(cluster), digest=digest)
         if not self._bootstrap_failures:
             return run
-        error = f"the cluster could not be founded: {self._bootstrap_failures[-1].text}"
+        error = f"the cluster could not be bootstrapped: {self._bootstrap_failures[-1].text}"
         return attrs.evolve(run, error=error, violations=tuple(self._bootstrap_failures))
 
 
@@ -442,7 +442,9 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
     if isinstance(error, ScenarioError):
         return Verdict.USAGE, text
     if isinstance(error, WrongContext) or NOT_TRIO.search(text):
-        hint = "a scenario runs on trio: test asyncio and threads by the fixture hypercache_cluster"
+        hint = (
+            "a scenario runs on trio: test asyncio and threads with the hypercache_cluster fixture"
+        )
         return Verdict.USAGE, f"{text}\n{hint}"
     scenario_traceback = _traceback_of(error) if path else ""
     if scenario_traceback:

@@ -162,7 +162,7 @@ class Pool(Generic[TaskT, DoneT]):
             _end(worker)
             code = worker.process.exitcode
             if code == -signal.SIGXCPU:
-                return Lost("it went on and on and was ended")
+                return Lost("it ran too long and was terminated")
             return Lost(f"its process ended with {code}")
         return done
 

@@ -184,7 +184,7 @@ class Boots:
                 above_ms = above >> COUNTER_BITS  # 0 if it has failed for another reason
                 if not (boots_left and 0 < above_ms < WALL_MS_MAX):
                     raise failure
-                logger.info("the node restarts itself, in a boot above {:016x}", above)
+                logger.info("the node is restarting with a boot id above {:016x}", above)
                 self._config = attrs.evolve(config, bind=node.address)  # keep the same port
 
     async def _new_boot(self, emit_span: Callable[[EndedSpan], None] | None) -> Node:
@@ -321,9 +321,10 @@ async def _set_aside(config: Config, journal: LoadedJournal) -> None:
         )
         raise ConfigError(text) from None
     logger.error(
-        "--data-dir: this node has run without {} since it was last used here: its records are not "
-        "used, since values could come back; the other owners send theirs. The old files are kept "
-        "with the ending .old. To restore all nodes from snapshots, see --accept-old-journals",
+        "--data-dir: this node has run without {} since it was last used here: its records are "
+        "not used, since deleted or overwritten values could reappear; the other owners send "
+        "theirs. The old files are kept with the suffix .old. To restore all nodes from "
+        "snapshots, see --accept-old-journals",
         config.data_dir,
     )
 

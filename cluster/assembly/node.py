@@ -445,9 +445,11 @@ class Node:
         stays: that boot is more likely one of another node with its id.
         """
         if is_fence(known):
-            self._on_outdated(known, f"{peer} and a majority of the owners have gone on without it")
+            self._on_outdated(
+                known, f"{peer} and a majority of the owners have continued without it"
+            )
         elif not self.serving.is_set():
-            why = f"{peer} has heard of its boot {known:016x}: its clock was ahead in that life"
+            why = f"{peer} has seen its boot {known:016x}: its clock was ahead during that run"
             self._on_outdated(fence_above(known), why)
 
     def _on_crash(self, report: CrashReport) -> None:

@@ -29,7 +29,7 @@ def seconds(text: str) -> float:
     except ValueError:
         value = duration_s(text)
     if not 0 < value < float("inf"):
-        raise ValueError(f"{text!r} is no time above 0; write 60, 60s or 5m")
+        raise ValueError(f"{text!r} is not a positive duration; write 60, 60s or 5m")
     return value
 
 
@@ -50,7 +50,7 @@ def _target(text: str) -> str:
         except ValueError:
             raise refusal from None
     hint = "; use the --bind port, not the HTTP port" if "http" in scheme else ""
-    raise ValueError(f"{text!r} is no address; write host:port, as in {meant}{hint}")
+    raise ValueError(f"{text!r} is not an address; write host:port, as in {meant}{hint}")
 
 
 def _token(text: str) -> str:

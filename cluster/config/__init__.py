@@ -114,9 +114,9 @@ class Config(
         least_s = self.hint_ttl_s + TOMBSTONE_MARGIN_S
         if self.tombstone_ttl_ms <= least_s * 1000:
             raise ConfigError(
-                f"--tombstone-ttl: {self.tombstone_ttl_ms / 1000:g} s are too short for --hint-ttl "
-                f"{self.hint_ttl_s:g} s; a delete must be kept for more than {least_s:g} s, "
-                "10 minutes longer than hints"
+                f"--tombstone-ttl: {self.tombstone_ttl_ms / 1000:g} s is too short for --hint-ttl "
+                f"{self.hint_ttl_s:g} s; a delete must be kept for more than {least_s:g} s, 10 "
+                "minutes longer than hints"
             )
         if 0 < self.memory_max_bytes < MEMORY_VALUES_MIN * self.value_max_bytes:
             raise ConfigError(
@@ -191,7 +191,7 @@ class Config(
             return ""
         if self.auth_file is not None:
             protocols = {self.http: "by HTTP"}
-            protocols |= dict.fromkeys(self.resp_addresses.values(), "by clients of Redis")
+            protocols |= dict.fromkeys(self.resp_addresses.values(), "by Redis clients")
             ways = [
                 f"{protocol} at {address}"
                 for address, protocol in protocols.items()

@@ -61,8 +61,8 @@ def _parse(path: str, text: str) -> dict[str, Any]:
             raise ConfigError(f"{path}: {error}") from None
         shown = text.split("\n")[error.line - 1].strip()[:LINE_CHARS_MAX]
         raise ConfigError(
-            f"{path}: line {error.line} is no TOML: {shown!r}: {error.why}; write strings as in "
-            'node_id = "n1"'
+            f"{path}: line {error.line} is not valid TOML: {shown!r}: {error.why}; write strings "
+            'as in node_id = "n1"'
         ) from None
 
 

@@ -311,7 +311,7 @@ async def launch_cluster(
         LaunchError: a node ended or was not ready in time; all nodes are ended then.
     """
     require_unix("a node process")
-    assert nodes >= 1, "a cluster has at least one node"
+    assert nodes >= 1, "a cluster needs at least one node"
     addresses = list(binds) if binds is not None else [("127.0.0.1:0", "127.0.0.1:0")] * nodes
     assert len(addresses) == nodes, "one pair of addresses per node"
     with ExitStack() as stack:

@@ -145,7 +145,9 @@ class ThreadNode:
     def _add_rule(self, rule: FaultRule) -> Callable[[], None]:
         """Put a rule in force, also for later starts; return the function that ends it."""
         if self._faults is None:
-            raise ConfigError("these nodes take no faults: start them with chaos=True")
+            raise ConfigError(
+                "fault injection is disabled on these nodes: start them with chaos=True"
+            )
         fault = self._call(partial(self._faults.table.add, rule))
         return partial(self._call, fault.stop)
 
@@ -160,7 +162,7 @@ class ThreadNode:
 
     def _check_process(self) -> None:
         if os.getpid() != self._process:
-            raise WrongContext("only the process that has made a node can start and stop it")
+            raise WrongContext("only the process that created a node can start and stop it")
 
 
 class ClusterFault:
@@ -211,7 +213,7 @@ class ThreadCluster:
     ) -> ClusterFault:  # fmt: skip
         """Lose a part of the frames, or of one kind of message, but no more than `times`."""
         if type(times) not in {int, float} or not times >= 0:
-            raise ConfigError(f"times: a number of frames, not {times!r:.80}")
+            raise ConfigError(f"times: expected a number of frames, not {times!r:.80}")
         return self._begin(sources, targets, both, times, kind="drop", rate=rate, message=message)
 
     def delay(
@@ -310,7 +312,7 @@ def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadClus
     id of each node, as in `data_dir="data/{node}"`.
     """
     if count < 1:
-        raise ConfigError(f"a cluster has at least one node, not {count}")
+        raise ConfigError(f"a cluster needs at least one node, not {count}")
     _check_system()
     from cluster.assembly.boots import ProgramFaults  # noqa: PLC0415 - fails under gevent
 

@@ -77,7 +77,7 @@ class NodeThread(threading.Thread):
         if self.is_alive():
             self.join(END_TIMEOUT_S)
         if self.is_alive():
-            raise NodeFailed(f"node {self._config.node_id} did not end in {END_TIMEOUT_S:g} s")
+            raise NodeFailed(f"node {self._config.node_id} did not stop within {END_TIMEOUT_S:g} s")
         self._raise_failure()
 
     def _wait(self, event: threading.Event, what: str) -> None:

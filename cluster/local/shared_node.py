@@ -287,11 +287,11 @@ def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
     """
     require_unix("a shared node")
     if not os.fspath(directory):
-        raise ConfigError("shared needs the path of a directory, not an empty text")
+        raise ConfigError("shared needs the path of a directory, not an empty string")
     texts = texts_of(options)
     for each in ("data_dir", "auth_file"):
         if each in texts:
-            raise ConfigError(f"{each}: a shared node has that in its directory; leave it out")
+            raise ConfigError(f"{each}: a shared node keeps this in its directory; leave it out")
     return SharedNode(Path(directory).expanduser().absolute(), texts)
 
 

@@ -113,7 +113,7 @@ def _member(value: Any, kind: type[enum.Enum]) -> enum.Enum:
     known = {each.value: each for each in kind}
     exact(value, type(next(iter(known))))
     if value not in known:
-        raise FieldError(f"{value!r:.{SHOWN_CHARS}} is none of {', '.join(map(str, known))}")
+        raise FieldError(f"{value!r:.{SHOWN_CHARS}} is not one of {', '.join(map(str, known))}")
     return known[value]
 
 

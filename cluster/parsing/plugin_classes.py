@@ -61,7 +61,7 @@ def make_plugin(interface: type, where: str, place: str, options: Mapping[str, A
     try:
         plugin = getattr(importlib.import_module(module), name)(**options)
     except (Exception, SystemExit) as error:
-        raise ConfigError(f"{subject} cannot be made: {_why(error, options)}") from error
+        raise ConfigError(f"{subject} cannot be instantiated: {_why(error, options)}") from error
     finally:
         warning.cancel()
     _check_methods(interface, subject, plugin)
@@ -82,7 +82,8 @@ def _check_methods(interface: type, subject: str, plugin: object) -> None:
             raise ConfigError(f"{subject} has no method {name}")
         if inspect.iscoroutinefunction(method) and not inspect.iscoroutinefunction(wanted):
             raise ConfigError(
-                f"{subject}: {name} is async; write it without, as it is called in a thread"
+                f"{subject}: {name} is async; define it without async, because it is called in a "
+                "thread"
             )
 
 
@@ -99,4 +100,6 @@ def _why(error: BaseException, options: Mapping[str, Any]) -> str:
 def _warn_of_delay(subject: str) -> None:
     from loguru import logger  # noqa: PLC0415 - commands start without it
 
-    logger.warning("{} is not made after {:g} s: its import or constructor hangs", subject, SLOW_S)
+    logger.warning(
+        "{} was not instantiated after {:g} s: its import or constructor hangs", subject, SLOW_S
+    )

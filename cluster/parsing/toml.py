@@ -11,7 +11,7 @@ _PLACE: Final = re.compile(r" \(at (?:line (?P<line>[0-9]+), column [0-9]+|end o
 _DIGITS: Final = re.compile(r"[0-9_]{4000}")
 _TYPED_ELSEWHERE: Final = re.compile("[\u00a0\u2000-\u200d\u2018-\u201f\u3000\uff1d]")
 """Spaces, quotes and signs from word processors and web pages, which look like those of TOML."""
-_CLEARER: Final = {"Cannot overwrite a value": "this key is there twice"}
+_CLEARER: Final = {"Cannot overwrite a value": "this key appears twice"}
 
 
 class TomlError(CoreError):
@@ -23,7 +23,9 @@ class TomlError(CoreError):
     """
 
     def __init__(self, line: int, why: str) -> None:
-        super().__init__(f"line {line} is no TOML: {why}" if line else f"no TOML: {why}")
+        super().__init__(
+            f"line {line} is not valid TOML: {why}" if line else f"not valid TOML: {why}"
+        )
         self.line = line
         self.why = why
 

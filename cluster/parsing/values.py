@@ -63,7 +63,7 @@ def duration_s(text: str) -> float:
             end += 1
     if not text or end < len(text):
         raise ValueError(
-            f"{text!r:.80} is no duration; write a number and ms, s, m, h or d, as in 2s"
+            f"{text!r:.80} is not a duration; write a number and ms, s, m, h or d, as in 2s"
         )
     return seconds
 
@@ -111,7 +111,7 @@ def size_text(size: float) -> str:
 def whole(text: str) -> int:
     """Parse a whole number in plain digits, perhaps grouped as in `1_000_000`."""
     if not re.fullmatch(r"[0-9]+(_[0-9]+)*", text):
-        raise ValueError(f"{text!r:.80} is no whole number")
+        raise ValueError(f"{text!r:.80} is not a whole number")
     return int(text)
 
 
@@ -151,7 +151,7 @@ def _known(values: Mapping[str, T], words: Iterable[str]) -> Callable[[str], T]:
 
     def parse(text: str) -> T:
         if text.lower() not in values:
-            raise ValueError(f"{text!r:.80} is none of {', '.join(words)}")
+            raise ValueError(f"{text!r:.80} is not one of {', '.join(words)}")
         return values[text.lower()]
 
     return parse
@@ -183,8 +183,8 @@ def name(text: str) -> str:
     """Check a name: 1 to 64 characters of `A-Z a-z 0-9 . _ : -`."""
     if not _NAME.fullmatch(text) or len(text) > NAME_LENGTH_MAX:
         raise ValueError(
-            f"{text!r:.80} is no name; 1 to {NAME_LENGTH_MAX} letters, digits, or . _ : - are "
-            "allowed"
+            f"{text!r:.80} is not a valid name; 1 to {NAME_LENGTH_MAX} letters, digits, or . _ : "
+            "- are allowed"
         )
     return text
 
@@ -192,7 +192,7 @@ def name(text: str) -> str:
 def path(text: str) -> str:
     """Parse the path of an existing file; in a file of options, it may be relative to that file."""
     if not text or "\0" in text:
-        raise ValueError(f"{text!r:.80} is no file path")
+        raise ValueError(f"{text!r:.80} is not a file path")
     expanded = with_home(text)
     if expanded.partition("/")[0] == "~":
         raise ValueError(f"{text!r:.80} needs a home directory; set HOME, or write the whole path")
@@ -236,7 +236,7 @@ def host_port(text: str) -> str:
         raise ValueError(f"{text!r:.80} is a URL; write host:port alone, as in 127.0.0.1:7946")
     host, colon, port = text.rpartition(":")
     if not colon or not re.fullmatch(r"[0-9]{1,5}", port) or int(port) > PORT_MAX:
-        raise ValueError(f"{text!r:.80} is no address; write host:port, as in 127.0.0.1:7946")
+        raise ValueError(f"{text!r:.80} is not an address; write host:port, as in 127.0.0.1:7946")
     if host.startswith("[") and host.endswith("]"):
         try:
             ipaddress.IPv6Address(host[1:-1])
@@ -254,7 +254,7 @@ def completed(parse: Callable[[str], str], port: int) -> Callable[[str], str]:
 
     def parse_completed(text: str) -> str:
         if text.lower() in _TRUTHS:  # meant to switch something on or off
-            raise ValueError(f"{text!r} is no address; write host:port, as in 127.0.0.1:{port}")
+            raise ValueError(f"{text!r} is not an address; write host:port, as in 127.0.0.1:{port}")
         if re.fullmatch(r"[0-9]+", text):
             return parse(f"127.0.0.1:{text}")
         is_host = _HOST.fullmatch(text) or (text.startswith("[") and text.endswith("]"))
@@ -266,7 +266,7 @@ def completed(parse: Callable[[str], str], port: int) -> Callable[[str], str]:
 def host(text: str) -> str:
     """Check a host name without a port."""
     if not _HOST.fullmatch(text):
-        raise ValueError(f"{text!r} is no host name; write it alone, as in cache.example")
+        raise ValueError(f"{text!r} is not a host name; write it alone, as in cache.example")
     return text
 
 

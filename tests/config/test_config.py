@@ -152,9 +152,9 @@ def test_lists(tmp_path):
 @pytest.mark.parametrize(
     ("option", "text", "part"),
     [
-        ("node-id", "a b", "no name"),
-        ("node-id", "x" * 65, "no name"),
-        ("cluster-name", "ü", "no name"),
+        ("node-id", "a b", "not a valid name"),
+        ("node-id", "x" * 65, "not a valid name"),
+        ("cluster-name", "ü", "not a valid name"),
         ("bind", "127.0.0.1:", "host:port"),
         ("bind", "127.0.0.1:65536", "host:port"),
         ("bind", "::1:7946", "[::1]:7946"),
@@ -167,31 +167,31 @@ def test_lists(tmp_path):
         ("seed", "host:0", "port 0"),
         ("bind", "tcp://127.0.0.1:7946", "a URL"),
         ("bootstrap-expect", "0", "1 to 256"),
-        ("bootstrap-expect", "-1", "no whole number"),
+        ("bootstrap-expect", "-1", "not a whole number"),
         ("http", "on", "host:port"),
         ("replication-factor", "0", "1 to 16"),
-        ("replication-factor", "three", "no whole number"),
+        ("replication-factor", "three", "not a whole number"),
         ("virtual-nodes", "1000", "power of two"),
         ("virtual-nodes", "0", "power of two"),
         ("virtual-nodes", "128", "256 to 65536"),
         ("weight", "0", "0.01 to 100"),
-        ("weight", "nan", "no number"),
-        ("weight", "heavy", "no number"),
+        ("weight", "nan", "not a number"),
+        ("weight", "heavy", "not a number"),
         ("request-timeout", "2", "ms, s, m, h or d"),
         ("request-timeout", "0s", "1ms to 1h"),
-        ("request-timeout", "5M", "no duration"),
-        ("request-timeout", "1,5s", "no duration"),
-        ("request-timeout", "2s3", "no duration"),
-        ("read-consistency", "TWO", "none of ONE, QUORUM, ALL, LINEARIZABLE"),
+        ("request-timeout", "5M", "not a duration"),
+        ("request-timeout", "1,5s", "not a duration"),
+        ("request-timeout", "2s3", "not a duration"),
+        ("read-consistency", "TWO", "ONE, QUORUM, ALL, LINEARIZABLE"),
         ("value-max", "1000", "KiB"),
-        ("value-max", "1M", "MiB for powers of 1024, MB of 1000"),
+        ("value-max", "1M", "MiB for powers of 1024, MB for powers of 1000"),
         ("value-max", "0.3B", "whole number of bytes"),
         ("clock-offset-max", "1.5ms", "whole number of milliseconds"),
         ("codec", "pickle", "msgpack, json"),
         ("trace-sample", "1.1", "0 to 1"),
         ("log-level", "loud", "debug, info"),
         ("log-format", "xml", "text, json"),
-        ("allowed-host", "http://cache.example", "no host name"),
+        ("allowed-host", "http://cache.example", "not a host name"),
     ],
 )
 def test_a_bad_value_is_refused_in_one_line_that_names_the_option(option, text, part, tmp_path):
@@ -218,7 +218,7 @@ def test_a_bad_value_is_refused_in_one_line_that_names_the_option(option, text, 
         (["--bind", "10.0.0.1:1"], "anyone who can reach 10.0.0.1:1 can read"),
         (["--http", "0.0.0.0:1"], "anyone who can reach 0.0.0.0:1 can read"),
         (["--resp", "10.0.0.1:1"], "anyone who can reach 10.0.0.1:1 can read"),
-        (["--resp", "10.0.0.1:1", "--auth-file", "/a"], "sent by clients of Redis at 10.0.0.1:1"),
+        (["--resp", "10.0.0.1:1", "--auth-file", "/a"], "sent by Redis clients at 10.0.0.1:1"),
         (["--bind", "10.0.0.1:1", "--insecure"], ""),
         (["--bind", "10.0.0.1:1", "--auth-file", "/a"], ""),
         (["--http", "10.0.0.1:1", "--auth-file", "/a"], "tokens that are sent by HTTP"),
@@ -243,9 +243,9 @@ def test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed(arguments
     ("arguments", "part"),
     [
         (["--nodeid", "x"], "--nodeid x; is it --node-id?"),
-        (["--node-id", ""], "--node-id: '' is no name"),
+        (["--node-id", ""], "--node-id: '' is not a valid name"),
         (["--no-hints=false"], "--no-hints: takes no value; write it alone, or leave it out"),
-        (["--trace="], "--trace: '' is no file path"),
+        (["--trace="], "--trace: '' is not a file path"),
         (["--node", "x"], "--node"),  # no abbreviations: a new option must not change an old line
         (["--zone"], "--zone"),
         (["stray"], "stray"),
@@ -259,7 +259,7 @@ def test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed(arguments
         (["--value-max", "3MiB", "--frame-max", "4MiB"], "--frame-max"),
         (
             ["--tombstone-ttl", "190m"],
-            "--tombstone-ttl: 11400 s are too short for --hint-ttl 10800",
+            "--tombstone-ttl: 11400 s is too short for --hint-ttl 10800",
         ),
         (PREFER, "--tls-mode: needs --tls-cert"),
         (["--hint-ttl", "4h"], "for more than 15000 s"),
@@ -277,7 +277,7 @@ def test_other_refusals(arguments, part):
     ("arguments", "doubted"),
     [
         (["--seed", "node2:7946"], "--bind 127.0.0.1:7946"),
-        (["--seed", "localhost:1", "--seed", "10.0.0.2:7946"], "10.0.0.2:7946 seems"),
+        (["--seed", "localhost:1", "--seed", "10.0.0.2:7946"], "10.0.0.2:7946 appears"),
         (["--seed", "10.0.0.2:1", "--bind", "[::]:7", "--advertise", "[::1]:7"], "--advertise"),
         (["--seed", "127.0.0.2:7946", "--seed", "[::1]:7946"], None),
         (["--seed", "Localhost.:7946"], None),
@@ -296,10 +296,10 @@ def test_one_start_tells_the_first_five_mistakes_and_where_each_was_made(tmp_pat
     file.write_text('weight = true\nnodeid = 1\n[a]\nzone = "a b"\njion = true\ncodec = "xml"')
     told = refusal(["--config", str(file), "--seed", "a:"], {"HYPERCACHE_CODEC": "pickle"})
     assert [each.partition("; ")[0].removeprefix(str(tmp_path)) for each in told.split(" | ")] == [
-        "--seed: 'a:' is no address",
-        "/node.toml: [a]: zone: 'a b' is no name",
+        "--seed: 'a:' is not an address",
+        "/node.toml: [a]: zone: 'a b' is not a valid name",
         "/node.toml: weight: takes text or a number, not true",
-        "HYPERCACHE_CODEC: 'pickle' is none of msgpack, json",
+        "HYPERCACHE_CODEC: 'pickle' is not one of msgpack, json",
         "/node.toml: unknown key 'jion'",
     ]
 
@@ -339,23 +339,23 @@ def test_an_unknown_variable_is_refused():
         ("zone = [1]", "not a list"),
         ('seed = [["a:1"]]', "not a list"),
         ("tls_ca = {a = 1}", "tls_ca: takes text or a number, not a table"),
-        ("zone = ", "no TOML"),
+        ("zone = ", "not valid TOML"),
         ("zone = 1\nzone = '\x80'", "line 2 is not in UTF-8; save"),
         (
             "\nzone = n1",
-            "line 2 is no TOML: 'zone = n1': Invalid value; write strings as in node_id",
+            "line 2 is not valid TOML: 'zone = n1': Invalid value; write strings as in node_id",
         ),
         ("zone = 1\n[a]\nzone = 2", "[a]: zone: is set twice, also as"),
         ("node-id = 1\nnode_id = 1", "node_id: is set twice"),
         ("zone = true", "not true"),
         ("zone = 2026-01-01", "not a date"),
-        ("\nzone = 2026-02-30", "line 2 is no TOML: 'zone = 2026-02-30': Invalid date"),
-        ("weight = nan", "'nan' is no number"),
-        ("weight = " + "9" * 5000, "line 1 is no TOML: 'weight = 999"),
+        ("\nzone = 2026-02-30", "line 2 is not valid TOML: 'zone = 2026-02-30': Invalid date"),
+        ("weight = nan", "'nan' is not a number"),
+        ("weight = " + "9" * 5000, "line 1 is not valid TOML: 'weight = 999"),
         (f'memory_max = "{"9" * 400}B"', "is not a whole number of bytes"),
         (f'request_timeout = "{"9" * 400}s"', "is out of range; 1ms to 1h is allowed"),
         (f'clock_offset_max = "{"9" * 400}s"', "is not a whole number of milliseconds"),
-        ("\nzone = 1\nzone = 2", "line 3 is no TOML: 'zone = 2': this key is there twice"),
+        ("\nzone = 1\nzone = 2", "line 3 is not valid TOML: 'zone = 2': this key appears twice"),
         ("zone = " + "[" * 5000, "nested too deep"),
         ("a." * 500 + "zone = 1", "too many nested tables"),
     ],
@@ -408,7 +408,7 @@ def test_files_that_a_file_names_stand_beside_it_or_in_the_working_directory(tmp
     file.write_text('tls-cert = "/c"\nauth_file = "x/../auth.toml"\n')
     assert found()[:2] == ("/c", str(beside / "x/../auth.toml"))
     file.write_text('tls-cert = ""')
-    assert "tls-cert: '' is no file path" in refusal(["--config", str(file)])
+    assert "tls-cert: '' is not a file path" in refusal(["--config", str(file)])
 
 
 @pytest.mark.parametrize(

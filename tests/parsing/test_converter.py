@@ -69,7 +69,7 @@ def test_a_whole_object_and_back():
         ({"name": "n", "sizes": {"a": [1.0, 9]}}, "sizes['a'][1]: int, expected bytes"),
         ({"name": "n", "sizes": {"a": [1.0]}}, "sizes['a']: list of 1, expected list of 2"),
         ({"name": "n", "sizes": {5: [1.0, b""]}}, "sizes: int, expected str"),
-        ({"name": "n", "colour": "green"}, "colour: 'green' is none of red, blue"),
+        ({"name": "n", "colour": "green"}, "colour: 'green' is not one of red, blue"),
     ],
 )
 def test_the_line_names_the_field(row, said):

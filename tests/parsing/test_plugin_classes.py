@@ -45,8 +45,8 @@ def test_options_reach_the_class_and_are_not_shown():
         ("--transport", "a:B,c=1,c=2", "set twice"),
         ("--transport", "not_installed:B", "add its folder to PYTHONPATH"),
         ("--transport", f"{__name__}:Source", "has no method dial"),
-        ("--seed-source", f"{__name__}:Missing", "cannot be made: AttributeError"),
-        ("--seed-source", f"{__name__}:Awaited,a=1", "cannot be made: TypeError"),
+        ("--seed-source", f"{__name__}:Missing", "cannot be instantiated: AttributeError"),
+        ("--seed-source", f"{__name__}:Awaited,a=1", "cannot be instantiated: TypeError"),
         ("--seed-source", f"{__name__}:Awaited", "seeds is async"),
     ],
 )
@@ -71,7 +71,7 @@ def test_a_module_in_the_working_directory_gets_the_setting_that_finds_it(tmp_pa
 def test_a_constructor_that_hangs_is_named_meanwhile(monkeypatch):
     """The constructor of `Slow` returns only once the warning about it is logged."""
     monkeypatch.setattr(plugin_classes, "SLOW_S", 0.0)
-    handler = logger.add(lambda line: ":Slow is not made after" in line and WARNED.set())
+    handler = logger.add(lambda line: ":Slow was not instantiated after" in line and WARNED.set())
     try:
         plugins_of(load(["--seed-source", f"{__name__}:Slow"], {}))
     finally:

@@ -9,8 +9,8 @@ from cluster.parsing.toml import TomlError, parse_toml
     ("text", "line", "why"),
     [
         ("a = 1\nb = ", 2, "Invalid value"),
-        ("a = 1\n\na = 2\nb = 3\n", 3, "this key is there twice"),
-        ("a = 1\na = 2", 2, "this key is there twice"),
+        ("a = 1\n\na = 2\nb = 3\n", 3, "this key appears twice"),
+        ("a = 1\na = 2", 2, "this key appears twice"),
         ("a = [1, 2,]\nb = {c = 1,}\n", 2, "Invalid initial character for a key part"),
         ("a = 1\nb = 2030-02-30\n", 2, "Invalid date or datetime"),
         ("a = 1\nb = " + "9" * 5000, 2, "a number has thousands of digits"),
@@ -21,7 +21,9 @@ def test_the_line_and_the_cause_are_named(text, line, why):
     with pytest.raises(TomlError) as caught:
         parse_toml(text)
     assert (caught.value.line, caught.value.why) == (line, why)
-    assert str(caught.value) == (f"line {line} is no TOML: {why}" if line else f"no TOML: {why}")
+    assert str(caught.value) == (
+        f"line {line} is not valid TOML: {why}" if line else f"not valid TOML: {why}"
+    )
 
 
 @pytest.mark.parametrize(

@@ -93,7 +93,7 @@ def frame_of(*rows):
         ([RR, 1, 0, [b"k"], [b"", b""], []], "ReplicaRead.versions: 2 items for 1 keys"),
         ([RRR, 1, 2, 3, [0, 1], [None], 0], "ReplicaReadReply.records: 1 items for 2 indices"),
         ([RRR, 1, 2, 3, [-1], [None], 0], "ReplicaReadReply.indices[0]: out of range"),
-        ([14, 1, 99, "x"], "Refused.code: 99 is none of 1, 2, "),
+        ([14, 1, 99, "x"], "Refused.code: 99 is not one of 1, 2, "),
         ([14, 1, True, "x"], "Refused.code: bool, expected int"),
         ([14, 1, 1, b"x"], "Refused.message: bytes of 1, expected str"),
         ([53, "x", 1], "Reject.myself: int, expected bool"),

@@ -60,7 +60,7 @@ def written_value(name: str, content: Any) -> Any:
 def _duration_in(content: Any) -> dt.timedelta:
     found = _DURATION.fullmatch(content) if type(content) is str else None
     if found is None:
-        raise ValueError("it is no duration of ISO 8601")
+        raise ValueError("it is not an ISO 8601 duration")
     sign, *amounts = found.groups("0")
     pairs = zip(amounts, _UNITS_S, strict=True)
     seconds = sum(Fraction(amount.replace(",", ".")) * unit_s for amount, unit_s in pairs)

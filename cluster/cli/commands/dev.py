@@ -55,7 +55,7 @@ ORDERED_OFFSET: Final = 3000
 """The same for the port at which every database is ordered."""
 PORT_MAX: Final = 65_535
 UNSAVED: Final = (
-    "the disk did not take the last changes; they are lost unless other nodes have them"
+    "the last changes could not be written to disk; they are lost unless other nodes have them"
 )
 RESTART_PAUSE_S: Final = 1.0
 """Time before a killed node is started again, so that the others and people notice."""
@@ -225,7 +225,7 @@ def check_options(options: Sequence[str]) -> None:
     for word in options:
         name = word.partition("=")[0]
         if name in INSTEAD:
-            raise ConfigError(f"dev: {name} is not for all nodes: {INSTEAD[name]}")
+            raise ConfigError(f"dev: {name} cannot be set for all nodes: {INSTEAD[name]}")
     if options and not options[0].startswith("-"):
         raise ConfigError(f"dev: takes options only, not {options[0]!r:.80}")
     load(options, {})

@@ -76,7 +76,7 @@ def _address(seed: str) -> str:
         parse_address(seed)
     except ValueError:
         raise ConfigError(
-            f"{seed!r:.80} is no address of a node: write host:port, as in 127.0.0.1:7946"
+            f"{seed!r:.80} is not a node address: write host:port, as in 127.0.0.1:7946"
         ) from None
     return seed
 

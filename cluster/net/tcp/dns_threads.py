@@ -71,7 +71,7 @@ def _look_up(host: str, port: int) -> None:
     except OSError as error:
         found = error
     except UnicodeError as error:
-        found = socket.gaierror(socket.EAI_NONAME, f"no name of a host: {error}")
+        found = socket.gaierror(socket.EAI_NONAME, f"invalid host name: {error}")
     _pass_result(host, port, found)
 
 

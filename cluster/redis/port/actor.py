@@ -675,16 +675,18 @@ class RedisActor(Behaviour[ToRedisPort]):
                     if not data and pipeline.is_input_ended:
                         return ""
                     if not data:
-                        return "ERR Protocol error: the rest of a command did not come"
+                        return "ERR Protocol error: the rest of a command did not arrive"
                     is_executing = True
                     parsed = connection.feed(data)
                     problem = await self._execute(connection, pipeline, turns, parsed, len(data))
                     is_executing = False
                     if is_closed:
-                        raise trio.BrokenResourceError("others needed the room of a large command")
+                        raise trio.BrokenResourceError(
+                            "other clients needed the memory held by a large command"
+                        )
                     await turns.go_on(self._places.account_of(connection.call.client.number))
             if keeping.cancelled_caught:
-                return "TRYAGAIN a large command took long, and others needed the room"
+                return "TRYAGAIN a large command took too long, and other clients needed the memory"
         return problem
 
 

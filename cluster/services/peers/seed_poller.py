@@ -28,8 +28,8 @@ THREADS_MAX: Final = 4
 """Most calls that may hang; a further one waits for one of them to return."""
 
 _TOO_MANY: Final = (
-    f"--seed-source names more than {MEMBERS_MAX} addresses, and the later ones are ignored: "
-    "let it name only nodes that run"
+    f"--seed-source names more than {MEMBERS_MAX} addresses, and the later ones are ignored: make "
+    "it return only running nodes"
 )
 
 
@@ -155,6 +155,6 @@ def _answer_of(source: SeedSource, own: str) -> SeedsFound | _Failure:
         try:
             host_fixed_port(each)
         except ValueError as error:
-            return _Failure(f"returned a wrong address: {error}")
+            return _Failure(f"returned an invalid address: {error}")
     plain = set(map(str.__str__, addresses))  # the codec takes no subclass of `str`
     return SeedsFound(tuple(sorted(plain - {own})), is_cut)

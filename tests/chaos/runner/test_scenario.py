@@ -37,8 +37,8 @@ def test_a_scenario_is_loaded_from_a_file_with_what_it_wants(written):
         ("x = 1", "defines no `async def scenario(world)`"),
         ("def scenario(world): ...", "`scenario` is not async; write `async def scenario(world)`"),
         ("scenario = 3", "defines no `async def scenario(world)`"),
-        ("NODES = 'a'\nasync def scenario(world): ...", "NODES is a number"),
-        ("OPTIONS = {1: 2}\nasync def scenario(world): ...", "OPTIONS a dict of options"),
+        ("NODES = 'a'\nasync def scenario(world): ...", "NODES must be a number"),
+        ("OPTIONS = {1: 2}\nasync def scenario(world): ...", "OPTIONS a dict of node options"),
     ],
 )
 def test_a_scenario_that_cannot_be_loaded_raises_with_the_reason(written, text, words):
@@ -148,7 +148,7 @@ def test_an_error_in_a_task_beside_the_scenario_is_told_too():
     [
         ({"nodes": 0}, "1 to 50 nodes"),
         ({"options": {"colour": "red"}}, "no option colour"),
-        ({"options": {"replication_factor": "abc"}}, "replication_factor: 'abc' is no whole"),
+        ({"options": {"replication_factor": "abc"}}, "replication_factor: 'abc' is not a whole"),
         ({"options": {"replication_factor": 99}}, "replication_factor: '99' is out of range"),
         ({"options": {"request_timeout_s": -1.5}}, "request_timeout_s: '-1.500000s' is no"),
     ],

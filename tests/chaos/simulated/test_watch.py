@@ -193,7 +193,9 @@ def test_a_cluster_that_cannot_be_founded_says_which_node_ended_of_what(monkeypa
     monkeypatch.setattr(Replicator, "receive", failing(Replicator, "receive", at=1))
     ended = run(work)
     assert ended.verdict is Verdict.CRASHED
-    assert ended.error.startswith("the cluster could not be founded: node n1 ended by itself: ")
+    assert ended.error.startswith(
+        "the cluster could not be bootstrapped: node n1 ended by itself: "
+    )
     assert "KeyError: 'planted'" in ended.error
     assert {each.property for each in ended.violations} == {NO_CRASH}
 

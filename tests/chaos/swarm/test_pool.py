@@ -50,7 +50,7 @@ def test_a_process_that_hangs_or_dies_is_replaced_and_its_task_reported(monkeypa
     done = dict(pool.run(next_of(["a", "die", "b", "hang", "c", "spin"])))
     assert done["die"] == Lost("its process ended with 7")
     assert done["hang"] == Lost("it hung and was ended")
-    assert done["spin"] == Lost("it went on and on and was ended")
+    assert done["spin"] == Lost("it ran too long and was terminated")
     assert [done[name][0] for name in "abc"] == ["a", "b", "c"]
 
 

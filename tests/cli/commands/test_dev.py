@@ -77,7 +77,7 @@ def test_words_after_two_dashes_are_options_of_all_nodes():
 @pytest.mark.parametrize(
     ("options", "message"),
     [
-        (["--bind=:1"], "--bind is not for all nodes: use --base-port"),
+        (["--bind=:1"], "--bind cannot be set for all nodes: use --base-port"),
         (["--memory-max", "much"], "--memory-max"),
         (["3"], "takes options only, not '3'"),
     ],
@@ -150,7 +150,7 @@ async def test_a_node_that_was_stopped_with_unsaved_changes_stays_down(autojump_
     node, said = Node(EXIT_UNSAVED, 0), []
     await attend(node, (), said.append, restarts=True)
     assert node.starts == 1
-    assert said[0].startswith("node n1: the disk did not take the last changes")
+    assert said[0].startswith("node n1: the last changes could not be written")
 
 
 def test_a_line_above_the_table_stays_text_and_the_table_keeps_its_colours():

@@ -62,7 +62,7 @@ async def test_nodes_meet_once_they_are_named_and_stay_when_they_no_longer_are(a
         (lambda _: None, "returned NoneType, not a list"),
         (lambda _: "n2:1", "returned str, not a list"),
         (lambda _: itertools.count(), "returned int as an address"),
-        (lambda _: ["n2"], "returned a wrong address: 'n2' is no address"),
+        (lambda _: ["n2"], "returned an invalid address: 'n2' is not an address"),
     ],
 )
 async def test_the_last_answer_stays_while_the_source_fails(answer, seeds, said):

@@ -19,9 +19,9 @@ SECRETS = [
 def test_tokens_are_hidden_wherever_they_stand(secret):
     for text in (
         f"--auth-file: cannot read {secret}: No such file or directory",
-        f"'{secret}' is no address of a node",
+        f"'{secret}' is not a node address",
         f"unrecognized arguments: {secret}",
-        f"HYPERCACHE_SEED: {secret!r} is no address; write host:port",
+        f"HYPERCACHE_SEED: {secret!r} is not an address; write host:port",
     ):
         said = masked(text)
         assert secret.removeprefix("hct_") not in said
@@ -48,9 +48,12 @@ def test_passwords_are_hidden_and_the_rest_is_said(text, said):
         "--tls-cert: cannot read /etc/hypercache/Node1-certificate-2030.pem: No such file",
         "--config: cannot read /tmp/pytest-of-root/pytest-20/test_Files_that_9/node.toml: gone",
         "cannot read certs/Node-1-of-Berlin-2030.pem",
-        "--seed: 'ip-10-0-0-12.eu-central-1.compute.internal:7946' is no address",
-        "HYPERCACHE_TLS_CLIENT_AUTH: '' is none of none, optional, required",
-        "line 2 is no TOML: 'zone = n1': Invalid value; write strings as in node_id = \"n1\"",
+        "--seed: 'ip-10-0-0-12.eu-central-1.compute.internal:7946' is not an address",
+        "HYPERCACHE_TLS_CLIENT_AUTH: '' is not one of none, optional, required",
+        (
+            "line 2 is not valid TOML: 'zone = n1': Invalid value; write strings as in node_id = "
+            '"n1"'
+        ),
         "[peer] secret_file: a secret is shorter than 32 characters; by: openssl rand -hex 32",
         "tls: make it with ssl.create_default_context(cafile=...) and no purpose",
         "--token: does not contain a token: expected a string without spaces or line breaks",

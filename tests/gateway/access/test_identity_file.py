@@ -45,9 +45,9 @@ def test_an_encoding_or_syntax_error_is_reported_with_its_file_and_line(tmp_path
         (
             "\n".join([*LINES, 'id = "again"']),
             "utf-8",
-            "line 9 is no TOML: this key is there twice",
+            "line 9 is not valid TOML: this key appears twice",
         ),
-        ("\n".join([*LINES[:4], "id = web"]), "utf-8", "line 5 is no TOML: Invalid value"),
+        ("\n".join([*LINES[:4], "id = web"]), "utf-8", "line 5 is not valid TOML: Invalid value"),
     ):
         path.write_bytes(text.encode(encoding))
         with pytest.raises(ConfigError) as caught:

@@ -62,14 +62,14 @@ class Asynchronous:
 
 
 def test_a_verifier_that_would_have_to_be_awaited_is_refused():
-    with pytest.raises(ConfigError, match="verify is async; write it without"):
+    with pytest.raises(ConfigError, match="verify is async; define it without"):
         make_verifier(VerifierRule(f"{__name__}:Asynchronous"))
 
 
 def test_a_module_that_ends_the_program_makes_no_verifier(tmp_path, monkeypatch):
     (tmp_path / "leaving_module.py").write_text("raise SystemExit('no settings')")
     monkeypatch.syspath_prepend(tmp_path)
-    with pytest.raises(ConfigError, match="cannot be made: SystemExit: no settings"):
+    with pytest.raises(ConfigError, match="cannot be instantiated: SystemExit: no settings"):
         make_verifier(VerifierRule("leaving_module:Verifier"))
 
 
@@ -90,5 +90,5 @@ class Unmakeable:
 
 
 def test_an_unprintable_error_of_a_constructor_is_named():
-    with pytest.raises(ConfigError, match="cannot be made: Unprintable"):
+    with pytest.raises(ConfigError, match="cannot be instantiated: Unprintable"):
         make_verifier(VerifierRule(f"{__name__}:Unmakeable"))

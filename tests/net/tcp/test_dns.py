@@ -63,7 +63,7 @@ async def test_a_name_is_known_or_not(monkeypatch):
 
 async def test_a_name_that_no_resolver_takes_has_no_address():
     """A part of a host name has at most 63 characters."""
-    with pytest.raises(OSError, match="no name of a host"):
+    with pytest.raises(OSError, match="invalid host name"):
         await look_up("n" * 64 + ".example", 1)
 
 

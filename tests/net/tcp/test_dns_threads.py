@@ -33,5 +33,5 @@ def test_a_name_that_no_resolver_takes_has_no_address():
     """A part of a host name has at most 63 characters."""
     found = queue.SimpleQueue()
     dns_threads.find("n" * 64 + ".example", 1, found.put)
-    with pytest.raises(OSError, match="no name of a host"):
+    with pytest.raises(OSError, match="invalid host name"):
         raise found.get(timeout=10)
