@@ -25,8 +25,8 @@ import trio
 from actors._fields import ACTOR, CHAIN_ID, KIND, TYPE, WIDTH
 from actors._fields import Record as Record  # noqa: PLC0414 - it is a part of this module's API
 from actors._hops import HopLog
+from actors._key_log import KeyLog
 from actors._retention.kept import BLOCK_FIELDS, KeptCalls
-from actors._retention.key_log import KeyLog
 
 CAPACITY: Final = 100_000
 ID_BITS: Final = 40

@@ -6,6 +6,7 @@ If it reused an object, such as a dict from outside, corrupted state would survi
 """
 
 from collections.abc import Awaitable, Callable
+from inspect import isawaitable
 from typing import TYPE_CHECKING, Any, ClassVar, Final, Generic, TypeAlias, TypeVar
 
 import attrs
@@ -22,6 +23,7 @@ M = TypeVar("M")
 BATCH_S: Final = 0.002
 GRACE_S: Final = 5.0
 START_TIMEOUT_S: Final = 30.0
+HOW_TO_ANSWER: Final = "to answer a message, call ctx.answer(message, value)"
 
 
 @attrs.frozen(kw_only=True)
@@ -75,6 +77,15 @@ class Behaviour(Generic[M]):
 
         Children have stopped, helpers still run.
         """
+
+
+def awaitable_of(method: str, result: object) -> Awaitable[None]:
+    """Return the result of a behaviour's method if it can be awaited; else name the mistake."""
+    if isawaitable(result):
+        return result
+    if method in {"started", "stopping"}:
+        raise TypeError(f"{method}() is a plain function: declare it as `async def {method}`")
+    raise TypeError(f"{method}() must return None, not {type(result).__name__}; {HOW_TO_ANSWER}")
 
 
 @attrs.frozen

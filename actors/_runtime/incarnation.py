@@ -22,7 +22,13 @@ from actors._messaging.envelope import ControlItem, Directive, Envelope, FromInc
 from actors._messaging.hooks import SlowHandler
 from actors._messaging.ref import Ref
 from actors._messaging.reply import Reply
-from actors._runtime.behaviour import Behaviour, ChildSpec, SupervisorSpec
+from actors._runtime.behaviour import (
+    HOW_TO_ANSWER,
+    Behaviour,
+    ChildSpec,
+    SupervisorSpec,
+    awaitable_of,
+)
 from actors._runtime.context import Context
 from actors._runtime.lifecycle import LifecycleEvent
 from actors._runtime.outcome import Outcome, outcome_of
@@ -95,7 +101,7 @@ class Incarnation:
         self._behaviour = cell.spec.factory()
         try:
             with trio.fail_after(cell.spec.start_timeout_s):
-                await self._behaviour.started(self._context)
+                await awaitable_of("started", self._behaviour.started(self._context))
         except trio.TooSlowError as error:
             limit_s = cell.spec.start_timeout_s
             raise StartFailed(f"{cell.path} was not ready within {limit_s} s") from error
@@ -104,7 +110,7 @@ class Incarnation:
         on_ready()
         await self._serve()
         await self._stop_children()
-        await self._behaviour.stopping(self._context)
+        await awaitable_of("stopping", self._behaviour.stopping(self._context))
 
     def _end(self) -> None:
         cell = self._cell
@@ -183,7 +189,7 @@ class Incarnation:
             await cell.mailbox.wait()
             await self._drain()
             if self._settled is not None and (waiting := self._settled(self._context)) is not None:
-                await waiting
+                await awaitable_of("settled", waiting)
             self._active.cause = 0
 
     async def _drain(self) -> None:
@@ -215,9 +221,11 @@ class Incarnation:
             active.cause = message_id
             waiting = self._behaviour.receive(self._context, message)
             if waiting is not None:
-                await waiting
+                await awaitable_of("receive", waiting)
             if reply is not None and reply.open and not reply.taken:
-                raise NoReply(f"{cell.path} returned from {type_name} without an answer")
+                raise NoReply(
+                    f"{cell.path} returned from {type_name} without an answer; {HOW_TO_ANSWER}"
+                )
             active.in_hand = None
             now = trace.clock()
             took = now - began
@@ -250,7 +258,7 @@ class Incarnation:
         active.cause = message_id
         try:
             waiting = self._behaviour.receive(self._context, message)
-            assert waiting is None, f"{path} promised never to wait"
+            assert waiting is None, f"{path} promised never to wait, so receive must return None"
             active.in_hand = None
             if self._settled is not None and (waiting := self._settled(self._context)) is not None:
                 # The caller does not wait for this actor: its own task wakes up and settles again.

@@ -13,7 +13,7 @@ import attrs
 
 from actors._calls.search import LINKS, RECORDS_MAX, Source, span_of
 from actors._fields import ACTOR, CAUSE_ID, CHAIN_ID, KEY_KIND, KIND, MESSAGE_ID, OUTCOME, TYPE
-from actors._retention.key_log import OUTCOME_SEPARATOR, key_text
+from actors._key_log import OUTCOME_SEPARATOR, key_text
 from actors._trace_files.entries import RECORD, Entry
 from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, printable, time_text
@@ -25,7 +25,7 @@ UNKNOWN: Final = "unknown"
 
 
 @attrs.define
-class KeyEvent:
+class KeyHistoryRow:
     """One row. `outcomes` has the outcome at each node that recorded the event."""
 
     at_s: float
@@ -38,7 +38,7 @@ class KeyEvent:
 
 def key_history(
     source: Source, key: bytes, since_s: float, until_s: float, warnings: list[str]
-) -> list[KeyEvent]:
+) -> list[KeyHistoryRow]:
     """Return the latest events of a key in order of time, and add a warning for each gap."""
     naming = _naming(source(), key, warnings)
     entries = heapq.nlargest(
@@ -71,15 +71,15 @@ def _naming(entries: Iterable[Entry], key: bytes, warnings: list[str]) -> Iterat
         warnings.append(f"events may be missing: {nodes} could not write all records")
 
 
-def _merged(entries: Iterable[Entry]) -> list[KeyEvent]:
+def _merged(entries: Iterable[Entry]) -> list[KeyHistoryRow]:
     """Return one event for all records with the same trace id and name."""
-    events: dict[object, KeyEvent] = {}
+    events: dict[object, KeyHistoryRow] = {}
     for entry in entries:
         _, node, record = entry
         name, _, outcome = record[TYPE].partition(OUTCOME_SEPARATOR)
         chain = record[CHAIN_ID]
         begin_s, _ = span_of(entry)
-        event = events.setdefault((chain or entry, name), KeyEvent(begin_s, name, chain))
+        event = events.setdefault((chain or entry, name), KeyHistoryRow(begin_s, name, chain))
         event.by = event.by or record[ACTOR]
         event.outcomes[node] = outcome or event.outcomes.get(node, UNKNOWN)
         if record[MESSAGE_ID]:  # of the versions that a read found, the newest counts
@@ -88,8 +88,8 @@ def _merged(entries: Iterable[Entry]) -> list[KeyEvent]:
 
 
 def _join_calls(
-    entries: Iterable[Entry], events: Sequence[KeyEvent], chains: set[int]
-) -> list[KeyEvent]:
+    entries: Iterable[Entry], events: Sequence[KeyHistoryRow], chains: set[int]
+) -> list[KeyHistoryRow]:
     """Complete events from the calls with these trace ids. Returns the calls without any event."""
     ends: dict[int, Entry] = {}
     requests = {chain: {chain} for chain in chains}
@@ -113,14 +113,14 @@ def _join_calls(
     return [_event_of_call(end) for chain, end in ends.items() if not requests[chain] & listed]
 
 
-def _event_of_call(end: Entry) -> KeyEvent:
+def _event_of_call(end: Entry) -> KeyHistoryRow:
     _, node, record = end
     begin_s, _ = span_of(end)
     outcomes = {node: record[OUTCOME]}
-    return KeyEvent(begin_s, record[TYPE], record[CHAIN_ID], record[ACTOR], outcomes=outcomes)
+    return KeyHistoryRow(begin_s, record[TYPE], record[CHAIN_ID], record[ACTOR], outcomes=outcomes)
 
 
-def table(events: Sequence[KeyEvent]) -> Iterator[str]:
+def table(events: Sequence[KeyHistoryRow]) -> Iterator[str]:
     """Return the events as lines. Where nodes differ, their outcomes follow the order of nodes."""
     rows = []
     for each in events:
@@ -132,6 +132,6 @@ def table(events: Sequence[KeyEvent]) -> Iterator[str]:
     return aligned([HEADINGS, *rows], frozenset(range(len(HEADINGS))))
 
 
-def as_json_lines(events: Sequence[KeyEvent]) -> Iterator[str]:
+def as_json_lines(events: Sequence[KeyHistoryRow]) -> Iterator[str]:
     """Return one object for each event."""
     return (json.dumps(attrs.asdict(each) | {"chain": f"{each.chain:x}"}) for each in events)

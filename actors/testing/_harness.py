@@ -10,7 +10,7 @@ from collections.abc import Awaitable, Callable, Hashable, Sequence
 from typing import Any, Generic, TypeVar
 
 from actors._errors import NoReply
-from actors._runtime.behaviour import Behaviour
+from actors._runtime.behaviour import HOW_TO_ANSWER, Behaviour, awaitable_of
 from actors._runtime.outcome import Outcome
 from actors.testing._fake_context import (
     FakeContext,
@@ -48,7 +48,7 @@ class Harness(Generic[M]):
 
     def start(self) -> None:
         """Run `started`."""
-        drive(self.behaviour.started(self._context))
+        drive(self.behaviour.started(self._context), "started")
 
     def deliver(self, message: M, *, chain: int = 0) -> None:
         """Handle one message."""
@@ -63,16 +63,16 @@ class Harness(Generic[M]):
         reply = FakeReply()
         self._handle(message, chain, reply)
         if reply.open and not reply.taken:
-            raise NoReply(f"{type(message).__name__} was not answered")
+            raise NoReply(f"{type(message).__name__} was not answered; {HOW_TO_ANSWER}")
         return reply
 
     def settle(self) -> None:
         """Run `settled`, as after a batch."""
-        drive(self.behaviour.settled(self._context))
+        drive(self.behaviour.settled(self._context), "settled")
 
     def stop(self) -> None:
         """Run `stopping`."""
-        drive(self.behaviour.stopping(self._context))
+        drive(self.behaviour.stopping(self._context), "stopping")
 
     def advance(self, seconds: float) -> None:
         """Let time pass; messages of timers that become due are handled in order."""
@@ -156,7 +156,7 @@ class Harness(Generic[M]):
         return min(due, key=lambda entry: entry[0])[1] if due else None
 
 
-def drive(waiting: Awaitable[None] | None) -> None:
+def drive(waiting: Awaitable[None] | None, method: str = "receive") -> None:
     """Run a coroutine to its end.
 
     Raises:
@@ -164,7 +164,7 @@ def drive(waiting: Awaitable[None] | None) -> None:
     """
     if waiting is None:
         return
-    steps = waiting.__await__()
+    steps = awaitable_of(method, waiting).__await__()
     try:
         next(steps)
     except StopIteration:

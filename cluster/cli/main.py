@@ -42,7 +42,7 @@ MODULES: Final[Mapping[str, Sequence[str]]] = {
         *("get", "set", "add", "replace", "incr", "decr", "del", "mget", "mset"),
         *("touch", "expire", "ttl", "watch", "clear"),
     ),
-    "survey": ("status", "ring", "keys"),
+    "survey": ("status", "ring", "keys", "replicas"),
     "doctor": ("doctor", "acknowledge-loss"),
     "top": ("top",),
     "story": ("story",),

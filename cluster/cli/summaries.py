@@ -34,6 +34,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "story": "print a timeline of recent cluster events",
         "top": "watch requests, latency, load, memory, queues, clients and hot keys",
         "ring": "show how the keys are distributed over the members",
+        "replicas": "show the version of a key at each of its replicas",
         "clients": "list the connected clients",
         "hot-keys": "list the most frequently used keys, based on sampling",
         "large-keys": "list the largest keys",

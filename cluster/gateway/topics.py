@@ -83,6 +83,7 @@ _CHANGE: Final = (
     _FORCE,
 )
 
+ONE_KEY: Final = _key("the key, percent-encoded")
 ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
     "ring": _key("show the owners of this key"),
     "plan": _CHANGE,
@@ -90,7 +91,10 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         *_CHANGE,
         Parameter("epoch", "begin only if the ring still has this epoch", "integer"),
     ),
-    "record": _key("the key, percent-encoded"),
+    "record": (
+        *ONE_KEY,
+        Parameter("version", "only the version, also of a deleted or expired key", "boolean"),
+    ),
     "keys": (
         _CURSOR,
         _whole("limit", "maximum number of keys", 1, LONG_PAGE_KEYS_MAX),

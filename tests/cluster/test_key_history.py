@@ -114,3 +114,16 @@ async def test_redis_commands_are_listed_under_the_database_that_they_ran_in(tra
         assert all(row["outcomes"] == {"n1": "ok"} for row in rows)
     command, request = traces.history("k")
     assert command["by"] == request["by"] != ""
+
+
+@virtual()
+async def test_latency_histograms_estimate_the_direct_calls_of_each_operation():
+    async with memory_cluster(**QUIET) as cluster, cluster.client(direct=True) as cache:
+        await trio.sleep(1)
+        for call in (lambda key: cache.set(key, 1), cache.get, cache.delete):
+            for number in range(100):
+                await call(f"k{number}")
+        bodies = [await cluster.ask(name, "latency") for name in cluster.names]
+    for op, requests in {"set": 300, "get": 200, "delete": 300}.items():
+        counted = sum(sum(body[op]["counts"]) for body in bodies if op in body)
+        assert requests / 2 < counted < requests * 2

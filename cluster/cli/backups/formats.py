@@ -2,6 +2,7 @@
 
 import zlib
 from collections.abc import Callable
+from pathlib import Path
 from typing import Any, Final
 
 from cluster.cli.backups.json_lines import line_of, line_of_piece
@@ -11,6 +12,10 @@ from cluster.management.exports.unpacking import GZIP
 BINARY: Final = "hc"
 LINES: Final = "jsonl"
 FORMATS: Final = (BINARY, f"{BINARY}.gz", LINES, f"{LINES}.gz")
+_THROUGH_REDIS: Final = "start a Redis server on a copy of it, and import its redis:// URL"
+_FROM_CSV: Final = (
+    'for CSV, convert each row to a line like {"key": "user:1", "value": "Ada"}, and import those'
+)
 
 
 def format_of(name: str) -> str:
@@ -18,6 +23,24 @@ def format_of(name: str) -> str:
     plain = name.lower().removesuffix(".gz")
     kind = LINES if plain.endswith((".jsonl", ".ndjson", ".json")) else BINARY
     return kind if plain == name.lower() else f"{kind}.gz"
+
+
+def advice_for_file(name: str, start: bytes) -> str:
+    """Say how to import the data of a file that has none of these formats."""
+    plain = name.lower().removesuffix(".gz")
+    if start.startswith(b"REDIS") or plain.endswith((".rdb", ".aof", ".aof.manifest")):
+        return f"for a dump or append-only file of Redis, {_THROUGH_REDIS}"
+    if plain.endswith((".csv", ".tsv")):
+        return _FROM_CSV
+    return f"if it is compressed other than by gzip, unpack it first; {_FROM_CSV}"
+
+
+def advice_for_folder(folder: Path) -> str:
+    """Say how to import the data in a folder."""
+    if any(folder.glob("*.manifest")):
+        options = "--appendonly yes --dir PARENT --appenddirname NAME"
+        return f"it is an append-only directory of Redis; {_THROUGH_REDIS} (redis-server {options})"
+    return f"it is a folder; name an export file in it, or for data of Redis, {_THROUGH_REDIS}"
 
 
 class ExportWriter:

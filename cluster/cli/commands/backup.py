@@ -19,7 +19,15 @@ import trio
 
 from cluster.cli.asking import first_answer
 from cluster.cli.backups.exporting import Exporter, Place, place_in
-from cluster.cli.backups.formats import BINARY, FORMATS, LINES, ExportWriter, format_of
+from cluster.cli.backups.formats import (
+    BINARY,
+    FORMATS,
+    LINES,
+    ExportWriter,
+    advice_for_file,
+    advice_for_folder,
+    format_of,
+)
 from cluster.cli.backups.from_redis import RedisCopy
 from cluster.cli.backups.importing import Importer
 from cluster.cli.backups.json_lines import is_json_lines, parts_in
@@ -408,15 +416,16 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
             return True
         if not is_export(start):
             raise CoreError(
-                "it does not begin like a file of hypercache export or like JSON Lines; if it is "
-                "compressed other than by gzip, unpack it first; for a dump of Redis, start a "
-                "server with it and import its redis:// URL"
+                "it does not begin like a file of hypercache export or like JSON Lines; "
+                + advice_for_file(name, start)
             )
         check_start(start)
         return False
 
     damages = list[str]()
     try:
+        if name != STREAM and Path(name).is_dir():
+            raise ConfigError(f"import: {name}: {advice_for_folder(Path(name))}")
         with ExitStack() as stack:
             file = (
                 shell.open_input() if name == STREAM else stack.enter_context(Path(name).open("rb"))

@@ -9,16 +9,17 @@ import argparse
 import codecs
 import os
 from collections import Counter
-from collections.abc import Awaitable, Callable, Mapping
+from collections.abc import Awaitable, Callable, Iterator, Mapping
+from contextlib import contextmanager
 from typing import Any, Final
 
 from cluster.cli.exits import DONE, NOT_FOUND
 from cluster.cli.parsing import Command, Commands, checked
 from cluster.cli.shell import Shell, seconds
-from cluster.cli.terminal.output import readable
+from cluster.cli.terminal.output import json_text, readable
 from cluster.cli.terminal.quoting import quoted, quoted_key, split_pair, unquoted
 from cluster.client import Stamp
-from cluster.client.values import PassOn
+from cluster.client.values import Packed, PassOn
 from cluster.core.reserved_keys import DATABASES, OTHER_DATABASE, PREFIX
 from cluster.core.storage.integers import count_of_body
 from cluster.core.storage.record import BYTES
@@ -36,6 +37,18 @@ HAS_STAMP: Final = "only if the key has this stamp, as shown by `get --json`"
 ORDERED_STAY: Final = (
     "the ordered Redis databases (--resp-ordered, or 16 to 31) stay as they are; to empty one, "
     "send it FLUSHDB with a Redis client"
+)
+_WRITES: Final = (
+    "set",
+    "add",
+    "replace",
+    "incr",
+    "decr",
+    "del",
+    "mset",
+    "touch",
+    "expire",
+    "clear",
 )
 _ORDERED_PREFIXES: Final = (PREFIX, *(b"redis-db%d:" % number for number in DATABASES))
 """The prefixes by which a user may try to name the keys of ordered databases."""
@@ -88,6 +101,11 @@ def add_commands(commands: Commands) -> None:
     watch.add_argument("key", type=unquoted, metavar="KEY")
 
     _add_clear(commands)
+
+    for name in _WRITES:
+        commands[name].add_argument(
+            "--trace-id", action="store_true", help="print the trace id on standard error"
+        )
 
 
 def _add_clear(commands: Commands) -> None:
@@ -155,34 +173,57 @@ def _add_ttl(command: Command, text: str, *, required: bool = False) -> None:
     )
 
 
+@contextmanager
+def _trace_id_shown(shell: Shell, arguments: argparse.Namespace, cache: Any) -> Iterator[None]:
+    """With `--trace-id`, print the trace id of the call in the block, even if the call fails."""
+    try:
+        yield
+    finally:
+        if arguments.trace_id and (chain := cache.last_chain):
+            if shell.output.as_json:
+                shell.output.remarks.write(json_text({"chain": f"{chain:x}"}) + "\n")
+            else:
+                shell.output.remark(f"trace id {chain:x}")
+
+
+def _decoded(value: Any) -> Any:
+    """Decode a value that was read with `PassOn`. The output of a serializer stays as it is."""
+    if type(value) is not Packed:
+        return value
+    from cluster.client.results.display import displayed_value  # noqa: PLC0415 - not for strings
+
+    return displayed_value(value)
+
+
 async def _get(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache() as cache:
+    async with shell.cache(serializer=PassOn()) as cache:
         entry = await cache.get_entry(arguments.key)
     if shell.output.as_json:
         shell.output.json(_entry_json(arguments.key, entry))
         return NOT_FOUND if entry is None else DONE
     if entry is None:
         return _absent(shell, arguments.key)
-    shell.output.raw(entry.value)
+    shell.output.raw(_decoded(entry.value))
     return DONE
 
 
 async def _watch(shell: Shell, arguments: argparse.Namespace) -> int:
-    async with shell.cache() as cache:
+    async with shell.cache(serializer=PassOn()) as cache:
         async for entry in cache.watch(arguments.key):
             if shell.output.as_json:
                 shell.output.json(_entry_json(arguments.key, entry))
             elif entry is None:
                 _absent(shell, arguments.key)
             else:
-                shell.output.line(readable(_cell(entry.value)))
+                shell.output.line(readable(_cell(_decoded(entry.value))))
     return DONE
 
 
 async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
     async with shell.cache() as cache:
-        stamp = await cache.set(arguments.key, value, ttl=arguments.ttl)
+        with _trace_id_shown(shell, arguments, cache):
+            stamp = await cache.set(arguments.key, value, ttl=arguments.ttl)
     _done(shell, {"key": arguments.key, "stamp": str(stamp)})
     return DONE
 
@@ -190,7 +231,8 @@ async def _set(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _add(shell: Shell, arguments: argparse.Namespace) -> int:
     value = _value(shell, arguments)
     async with shell.cache() as cache:
-        stamp = await cache.add(arguments.key, value, ttl=arguments.ttl)
+        with _trace_id_shown(shell, arguments, cache):
+            stamp = await cache.add(arguments.key, value, ttl=arguments.ttl)
     return _done_if(shell, arguments.key, stamp, "not added, the key exists")
 
 
@@ -207,18 +249,24 @@ async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
         condition["expected_value"] = _text(arguments.expected_value)
         why = "no such key, or it has another value"
     async with shell.cache() as cache:
-        stamp = await cache.replace(arguments.key, value, ttl=arguments.ttl, **condition)
+        with _trace_id_shown(shell, arguments, cache):
+            stamp = await cache.replace(arguments.key, value, ttl=arguments.ttl, **condition)
     return _done_if(shell, arguments.key, stamp, f"not replaced, {why}")
 
 
 async def _incr(shell: Shell, arguments: argparse.Namespace) -> int:
     async with shell.cache() as cache:
+
+        async def increment() -> Any:
+            with _trace_id_shown(shell, arguments, cache):
+                return await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
+
         try:
-            total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
+            total = await increment()
         except WrongValue:
             if not await _make_integer(shell, cache, arguments.key):
                 raise
-            total = await cache.incr(arguments.key, arguments.amount, ttl=arguments.ttl)
+            total = await increment()
     if shell.output.as_json:
         shell.output.json({"key": arguments.key, "value": total})
     else:
@@ -254,10 +302,16 @@ async def _delete(shell: Shell, arguments: argparse.Namespace) -> int:
     if arguments.expected is not None:
         return await _delete_if(shell, arguments, keys)
     async with shell.cache() as cache:
+
+        async def delete(portion: list[bytes]) -> None:
+            with _trace_id_shown(shell, arguments, cache):
+                await cache.delete_many(portion)
+
         if len(keys) == 1:
-            await cache.delete(keys[0])
+            with _trace_id_shown(shell, arguments, cache):
+                await cache.delete(keys[0])
         else:
-            await _in_portions("del", keys, cache.delete_many)
+            await _in_portions("del", keys, delete)
     _done(shell, {"deleted": keys})
     return DONE
 
@@ -269,7 +323,8 @@ async def _delete_if(shell: Shell, arguments: argparse.Namespace, keys: list[byt
         raise ConfigError(f"del: --expected takes no other --consistency: {ONE_ORDER}")
     expected = Stamp.parse(arguments.expected)
     async with shell.cache() as cache:
-        stamp = await cache.delete(keys[0], expected=expected)
+        with _trace_id_shown(shell, arguments, cache):
+            stamp = await cache.delete(keys[0], expected=expected)
     return _done_if(shell, keys[0], stamp, "not deleted, no such key, or it has another stamp")
 
 
@@ -284,7 +339,8 @@ async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
                 f"clear: nothing was deleted, since {quoted_key(prefix)} also matches all keys of "
                 f"Redis database {number}; write a longer prefix, or redis-db{number}: for those"
             )
-        await cache.clear(prefix)
+        with _trace_id_shown(shell, arguments, cache):
+            await cache.clear(prefix)
     shown = {"prefix": prefix, "keys": total, "redis_databases": by_database}
     _done(shell, shown, _cleared_text(prefix, total, by_database))
     if arguments.all:
@@ -335,8 +391,9 @@ def _cleared_text(prefix: bytes, total: int, by_database: Mapping[int, int]) -> 
 
 async def _mget(shell: Shell, arguments: argparse.Namespace) -> int:
     keys = _keys(shell, arguments)
-    async with shell.cache() as cache:
-        found = await _in_portions("mget", keys, cache.get_many)
+    async with shell.cache(serializer=PassOn()) as cache:
+        stored = await _in_portions("mget", keys, cache.get_many)
+    found = {key: _decoded(value) for key, value in stored.items()}
     if shell.output.as_json:
         shell.output.json(found)
     else:
@@ -365,7 +422,8 @@ async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
     async with shell.cache() as cache:
 
         async def put(keys: list[bytes]) -> None:
-            await cache.set_many({key: items[key] for key in keys}, ttl=arguments.ttl)
+            with _trace_id_shown(shell, arguments, cache):
+                await cache.set_many({key: items[key] for key in keys}, ttl=arguments.ttl)
 
         await _in_portions("mset", list(items), put)
     _done(shell, {"set": list(items)})
@@ -375,7 +433,8 @@ async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
 async def _touch(shell: Shell, arguments: argparse.Namespace) -> int:
     async with shell.cache(serializer=PassOn()) as cache:
         before = await _end_of(cache, arguments.key)
-        found = await cache.touch(arguments.key, arguments.ttl)
+        with _trace_id_shown(shell, arguments, cache):
+            found = await cache.touch(arguments.key, arguments.ttl)
         is_same = before is not None and before == await _end_of(cache, arguments.key)
     if not found:
         return _absent(shell, arguments.key)
@@ -399,7 +458,8 @@ async def _end_of(cache: Any, key: bytes) -> tuple[float | None] | None:
 
 async def _expire(shell: Shell, arguments: argparse.Namespace) -> int:
     async with shell.cache() as cache:
-        found = await cache.expire(arguments.key, arguments.ttl)
+        with _trace_id_shown(shell, arguments, cache):
+            found = await cache.expire(arguments.key, arguments.ttl)
     if not found:
         return _absent(shell, arguments.key)
     _done(shell, {"key": arguments.key, "ttl_s": arguments.ttl})
@@ -499,7 +559,7 @@ def _entry_json(key: bytes, entry: Any) -> dict[str, Any]:
     return {
         "key": key,
         "found": True,
-        "value": entry.value,
+        "value": _decoded(entry.value),
         "stamp": str(entry.stamp),
         "expires_at": entry.expires_at,
         "level": entry.level.name,

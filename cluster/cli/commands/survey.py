@@ -1,4 +1,4 @@
-"""Commands that inspect a cluster: status, ring, keys."""
+"""Commands that inspect a cluster: status, ring, keys, replicas."""
 
 import argparse
 from collections.abc import Mapping, Sequence
@@ -7,6 +7,7 @@ from typing import Any, Final
 from cluster.cli.asking import EACH_BY_ITSELF, ask_all, bytes_argument, find_members, find_ring
 from cluster.cli.commands.doctor import advice_with_target, take_survey
 from cluster.cli.commands.keys import list_keys
+from cluster.cli.commands.replicas import show_replicas
 from cluster.cli.exits import DONE, UNAVAILABLE
 from cluster.cli.parsing import Commands, checked
 from cluster.cli.shell import Shell
@@ -71,6 +72,9 @@ def add_commands(commands: Commands) -> None:
         metavar="N",
         help="stop after N keys (default: all)",
     )
+
+    replicas = commands.add("replicas", show_replicas, without_level=EACH_BY_ITSELF)
+    replicas.add_argument("key", type=unquoted, metavar="KEY")
 
 
 async def _status(shell: Shell, arguments: argparse.Namespace) -> int:

@@ -128,6 +128,8 @@ PAGES: Final[Mapping[tuple[str, str], Permission]] = {
     ("GET", "/openapi.json"): KNOWN,
     ("GET", "/cluster/events"): KNOWN,
     ("GET", "/internal/get"): _needs(READ, keys=Keys.ONE),
+    ("POST", "/internal/set"): _needs(WRITE, keys=Keys.ONE),
+    ("DELETE", "/internal/del"): _needs(WRITE, keys=Keys.ONE),
     ("GET", "/v1/cache"): _needs(READ, keys=Keys.SOME),
     ("POST", "/v1/get_many"): _needs(READ, keys=Keys.SOME),
     ("POST", "/v1/set_many"): _needs(WRITE, keys=Keys.SOME),

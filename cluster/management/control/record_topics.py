@@ -13,6 +13,7 @@ from actors import Askable
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.storage import record as records
 from cluster.core.storage.counting import KeySelection
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.core.values import Stamp, partition_of, partition_shift
 from cluster.errors import InvalidValue
 from cluster.gateway.arguments import Arguments
@@ -100,6 +101,9 @@ class RecordTopics:
 
     async def _record(self, given: Arguments, timeout_s: float) -> Any:
         """This node's own replica of `key`; None if it has none that readers can see."""
+        if given.flag("version"):
+            held = await self._ask(GetRecord(given.key()), timeout_s)
+            return _version_body(held, self._node.environment.wall_ms())
         replica = await self.own_replica(given.key(), timeout_s)
         if replica is None:
             return None
@@ -199,6 +203,22 @@ class RecordTopics:
 
     async def _ask(self, request: Askable[ToReplicator, R], timeout_s: float) -> R:
         return await ask(self._node.refs.replicator, request, timeout_s)
+
+
+def _version_body(record: bytes | None, wall_ms: int) -> dict[str, Any]:
+    """Describe a record without its value. The stamp is the one that clients see."""
+    if record is None or is_watermark(record):
+        return {"state": "absent"}
+    stamp = stamp_text(records.value_stamp_of(record))
+    if not records.is_visible(record, wall_ms):
+        # Expiry, eviction and a delete at LINEARIZABLE may all leave the same marker.
+        return {"state": "deleted" if records.is_tombstone(record) else "gone", "stamp": stamp}
+    return {
+        "state": "value",
+        "stamp": stamp,
+        "bytes": len(records.value_of(record)),
+        "expires_at_ms": records.expiry_of(record) or None,
+    }
 
 
 def format_cursor(prefix_index: int, position: str | None) -> str | None:

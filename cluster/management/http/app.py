@@ -9,7 +9,7 @@ the others. Requests for data also count towards the requests that their identit
 
 import re
 import shlex
-from collections.abc import Mapping
+from collections.abc import Callable, Mapping
 from contextlib import suppress
 from functools import partial
 from typing import Final
@@ -25,6 +25,7 @@ from starlette.routing import Match, Route
 from starlette.types import ASGIApp, Receive, Scope, Send
 
 from cluster.client.machine.call_log import WholeCall, note_outcome
+from cluster.client.machine.operation import BatchOperation
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity_resolver import ANONYMOUS
 from cluster.core.ring_keeper.ring_agreement import DECIDE_S
@@ -72,7 +73,7 @@ from cluster.management.http.data_endpoints import (
     TOUCH_PATH,
     DataEndpoints,
 )
-from cluster.management.http.endpoints import ENDPOINTS, Endpoint
+from cluster.management.http.endpoints import DELETE_ALIAS, ENDPOINTS, SET_ALIAS, Endpoint
 from cluster.management.http.event_stream import CONTENT_TYPE as EVENT_STREAM
 from cluster.management.http.event_stream import STREAMS_MAX, EventStreams
 from cluster.management.http.in_flight import PORT, HttpInFlight, Page
@@ -174,6 +175,8 @@ def make_app(
         f"{INCREMENT_PATH}{{key}}": data.increment,
         f"{TOUCH_PATH}{{key}}": data.touch,
         f"{EXPIRE_PATH}{{key}}": data.expire,
+        SET_ALIAS: partial(data.put, key_in_query=True),
+        DELETE_ALIAS: partial(data.delete, key_in_query=True),
         LIST_PATH: batches.keys,
         GET_MANY_PATH: batches.get_many,
         SET_MANY_PATH: batches.set_many,
@@ -474,6 +477,21 @@ def _tenant_of(request: Request) -> str:
     return request.scope["client"][0] if principal is None else principal.tenant
 
 
+class _CallWithKeys(WholeCall):
+    """A call that collects the keys of all its operations."""
+
+    def __init__(
+        self, call: Call, now: Callable[[], float], on_end: Callable[[Call], None]
+    ) -> None:
+        super().__init__(call, now, on_end)
+        self.keys: Final[list[bytes]] = []
+
+    def add_operation(self, operation: BatchOperation, name: str) -> None:
+        """Add an operation that has ended."""
+        super().add_operation(operation, name)
+        self.keys.extend(operation.keys)
+
+
 def _as_call(page: Page, name: str, node: NodeContext) -> Page:
     """The page as one call in traces, with all requests that it makes."""
     actor = f"/{node.node_id}/http"
@@ -489,7 +507,7 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
     async def as_call(request: Request) -> ASGIApp:
         call = Call(name, now(), chain=node.new_id())
         request.state.chain = call.chain
-        whole = WholeCall(call, now, partial(end, request))
+        whole = _CallWithKeys(call, now, partial(end, request))
         with whole:
             try:
                 response = await page(request)
@@ -503,6 +521,10 @@ def _as_call(page: Page, name: str, node: NodeContext) -> Page:
                 is_answer = error.status_code in ANSWERS
                 note_outcome(call, None if is_answer else InvalidValue(error.detail))
                 raise
+            finally:
+                if log := node.trace.keys:
+                    client = request.state.principal.traced_as
+                    log.add(name, whole.keys, chain=call.chain, by=client, ago=now() - call.started)
             note_outcome(call, whole.failure)  # of some keys of a batch
             return response
 

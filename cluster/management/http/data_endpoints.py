@@ -84,11 +84,10 @@ class DataEndpoints:
         headers |= {"content-type": content_type, "accept-ranges": "none"}
         return Response(body, headers=headers)
 
-    async def put(self, request: Request) -> Response:
+    async def put(self, request: Request, *, key_in_query: bool = False) -> Response:
         """Set a key if the conditions are met."""
         given = Arguments("put", query_of(request))
-        given.allow("ttl", "consistency")
-        key = key_of(request, CACHE_PATH)
+        key = _written_key(request, given, "ttl", "consistency", in_query=key_in_query)
         ttl = ttl_of(given)
         conditions, level = _conditions(request, given)
         body = await body_of(request, self.value_bytes_max)
@@ -108,11 +107,10 @@ class DataEndpoints:
                 stamp = await cache.replace(key, value, ttl, expected=held)
         return _written(stamp, has_tag=is_as_sent)
 
-    async def delete(self, request: Request) -> Response:
+    async def delete(self, request: Request, *, key_in_query: bool = False) -> Response:
         """Delete a key if the conditions are met. Without conditions, the key may be absent."""
         given = Arguments("delete", query_of(request))
-        given.allow("consistency")
-        key = key_of(request, CACHE_PATH)
+        key = _written_key(request, given, "consistency", in_query=key_in_query)
         conditions, level = _conditions(request, given)
         cache = await self.cache()
         if not conditions:
@@ -155,6 +153,15 @@ class DataEndpoints:
         level = level_of(given) or self.write_level
         cache = await self.cache()
         return _changed(await cache.expire(key, ttl_of(given), consistency=level))
+
+
+def _written_key(request: Request, given: Arguments, *allowed: str, in_query: bool) -> bytes:
+    """Return the key of a write from its query or path, and refuse arguments not `allowed`."""
+    if in_query:
+        given.allow("key", "key_b64", *allowed)
+        return given.key()
+    given.allow(*allowed)
+    return key_of(request, CACHE_PATH)
 
 
 async def _posted(topic: str, request: Request) -> Arguments:

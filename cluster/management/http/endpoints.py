@@ -4,12 +4,15 @@ from typing import Final
 
 import attrs
 
-from cluster.gateway.topics import ARGUMENTS, BASE64, Parameter
+from cluster.gateway.topics import ARGUMENTS, BASE64, ONE_KEY, Parameter
 from cluster.management.http.event_stream import CONTENT_TYPE
 
 JSON: Final = "application/json"
 ANY: Final = "*/*"
 """Content type of values: it depends on how a value is stored."""
+SET_ALIAS: Final = "/internal/set"
+DELETE_ALIAS: Final = "/internal/del"
+"""The roadmap's names for PUT and DELETE of `/v1/cache/{key}`."""
 
 
 @attrs.frozen
@@ -36,7 +39,7 @@ class Endpoint:
     @property
     def is_data(self) -> bool:
         """Whether this is about the data of the cluster."""
-        return self.path.startswith("/v1/")
+        return self.path.startswith("/v1/") or self.path in (SET_ALIAS, DELETE_ALIAS)
 
     @property
     def has_key(self) -> bool:
@@ -198,7 +201,7 @@ ENDPOINTS: Final = (
     Endpoint(
         "/internal/get",
         "The raw value in this node's replica, for debugging.",
-        parameters=ARGUMENTS["record"],
+        parameters=ONE_KEY,
         content=ANY,
         failures=(400, 404),
     ),
@@ -267,6 +270,23 @@ ENDPOINTS: Final = (
         "/v1/cache/{key}",
         "Deletes a key.",
         parameters=(_CONSISTENCY, _IF_MATCH, _IF_NONE_MATCH),
+        failures=(400, 412, 503),
+        method="DELETE",
+        status=204,
+    ),
+    Endpoint(
+        SET_ALIAS,
+        "An alias of `PUT /v1/cache/{key}`, with the key in the query. The body is the value.",
+        parameters=(*ONE_KEY, _TTL, _CONSISTENCY, _IF_MATCH, _IF_NONE_MATCH),
+        content=ANY,
+        failures=(400, 412, 413, 415, 503, 507),
+        method="POST",
+        status=204,
+    ),
+    Endpoint(
+        DELETE_ALIAS,
+        "An alias of `DELETE /v1/cache/{key}`, with the key in the query.",
+        parameters=(*ONE_KEY, _CONSISTENCY, _IF_MATCH, _IF_NONE_MATCH),
         failures=(400, 412, 503),
         method="DELETE",
         status=204,

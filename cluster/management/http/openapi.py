@@ -7,7 +7,7 @@ from typing import Any, Final
 
 from cluster.gateway.topics import BASE64, Parameter, Schema
 from cluster.management.control.forwarding import MEMBER
-from cluster.management.http.endpoints import ENDPOINTS, JSON, Endpoint
+from cluster.management.http.endpoints import ANY, ENDPOINTS, JSON, Endpoint
 from cluster.parsing.option_table import release
 
 OPENAPI_VERSION: Final = "3.1.0"
@@ -98,7 +98,7 @@ def _operation(endpoint: Endpoint) -> dict[str, Any]:
 
 
 def _request_body(endpoint: Endpoint) -> dict[str, Any]:
-    if endpoint.method == "PUT":
+    if endpoint.content == ANY:  # the body is a value
         return {"required": True, "content": {endpoint.content: {}}}
     fields = endpoint.body
     if fields is not None and endpoint.topic:

@@ -13,7 +13,7 @@ from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.permissions import Keys, Permission
 from cluster.gateway.arguments import Arguments
 from cluster.management.http.conditions import Conditions
-from cluster.management.http.endpoints import Endpoint
+from cluster.management.http.endpoints import DELETE_ALIAS, SET_ALIAS, Endpoint
 from cluster.management.http.request import key_of, query_of
 from cluster.net.addresses import format_address
 
@@ -58,9 +58,9 @@ def keys_of(request: Request, endpoint: Endpoint) -> Sequence[bytes]:
     """The keys that a request affects."""
     if endpoint.has_key:
         return [key_of(request, endpoint.path.removesuffix("{key}"))]
-    if endpoint.path == "/internal/get":
-        given = Arguments("get", query_of(request))
-        given.allow("key", "key_b64")
+    if endpoint.path in ("/internal/get", SET_ALIAS, DELETE_ALIAS):
+        given = Arguments(endpoint.path.removeprefix("/internal/"), query_of(request))
+        given.allow(*(each.name for each in endpoint.parameters if each.place == "query"))
         return [given.key()]
     return []
 

@@ -16,6 +16,7 @@ from actors import (
     AskFailed,
     AskTimeout,
     Behaviour,
+    ChildSpec,
     NoReply,
     NotAnAsk,
     Request,
@@ -310,3 +311,23 @@ async def test_requests_carry_their_type():
 class Doubler(Behaviour[Get]):
     def receive(self, ctx, message):
         ctx.reply(message.number * 2)
+
+
+@virtual()
+async def test_a_returned_answer_and_a_plain_started_are_named():
+    class Returning(Behaviour):
+        def receive(self, _ctx, _message):
+            return 7
+
+    class Plain(Behaviour):
+        def started(self, _ctx):
+            pass
+
+    crashes = []
+    async with running(system(ChildSpec("a", Returning))) as s:
+        with pytest.raises(AskFailed, match=r"ctx\.answer"):
+            await s.ref("a").ask("question")
+    async with running(system(child("a"), on_crash=crashes.append)) as s:
+        s.ref("a").tell(Script(lambda _, ctx: ctx.start_child(ChildSpec("b", Plain)) and None))
+        await trio.sleep(0.001)
+    assert "async def started" in str(crashes[0].error)

@@ -32,6 +32,7 @@ from cluster.core.values import WALL_MS_MAX
 from cluster.errors import Timeout
 from cluster.management.exports.export_file import START, frame_of
 from cluster.redis.core.commands.calls import answers_in, body_of_calls
+from tests.cli.kit.fake_shell import World
 from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.kit.file_rights import forbid_giving_away, rights_of, share_with_a_group
@@ -557,3 +558,13 @@ async def test_an_export_has_the_rights_of_the_one_that_it_replaces(tmp_path, mo
         assert ran.code == 0
         assert "cannot get the user, group and mode of the old one" in ran.err
         assert stat.S_IMODE(path.stat().st_mode) == 0o600, "another group gets no access"
+
+
+async def test_other_formats_are_refused_with_a_way_to_import_them(tmp_path):
+    (tmp_path / "users.csv").write_text("key,value\na,1\n")
+    (tmp_path / "appendonly.aof.manifest").write_text("file appendonly.aof.1.incr.aof seq 1\n")
+    (tmp_path / "dump").write_bytes(b"REDIS0011")
+    for name, advice in {"users.csv": '{"key":', "": "--appendonly", "dump": "redis://"}.items():
+        ran = await World().run("import", str(tmp_path / name))
+        assert ran.code == 2
+        assert advice in ran.err

@@ -92,7 +92,7 @@ async def test_every_page_asks_who_it_is(who):
         for each in ENDPOINTS:
             needed = PAGES_SHOWN[f"{each.method} {each.path}"]
             path = each.path.replace("{key}", "own:k")
-            if each.path == "/internal/get":
+            if each.path in ("/internal/get", "/internal/set", "/internal/del"):
                 path += "?key=own:k"
             expected = None
             if needed is not None and who not in KINDS:

@@ -165,7 +165,7 @@ async def test_the_description_names_the_arguments_that_each_endpoint_takes():
             described = openapi()["paths"][endpoint.path][endpoint.method.lower()]
             names = {each["name"] for each in described["parameters"] if each["in"] == "query"}
             path, body = endpoint.path.replace("{key}", "k"), b""
-            if endpoint.method == "POST":
+            if endpoint.method == "POST" and endpoint.content != "*/*":
                 [content] = described["requestBody"]["content"].values()
                 names, body = set(content["schema"].get("properties", {})), b'{"unheard": 1}'
             else:

@@ -466,3 +466,16 @@ async def test_data_does_not_keep_management_out(monkeypatch):
         reply = await get("/v1/cache/k")
         assert (reply.status, reply.json["error"]) == (429, "Overloaded")
         assert (await get("/healthz")).status == 200
+
+
+async def test_the_aliases_of_the_roadmap_are_ordinary_writes():
+    async with pages() as (town, cache, get):
+        put = await get("/internal/set?key=a%2Fb&ttl=60&consistency=all", "POST", body=b"tea")
+        entry = await cache.get_entry("a/b")
+        assert (put.status, entry.value) == (204, b"tea")
+        assert entry.expires_at is not None
+        assert {message.level for message in town.requests(Write)} == {Consistency.ALL}
+        assert (await get("/internal/set", "POST", body=b"x")).status == 400
+        assert (await get("/v1/cache/c?key=a/b", "DELETE")).status == 400
+        assert (await get("/internal/del?key_b64=YS9i", "DELETE")).status == 204
+        assert await cache.get("a/b") is None

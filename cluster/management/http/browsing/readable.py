@@ -14,6 +14,7 @@ from typing import Any, Final
 
 import msgpack
 
+from cluster.client.results.display import displayed_value
 from cluster.client.values import Packed, ValueCodec
 from cluster.core.storage import record as rec
 from cluster.core.storage.integers import integer_of_body
@@ -129,7 +130,7 @@ def _beginning(value: bytes, *, is_text: bool) -> str | None:
 def _as_python(record: bytes) -> str | None:
     """A msgpack value as Python writes it, for those that JSON lacks; None if it is damaged."""
     try:
-        return repr(_CODEC.decode(record))
+        return repr(displayed_value(rec.value_of(record)))
     except (InvalidValue, RecursionError):
         return None
 
