@@ -2,6 +2,7 @@
 
 from collections.abc import AsyncIterator, Callable, Mapping, Sequence
 from contextlib import ExitStack
+from math import inf
 from typing import Any, Final
 
 from chaos.clients.recorder import ATOMIC, RecordedCall, Recorder, RecordingClient, text_of
@@ -11,6 +12,9 @@ from chaos.history.violation import RATE_LIMITS, Violation
 from cluster.client import Cache, Entry, Stamp
 from cluster.client.limiting import RateLimit
 from cluster.client.near.near_cache import NearCache
+from cluster.client.near.shared_cache import SharedCache
+from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import has_value
 from cluster.errors import Contended
 
 
@@ -29,6 +33,7 @@ class Client(RecordingClient):
         level: str,
         timeout_s: float,
         near_s: float = 0.0,
+        host: str = "",
     ) -> None:
         """Record the operations on a connected cache.
 
@@ -38,9 +43,10 @@ class Client(RecordingClient):
             recorder: takes the operations.
             level: the default level.
             timeout_s: the default timeout in seconds.
-            near_s: lease of the near cache in seconds; 0: it has none.
+            near_s: lease or `age` of the near cache in seconds; 0: it has none.
+            host: the name of the near cache, if it is shared.
         """
-        super().__init__(name, recorder, level, timeout_s)
+        super().__init__(name, recorder, level, timeout_s, host)
         self.cache: Final = cache
         self._near_s: Final = near_s
         self._seen: dict[str, tuple[str, Stamp]] = {}
@@ -64,12 +70,24 @@ class Client(RecordingClient):
         may have replaced the value there meanwhile.
         """
         near = self.cache._near  # noqa: SLF001 - see above
+        if isinstance(near, SharedCache):
+            return self._shared_version(near, key, value)
         entry = near._store.entries.get(key.encode()) if isinstance(near, NearCache) else None  # noqa: SLF001
         if entry is None:
             return b""
         record = entry.record
         held = entry.value if record is None else self.cache._values.decode(record)  # noqa: SLF001
         return entry.stamp if text_of(held) == value else b""
+
+    def _shared_version(self, near: SharedCache, key: str, value: str) -> bytes:
+        store, view = near._store, near._view  # noqa: SLF001 - as in `_near_version`
+        if store is None or view is None:
+            return b""
+        record, _ = store.get(key.encode(), view, -inf, -inf) or (b"", 0.0)
+        if not record or not has_value(record):
+            return b""
+        held = self.cache._values.decode(record)  # noqa: SLF001
+        return record[:STAMP_BYTES] if text_of(held) == value else b""
 
     async def get(
         self, key: str, *, level: str = "", timeout_s: float = 0.0, final: bool = False

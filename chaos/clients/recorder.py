@@ -70,8 +70,11 @@ class RecordingClient:
     Calls without a level or timeout use those of the client.
     """
 
-    def __init__(self, name: str, recorder: Recorder, level: str, timeout_s: float) -> None:
+    def __init__(
+        self, name: str, recorder: Recorder, level: str, timeout_s: float, host: str = ""
+    ) -> None:
         self.name: Final = name
+        self._host: Final = host
         self._recorder: Final = recorder
         self._level: Final = level
         self._timeout_s: Final = timeout_s
@@ -117,7 +120,7 @@ class RecordingClient:
         calls = RecordedCall(
             self.name, self._last_chain, recorder, action, Consistency[level], timeout_s
         )
-        asked["connection"] = self._connection()
+        asked |= {"connection": self._connection(), "host": self._host}
         written: Sequence[str | None] = values or [None] * len(keys)
         for key, value in zip(keys, written, strict=True):
             fields = {"at_s": recorder.now_s(), "level": level, "value": value, **asked}

@@ -20,6 +20,7 @@ from actors import Alarm, new_alarm
 from chaos.clients.hypercache import Client
 from chaos.clients.recorder import ATOMIC, LEVELS
 from chaos.clients.redis.client import RedisClient
+from chaos.clients.shared_host import SharedHost
 from chaos.errors import ScenarioError
 from cluster.core.values import Level
 from cluster.environment import random_stream
@@ -81,6 +82,8 @@ class WorkloadPlan:
         subscribers: number of additional Redis clients that subscribe to published messages.
         readonly: whether Redis clients mostly use READONLY, often reading a key just after writing
             it.
+        hosts: the number of shared near caches over which the clients are spread, with `near_s` as
+            their `age`. Their locks are sometimes unavailable, and their memory gets damaged.
     """
 
     clients: int = attrs.field(default=5, validator=_positive)
@@ -100,6 +103,7 @@ class WorkloadPlan:
     redis: bool = False
     subscribers: int = 0
     readonly: bool = False
+    hosts: int = 0
 
     def __attrs_post_init__(self) -> None:
         unknown = [kind for kind in self.mix if kind not in KINDS]
@@ -115,6 +119,8 @@ class WorkloadPlan:
             raise ScenarioError("workload: Redis clients have no near_s, tasks or touch")
         if self.redis and "hit" in self.mix:
             raise ScenarioError("workload: Redis clients have no hit; use incr_ttl")
+        if self.hosts and not (self.near_s and 0 < self.hosts <= self.clients):
+            raise ScenarioError("workload: hosts needs near_s, and at least one client per host")
         if self.subscribers and not self.redis:
             raise ScenarioError("workload: subscribers need redis=True")
         if self.readonly and not self.redis:
@@ -203,10 +209,15 @@ class Workload:
     async def __aenter__(self) -> Self:
         """Start the clients; they connect while the block runs."""
         self._began_s = trio.current_time()
-        for name in self.clients:
-            level = self.plan.levels[len(self._runners) % len(self.plan.levels)]
+        hosts = [
+            SharedHost(f"host of {first}", random_stream(self._seed, f"host/{first}"))
+            for first in self.clients[: self.plan.hosts]
+        ]
+        for number, name in enumerate(self.clients):
+            level = self.plan.levels[number % len(self.plan.levels)]
+            host = hosts[number % len(hosts)] if hosts else None
             alarms = [new_alarm() for _ in range(self.plan.tasks)]
-            self._runners.append(runner := _Runner(name, level, alarms))
+            self._runners.append(runner := _Runner(name, level, host, alarms))
             self._spawn(self._run, runner)
         for listen, ended in self._subscribers:
             self._spawn(self._listen, listen, ended)
@@ -238,7 +249,7 @@ class Workload:
                 levels = runner.level.split(MIXED)
                 connecting = self._client(
                     name=runner.name, level=levels[0], timeout_s=self.plan.timeout_s,
-                    patience_s=math.inf, near_s=self.plan.near_s,
+                    patience_s=math.inf, near_s=self.plan.near_s, host=runner.host,
                 )  # fmt: skip
                 async with connecting as client:
                     runner.is_connected = True
@@ -281,6 +292,7 @@ class _Runner:
 
     name: str
     level: str
+    host: SharedHost | None
     alarms: Sequence[Alarm]
     """One alarm for each of its tasks, which waits for the next operation."""
     scope: trio.CancelScope = attrs.field(factory=trio.CancelScope)

@@ -99,6 +99,7 @@ class Operation:
             have been served from there; else 0.
         watched_s: when WATCH was answered, if it is a write of a transaction that watched the key.
         connection: the number of the connection of a Redis client, from 1; each is a session.
+        host: the name of the near cache that the client shares with others; empty if there is none.
     """
 
     number: int
@@ -126,6 +127,7 @@ class Operation:
     near_s: float = 0.0
     watched_s: float = 0.0
     connection: int = 0
+    host: str = ""
 
     @property
     def is_write(self) -> bool:
@@ -182,6 +184,7 @@ class History:
         near_s: float = 0.0,
         watched_s: float = 0.0,
         connection: int = 0,
+        host: str = "",
     ) -> int:
         """Record that a client invokes an operation, and return its number.
 
@@ -217,6 +220,7 @@ class History:
             "near_s": near_s,
             "watched_s": watched_s,
             "connection": connection,
+            "host": host,
         }
         return self._count
 

@@ -47,6 +47,7 @@ from chaos.swarm.loads.ordered import (
     ordered_loads,
 )
 from chaos.swarm.loads.saturation import SATURATION, saturation_steps
+from chaos.swarm.loads.shared_cache import SHARED_CACHE, shared_loads
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, SMALL_NODES_MAX, Load, Outcast, Plan, PlanStep
 from chaos.swarm.trials.founders import FOUNDERS
 from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
@@ -120,6 +121,7 @@ LIKELY: Final = {
     ABSENCE: 0.06,
     FRESH_CLIENTS: 0.2,
     FOUNDERS: 0.1,
+    SHARED_CACHE: 0.6,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
@@ -273,7 +275,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
     plan = _with_saturation(plan, moments)
-    plan = _with_expiry(plan) if has_usual_loads else plan
+    plan = _with_shared_caches(_with_expiry(plan)) if has_usual_loads else plan
     plan = _with_own_limits(plan, may_have_redis="redis" in kinds)
     return _with_counts(_with_spare_memory(plan))
 
@@ -352,6 +354,14 @@ def _with_expiry(plan: Plan) -> Plan:
         steps = sorted([*plan.steps, renewals_step(rng, plan)], key=lambda step: step.at_s)
         plan = attrs.evolve(plan, steps=_numbered_steps(steps))
     return attrs.evolve(plan, loads=_numbered(loads))
+
+
+def _with_shared_caches(plan: Plan) -> Plan:
+    """Add the clients of shared near caches to a plan that has this kind."""
+    if SHARED_CACHE not in plan.kinds:
+        return plan
+    added = shared_loads(random_stream(plan.seed, "plan/shared"))
+    return attrs.evolve(plan, loads=_numbered([*(load.options for load in plan.loads), *added]))
 
 
 def _with_contention(plan: Plan, moments: Sequence[float], *, may_have_redis: bool) -> Plan:

@@ -19,6 +19,7 @@ from chaos.swarm.loads.deletes import DELETES
 from chaos.swarm.loads.expiry import EXPIRY
 from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.loads.saturation import SATURATION
+from chaos.swarm.loads.shared_cache import SHARED_CACHE
 from chaos.swarm.outage import EMPTY, LATE, NEVER, OLD
 from chaos.swarm.plan import ENDS_A_NODE, PlanStep
 from chaos.swarm.trials.founders import FOUNDERS
@@ -507,6 +508,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     ABSENCE: lambda _: [],
     FRESH_CLIENTS: lambda _: [],
     FOUNDERS: lambda _: [],
+    SHARED_CACHE: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called.
 

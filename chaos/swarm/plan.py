@@ -96,6 +96,11 @@ class Load:
     number: int
     options: Mapping[str, Any]
 
+    @property
+    def has_near_lease(self) -> bool:
+        """Whether each client has a near cache of its own."""
+        return "near_s" in self.options and "hosts" not in self.options
+
     def __str__(self) -> str:
         shown = ", ".join(f"{name}={value}" for name, value in self.options.items())
         return f"{self.number:3}  {shown}"

@@ -170,7 +170,7 @@ async def _safety(
                 continue
             start = world.transactions if "database" in load.options else world.workload
             await stack.enter_async_context(start(**load.options))
-        has_near = any("near_s" in load.options for load in plan.loads)
+        has_near = any(load.has_near_lease for load in plan.loads)
         watcher = KeyWatcher(world) if has_near else None
         steps = _Steps(world, plan)
         async with trio.open_nursery() as nursery:

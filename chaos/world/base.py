@@ -20,6 +20,7 @@ from chaos.checkers.usefulness.memory_samples import MemorySample
 from chaos.clients.hypercache import Client
 from chaos.clients.recorder import Recorder
 from chaos.clients.redis.link import RedisLink
+from chaos.clients.shared_host import SharedHost
 from chaos.errors import NotPossible, ScenarioError, UnknownName
 from chaos.history.evictions import Evictions
 from chaos.history.operations import History
@@ -27,7 +28,7 @@ from chaos.history.result import RunEvent
 from chaos.history.violation import NO_CRASH, Violation
 from chaos.world.names import Names, Selection, select
 from chaos.world.traces import RunTraces
-from cluster.client import Cache
+from cluster.client import Cache, Near
 from cluster.client.methods.arguments import TIMEOUT_S_DEFAULT
 from cluster.core.values import Consistency
 from cluster.errors import ClusterError, Unavailable
@@ -280,6 +281,7 @@ class WorldBase(abc.ABC):
         name: str = "",
         near_s: float = 0.0,
         direct: bool | None = None,
+        host: SharedHost | None = None,
     ) -> AsyncIterator[Client]:
         """Connect a client with its own session, whose operations are recorded.
 
@@ -290,6 +292,7 @@ class WorldBase(abc.ABC):
             name: a name from `new_client`; empty: a new one.
             near_s: near cache lease in seconds; 0 disables it.
             direct: whether it uses the direct path; None: the client decides.
+            host: the near cache that it shares with other clients; `near_s` is then its `age`.
 
         Raises:
             Unavailable: it could not connect in that time.
@@ -302,11 +305,19 @@ class WorldBase(abc.ABC):
             "near_s": near_s or None,
             "direct": direct,
         }
-        if not near_s:
+        if host is not None:
+            options["near"] = Near(shared=host, age=near_s)
+        elif not near_s:
             options["read_consistency"] = level
         async with self._connected(name, patience_s, options) as cache:
             yield Client(
-                name, cache, self._recorder, level=level, timeout_s=timeout_s, near_s=near_s
+                name,
+                cache,
+                self._recorder,
+                level=level,
+                timeout_s=timeout_s,
+                near_s=near_s,
+                host="" if host is None else host.name,
             )
 
     def cache(self, *, name: str = "", **options: Any) -> AbstractAsyncContextManager[Cache]:

@@ -5,6 +5,8 @@
 * **Its session.** The value is not older than what the same session had written or seen. Reads at
   ONE must fulfil the same, so the read is judged as one of those.
 
+In a shared near cache, `near_s` is its `age`, and all its clients form one session.
+
 Such a read proves nothing about what other clients may see. So the other checkers ignore it, except
 that its value must have been written.
 """

@@ -4,6 +4,7 @@ A read at ONE asks one owner, which may be outdated. But within one session of a
 nothing older than what that session has written or read before, at any level. If it may be ahead
 of a majority, it may get a miss (`unknown_to_a_majority`). Other checkers hold reads at
 QUORUM and ALL to stricter promises, except that these reads may miss writes at ONE.
+All clients of a shared near cache form one session.
 The connections of Redis clients are judged by `own_writes`.
 """
 
@@ -21,7 +22,7 @@ def check(history: KeyHistory) -> list[Violation]:
     sessions: dict[str, list[Operation]] = {}
     for operation in history.operations:
         if not operation.connection:
-            sessions.setdefault(operation.client, []).append(operation)
+            sessions.setdefault(operation.host or operation.client, []).append(operation)
     for session in sessions.values():
         if any(map(_is_read_at_one, session)):
             found += _of_session(history, session)

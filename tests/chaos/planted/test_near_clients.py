@@ -48,5 +48,5 @@ def test_a_planted_bug_is_found(bug, seeds):
     ],
 )
 def test_the_swarm_finds_a_bug_of_watches(bug, wanted, seeds, pytestconfig):
-    plans = (plan for plan in map(draw, seeds) if any("near_s" in e.options for e in plan.loads))
+    plans = (plan for plan in map(draw, seeds) if any(e.has_near_lease for e in plan.loads))
     search_plans(bug, plans, wanted, pytestconfig, is_rare=False)

@@ -72,3 +72,11 @@ def _rows(operations):
     history = History()
     history._closed = {one.number: one for one in operations}
     return history.as_json()
+
+
+@pytest.mark.parametrize(("host", "expected"), [("h1", [NEAR_READS]), ("h2", []), ("", [])])
+def test_it_misses_no_write_of_a_client_that_shares_its_cache(make, host, expected):
+    make.set("c1", "old", (0, 1), "10")
+    make.set("c2", "new", (2, 3), "20", host="h1")
+    make.get("c3", "old", (4, 5), near_s=5.0, host=host)
+    assert kinds(check(make)) == expected
