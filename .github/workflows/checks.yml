@@ -20,12 +20,15 @@ jobs:
     strategy:
       fail-fast: false
       matrix:
+        system: [ubuntu-24.04, macos-15]
+        parts: [fast, long, static wheel, swarm django]
         include:
           - system: ubuntu-24.04
             browser: google-chrome
           - system: macos-15
             browser: /Applications/Google Chrome.app/Contents/MacOS/Google Chrome
     env:
+      PARTS: ${{ matrix.parts }}
       CHROMIUM: ${{ matrix.browser }} # named, so that the tests of the pages cannot be skipped
     steps:
       - uses: actions/checkout@v5

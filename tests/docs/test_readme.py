@@ -6,6 +6,7 @@ import subprocess
 from pathlib import Path
 
 import pytest
+import yaml
 
 from chaos.__main__ import main as chaos
 from cluster.cli.main import parse_line
@@ -16,7 +17,7 @@ PAGES = sorted([*ROOT.glob("[CR]*.md"), *(ROOT / "docs").rglob("*.md")])
 README = (ROOT / "README.md").read_text()
 FENCE = re.compile(r"^```(\w*)\n(.*?)^```$", re.MULTILINE | re.DOTALL)
 END_OF_COMMAND = re.compile(r" (?:2?>>?|\|\|?) ")
-TEST_COMMANDS = re.compile(r"^(?:python3\.11 .* && )?\.venv/bin/pytest .*$", re.MULTILINE)
+TEST_COMMANDS = re.compile(r"^.* && \.venv/bin/pytest .*$", re.MULTILINE)
 
 
 def shell_lines(text):
@@ -39,25 +40,30 @@ def ci_commands():
 
 @pytest.mark.slow
 def test_ci_runs_the_test_commands_of_the_readme_before_it_installs_anything_else():
-    first, long_tests = TEST_COMMANDS.findall(README)
-    set_up, _, tests = first.rpartition(" && ")
-    ci_set_up, ci_tests, ci_long_tests = ci_commands()
-    interpreter = ci_set_up.split(" ", 1)[0]
-    assert ci_set_up == set_up.replace("python3.11", interpreter).replace(".venv", ".ci-venv")
-    assert ci_tests == tests.replace(".venv", ".ci-venv")
-    assert ci_long_tests == long_tests.replace(".venv", ".ci-venv")
+    shown = [step for line in TEST_COMMANDS.findall(README) for step in line.rsplit(" && ", 1)]
+    run = ci_commands()
+    python = run[0].split(" ", 1)[0]
+    assert run == [
+        step.replace(".venv", ".ci-venv").replace("python3.11", python) for step in shown
+    ]
     script = (ROOT / ".ci" / "run").read_text()
     places = [
         script.index(f'bash -euo pipefail -c "${name}"')
-        for name in ("set_up", "tests", "long_tests")
+        for name in ("set_up", "tests", "add_tools", "long_tests")
     ]
     assert places == sorted(places)
     assert "install" not in script[places[0] : places[-1]]
 
 
-def test_the_readme_sets_everything_up_in_two_commands():
+def test_the_workflow_runs_every_part_of_ci():
+    workflow = yaml.safe_load((ROOT / ".github/workflows/checks.yml").read_text())
+    jobs = workflow["jobs"]["change"]["strategy"]["matrix"]["parts"]
+    (parts,) = re.findall(r"ALL_PARTS='(.*)'", (ROOT / ".ci/run").read_text())
+    assert sorted(" ".join(jobs).split()) == sorted(parts.split())
+
+
+def test_the_readme_starts_a_cluster_in_one_command():
     lines = shell_lines(README)
-    assert sum("pip install" in line for line in lines) == 2
     (cluster,) = [line for line in lines if line.endswith("dev --nodes 3")]
     assert cluster.startswith("python3 -m venv .venv && ")
     assert " -e '.[quickstart]' " in cluster
