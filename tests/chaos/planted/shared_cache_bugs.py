@@ -30,7 +30,11 @@ def polls_that_count_from_their_reply():
 
 def gaps_that_are_ignored():
     original = ChangeLog.since
-    return patch.object(ChangeLog, "since", lambda self, position: original(self, position) or [])
+
+    def since(self, position):
+        return original(self, position) or [b"unknown"] * (self.end - position)
+
+    return patch.object(ChangeLog, "since", since)
 
 
 def writers_that_skip_a_locked_entry():
