@@ -5,7 +5,7 @@ from typing import Any, Final
 
 SHARED_CACHE: Final = "shared_cache"
 
-_MORE_WRITES: Final = (
+_MORE_WRITES: Final[tuple[dict[str, int], ...]] = (
     {},
     {"delete": 1},
     {"delete": 1, "set_ttl": 1, "expire": 1},
