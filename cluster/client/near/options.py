@@ -9,7 +9,7 @@ from cluster.client.values import optional_seconds, plain_number, seconds_of
 from cluster.errors import InvalidValue
 
 if TYPE_CHECKING:
-    from cluster.client.near.shared_table import Memory
+    from cluster.client.near.shared_table import TableMemory
 
 AGE_S: Final = 0.1
 AGE_S_MIN: Final = 0.01
@@ -52,7 +52,7 @@ class Near:
     bytes: int = attrs.field(default=BYTES, converter=plain_number)
     absent: float | None = attrs.field(default=None, converter=optional_seconds)
     follow: bool = True
-    shared: "bool | str | Memory" = attrs.field(default=False, kw_only=True)
+    shared: "bool | str | TableMemory" = attrs.field(default=False, kw_only=True)
     age: float = attrs.field(default=AGE_S, converter=seconds_of, kw_only=True)
 
     def __attrs_post_init__(self) -> None:

@@ -27,6 +27,7 @@ from contextlib import suppress
 from pathlib import Path
 from typing import Final
 
+from cluster.client.drivers import host
 from cluster.client.near.shared_table import LAYOUT, memory_size
 from cluster.unix import IS_UNIX
 
@@ -47,7 +48,7 @@ _F_OFD_SETLK: Final = 37
 
 
 class SharedFile:
-    """The `Memory` of a table in a file; threads and forked children may use the same object.
+    """The `TableMemory` of a table in a file; threads and forked children may share it.
 
     Args:
         identity: processes share a file if they pass the same identity and size, and have the same
@@ -92,8 +93,8 @@ class SharedFile:
         )
 
     def run_locked(self, at: int, change: Callable[[], bool]) -> bool:
-        """See `Memory.run_locked`."""
-        locker = self._lockers.get(os.getpid()) or self._new_locker()
+        """See `TableMemory.run_locked`."""
+        locker = self._lockers.get(host.process_id()) or self._new_locker()
         if locker is None:
             return False
         caller = object()
@@ -115,7 +116,7 @@ class SharedFile:
     def _new_locker(self) -> "_Descriptor | None":
         self._lockers.clear()
         try:
-            return self._lockers.setdefault(os.getpid(), self._in_use[0].reopen())
+            return self._lockers.setdefault(host.process_id(), self._in_use[0].reopen())
         except (IndexError, OSError):  # closed, out of descriptors, or running as another user
             return None
 
@@ -167,7 +168,7 @@ def _digest(identity: bytes, size: int) -> str:
 
 
 def _random_name() -> str:
-    return os.urandom(16).hex()  # noqa: TID251 - simulations use no files
+    return host.entropy(16).hex()
 
 
 def _join(home: Path) -> _Descriptor:

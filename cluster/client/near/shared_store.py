@@ -284,7 +284,8 @@ class SharedStore:
                 reports.setdefault(hashed, {})[cursor.run] = held
         runs = [cursor.run for cursor in cursors.values()]
         for hashed, by_run in reports.items():
-            self._table.update(hashed, partial(_confirm, runs, by_run))
+            if self._table.may_hold(hashed):  # an entry that is added now starts unconfirmed
+                self._table.update(hashed, partial(_confirm, runs, by_run))
         # The cursors come last, so that the next poll repeats the work of a killed process.
         rows = (_CURSOR.pack(hash_of(node.encode()), *each) for node, each in cursors.items())
         self._table.write_state(b"".join(rows))

@@ -43,10 +43,10 @@ _STATES_AT: Final = (_HEADER_BYTES, _HEADER_BYTES + _STATE_BYTES)
 _BUCKETS_AT: Final = _STATES_AT[-1] + _STATE_BYTES
 
 # A bucket is a fence, a checksum and a body. The body is the slots, newest first, and a count.
-_SEAL: Final = struct.Struct("=QQ")
 _SLOT: Final = struct.Struct(">QQIQ")  # hash, position, size, checksum
 _SLOTS_BYTES: Final = WAYS * _SLOT.size
-_BUCKET_BYTES: Final = _SEAL.size + _SLOTS_BYTES + _WORD
+_BUCKET: Final = struct.Struct(f"=QQ{_SLOTS_BYTES + _WORD}s")
+_BUCKET_BYTES: Final = _BUCKET.size
 
 Ticket = tuple[int, int]
 """The fence of a bucket, and the number of updates under that fence."""
@@ -58,7 +58,7 @@ def memory_size(wanted: int) -> int:
     return max(SIZE_MIN, wanted - wanted % _WORD)
 
 
-class Memory(Protocol):
+class TableMemory(Protocol):
     """Shared bytes with locks. The initial content does not matter."""
 
     @property
@@ -81,7 +81,7 @@ class PlainMemory:
         self.locked: Final[set[int]] = set()
 
     def run_locked(self, at: int, change: Callable[[], bool]) -> bool:
-        """See `Memory.run_locked`."""
+        """See `TableMemory.run_locked`."""
         if at in self.locked:
             return False
         self.locked.add(at)
@@ -102,7 +102,7 @@ class SharedTable:
         hints: `HINTS` shared words without a checksum, on which correctness must not depend.
     """
 
-    def __init__(self, memory: Memory, rng: random.Random | None = None) -> None:
+    def __init__(self, memory: TableMemory, rng: random.Random | None = None) -> None:
         self._memory: Final = memory
         self._rng: Final = rng or random.SystemRandom()  # noqa: TID251 - differs after a fork
         self._buffer: Final = memory.buffer
@@ -117,6 +117,11 @@ class SharedTable:
         """Return the entry of a hash, or None."""
         fence, body = self._read_bucket(self.bucket_of(hashed))
         return self._find(hashed, fence, body)[1]
+
+    def may_hold(self, hashed: int) -> bool:
+        """Whether a hash may have an entry. `get` can miss one during a concurrent update."""
+        fence, body = self._read_bucket(self.bucket_of(hashed))
+        return hashed.to_bytes(_WORD) in body if body else fence != 0
 
     def ticket(self, hashed: int) -> Ticket:
         """Return a value that changes with every update or invalidation in the bucket of a hash."""
@@ -212,8 +217,7 @@ class SharedTable:
 
     def _read_bucket(self, at: int) -> tuple[int, bytes]:
         """Return the fence and the body of a bucket; the body is empty if it is invalid."""
-        fence, checksum = _SEAL.unpack_from(self._buffer, at)
-        body = self._buffer[at + _SEAL.size : at + _BUCKET_BYTES]
+        fence, checksum, body = _BUCKET.unpack_from(self._buffer, at)
         return fence, body if checksum_of(body, fence) == checksum else b""
 
     def _valid_bucket(self, at: int) -> tuple[int, bytes]:

@@ -164,7 +164,7 @@ class NearStore:
         """Cache a record that a majority has returned, or has accepted from this client.
 
         Args:
-            key: the record's version.
+            key: the record's key.
             record: as nodes return it; None: the key is absent.
             asked: when the request was sent.
             life_s: seconds from then until the key expires.

@@ -48,6 +48,16 @@ def test_an_update_that_raises_removes_the_entry_and_releases_the_lock():
     assert fill(table, KEY, b"2")
 
 
+def test_only_an_intact_or_invalidated_bucket_rules_out_an_entry():
+    memory, table, _ = two_workers()
+    fill(table, KEY, b"1")
+    assert [*map(table.may_hold, (KEY, NEIGHBOUR))] == [True, False]
+    memory.buffer[memory.buffer.find(KEY.to_bytes(8), table.bucket_of(KEY))] = 1  # half written
+    assert (table.get(KEY), table.may_hold(KEY)) == (None, True)
+    table.invalidate(KEY)
+    assert not table.may_hold(KEY)
+
+
 def test_the_state_lock_is_exclusive_and_leaves_the_buckets_free():
     _, one, other = two_workers()
     assert not one.with_state_lock(lambda: other.with_state_lock(lambda: True))
