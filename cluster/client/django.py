@@ -32,6 +32,7 @@ from cluster.client import blocking
 from cluster.client.adapters.framework_store import FrameworkStore, abandoned_on_error, loaded
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
+from cluster.client.machine.statistics import Statistics
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
 from cluster.client.values import seconds_of
@@ -96,6 +97,10 @@ class Cache(BaseCache):
     @property
     def _client(self) -> blocking.Cache:
         return self._store.client
+
+    def statistics(self) -> Statistics:
+        """Return the counters of this process's client, such as the near cache's hit rate."""
+        return self._client.statistics()
 
     # ---------------------------------------------------------------- one key
 

@@ -17,6 +17,7 @@ from cluster.client import blocking
 from cluster.client.adapters.framework_store import FrameworkStore, loaded
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
+from cluster.client.machine.statistics import Statistics
 from cluster.errors import ConfigError
 
 __all__ = ["Cache", "caching"]
@@ -62,6 +63,10 @@ class Cache(BaseCache):
     @property
     def _client(self) -> blocking.Cache:
         return self._store.client
+
+    def statistics(self) -> Statistics:
+        """Return the counters of this process's client, such as the near cache's hit rate."""
+        return self._client.statistics()
 
     def _ttl(self, timeout: Timeout) -> int | None:
         """Return the seconds until a value expires; None: never."""

@@ -143,13 +143,15 @@ class FrameworkStore:
     def get(self, key: str, default: Any, *, is_deciding: bool = False) -> Any:
         """Return the stored value of a key; the default if it has none or it cannot be decoded.
 
-        With `is_deciding` the read belongs to a write, so `read_consistency` does not weaken it.
+        With `is_deciding` the read belongs to a write, so it uses `deciding_entry`.
         """
         if key in self._old:
             self._remove_old(key)
-        level = self._deciding_level if is_deciding else None
         try:
-            return self.client.get(key, default, consistency=level, timeout=self.left_s)
+            if is_deciding:
+                entry = self.deciding_entry(key, self.left_s)
+                return default if entry is None else entry.value
+            return self.client.get(key, default, timeout=self.left_s)
         except InvalidValue as error:
             warn("a stored value cannot be decoded, and counts as missing", error)
             return default

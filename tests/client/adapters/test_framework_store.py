@@ -16,7 +16,7 @@ from cluster.client import django, flask
 from cluster.client.adapters import framework_store
 from cluster.client.adapters.framework_store import FrameworkStore
 from cluster.client.adapters.objects import Objects
-from cluster.client.blocking import connect
+from cluster.client.blocking import Near, connect
 from cluster.client.methods import error_log
 from cluster.core.messages.operations import FailureCode, Read, Refused
 from cluster.core.storage import record as rec
@@ -100,6 +100,16 @@ def test_an_owner_that_lags_decides_no_write_of_django(town, levels):
             cache.incr(KEY)
         serve(town)
         assert cache.get(KEY, version=2) == "ada"
+
+
+def test_incr_version_does_not_move_a_stale_value_from_the_near_cache(town, store):
+    options = {"near": Near(3600, follow=False), "timeout": PATIENCE_S}
+    cache = django.Cache(town.addresses, {"OPTIONS": options})
+    with cache._client:
+        cache.set(KEY, "old", None)
+        store.set(cache.make_key(KEY), "new", None)
+        assert (cache.get(KEY), cache.statistics().near.hits) == ("old", 1)
+        assert cache.get(KEY, version=cache.incr_version(KEY)) == "new"
 
 
 def test_delete_removes_the_key_even_when_reads_are_refused(town, store):
