@@ -17,7 +17,7 @@ tests:
         exp_alerts:
           - exp_labels: {severity: critical, job: hypercache}
             exp_annotations:
-              summary: Prometheus no longer finds a node; another one that fails may make keys unavailable
+              summary: Prometheus no longer finds a node; a second failure may make keys unavailable
               runbook: docs/alerts/HyperCacheNodeGone.md
       - {alertname: HyperCacheLinkDown, eval_time: 15m}
       - {alertname: HyperCacheClusterGone, eval_time: 15m}

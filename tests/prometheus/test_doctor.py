@@ -1,4 +1,4 @@
-"""The doctor finds the fault of each alert, with the headline that the page of the alert names.
+"""The doctor finds the fault of each alert, with the check that the page of the alert names.
 
 When an alert comes, `hypercache doctor` is the first thing to run.
 """
@@ -63,9 +63,8 @@ WITH_NODES = [alert for alert in FAULTS if alert != "HyperCacheClusterGone"]
 @pytest.mark.parametrize("alert", WITH_NODES)
 def test_the_doctor_finds_what_the_alert_is_about(alert):
     page = (PAGES / f"{alert}.md").read_text()
-    [headlines] = re.findall(r"^\| (?:critical|warning) \| (.*) \|$", page, re.MULTILINE)
-    found = {each.headline for each in diagnose(SEEN[alert]) if each.word != "ok"}
-    assert found & set(headlines.split("; or: "))
+    [check] = re.findall(r"Doctor check: `(.*)`", page)
+    assert check in {each.check for each in diagnose(SEEN[alert]) if each.word != "ok"}
 
 
 @pytest.mark.parametrize("alert", WITH_NODES)

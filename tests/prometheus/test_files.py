@@ -64,7 +64,7 @@ def test_every_alert_has_a_page_that_the_index_lists():
     for rule in RULES:
         name, severity = rule["alert"], rule["labels"]["severity"]
         assert page_of(rule) == PAGES / f"{name}.md"
-        assert f"\n| {severity} | " in page_of(rule).read_text()
+        assert f"\nSeverity: {severity}." in page_of(rule).read_text()
         summary = rule["annotations"]["summary"]
         assert f"| [{name}]({name}.md) | {severity} | {summary} |" in index
     assert {each.stem for each in PAGES.glob("*.md")} == {"README", *FAULTS}

@@ -72,7 +72,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: A node does not answer; another one that fails may make keys unavailable
+          summary: A node does not answer; a second failure may make keys unavailable
           runbook: docs/alerts/HyperCacheNodeDown.md
 
       - alert: HyperCacheNodeGone
@@ -86,7 +86,7 @@ groups:
         for: 2m
         labels: {severity: critical}
         annotations:
-          summary: Prometheus no longer finds a node; another one that fails may make keys unavailable
+          summary: Prometheus no longer finds a node; a second failure may make keys unavailable
           runbook: docs/alerts/HyperCacheNodeGone.md
 
       - alert: HyperCacheClusterGone
@@ -104,7 +104,7 @@ groups:
         expr: increase(hypercache_dist_ring_conflicts_total[10m]) > 0
         labels: {severity: critical}
         annotations:
-          summary: Nodes have different rings, as two clusters that have met
+          summary: Nodes have different rings, so there are two separate clusters
           runbook: docs/alerts/HyperCacheRingConflict.md
 
       - alert: HyperCacheDiskBehind
@@ -184,14 +184,14 @@ groups:
         for: 5m
         labels: {severity: warning}
         annotations:
-          summary: A node takes nearly all memory of its container or machine
+          summary: A node uses nearly all the memory of its container or machine
           runbook: docs/alerts/HyperCacheContainerFull.md
 
       - alert: HyperCacheNodeSuspected
         expr: increase(hypercache_dist_refutations_total[15m]) > 3
         labels: {severity: warning}
         annotations:
-          summary: The other nodes take this one for dead again and again, although it runs
+          summary: The other nodes repeatedly suspect a running node of having failed
           runbook: docs/alerts/HyperCacheNodeSuspected.md
 
       - alert: HyperCacheHintsStuck
