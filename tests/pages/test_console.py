@@ -14,7 +14,7 @@ def visit_each_page(browser):
     page.locator("#summary").get_by_text("2 keys").wait_for()
     page.get_by_role("group", name="Hint queue").get_by_text("0 hints").wait_for()
     page.get_by_role("table", name="Members").get_by_role("link", name="n1").click()
-    page.get_by_text("Actors and their queues").click()
+    page.get_by_text("All actors and their mailboxes").click()
     page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()
 
     page.get_by_role("link", name="Keys").click()
@@ -24,7 +24,7 @@ def visit_each_page(browser):
     page.get_by_role("link", name="Requests").click()
     page.get_by_role("table", name="Large keys").get_by_role("link", name="photo").wait_for()
     page.goto(f"{browser.url}#/request/abc/Y2FydA==")
-    page.get_by_text("The nodes have forgotten the trace of this request.").wait_for()
+    page.get_by_text("The trace of this request is no longer in memory.").wait_for()
     assert page.locator(".sequence svg").count() == 0, "no other call stands in for it"
 
     page.get_by_role("link", name="Ring").click()

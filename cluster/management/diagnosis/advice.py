@@ -15,15 +15,15 @@ from cluster.management.diagnosis.situation import Cut, Presence, Situation, pre
 from cluster.net.dial_causes import DialCause
 
 CORRECTING_OPTIONS: Final = (
-    "nodes refuse each other: correct the option, certificate or secret that the refusal names"
+    "nodes refuse each other: correct the option, certificate or secret named in the error"
 )
 RESTARTING_FOR_OPTIONS: Final = (
-    "restart only the node that has it wrong, and only for an option, since nodes reload "
+    "restart only the misconfigured node, and only to change an option, since nodes reload "
     "certificates and secrets"
 )
 RATES_OF_A_LEADER: Final = (
-    "with many workers, plan for about 55 tasks of Celery, 250 jobs of Sidekiq or 210 changed "
-    "sessions a second, which is half of what a test machine with two cores has served "
+    "with many workers, plan for about 55 Celery tasks, 250 Sidekiq jobs or 210 changed sessions "
+    "per second, which is half of what a two-core test machine sustained "
     "(docs/queues.md#how-many-jobs-a-second)"
 )
 
@@ -37,17 +37,19 @@ def as_consequence(situation: Situation) -> str:
     """Return the advice for a finding that a fault has caused: it names the first remedy."""
     assert situation.is_broken, "there is a cause"
     if situation.strays:
-        remedy = f"give up the cluster of {named((each.id for each in situation.strays), ', ')}"
+        remedy = (
+            f"abandon the cluster formed by {named((each.id for each in situation.strays), ', ')}"
+        )
     elif situation.refusals:
         setting = "secret" if _differ_in_secrets(situation.refusals) else "options"
         remedy = f"correct the {setting} of {named(odd_nodes(situation), ', ') or 'the nodes'}"
     elif situation.cuts:
         remedy = _mending(situation.cuts)
     elif silent := situation.that_are(Presence.SILENT):
-        remedy = f"look for {named(silent, ', ')}"
+        remedy = f"check on {named(silent, ', ')}"
     else:
         remedy = f"start {named(situation.that_are(Presence.DOWN), ', ')} again"
-    return f"this follows from the above: first {remedy}"
+    return f"another problem causes this: first {remedy}"
 
 
 def when_settled(situation: Situation, advice: str) -> str:
@@ -69,22 +71,22 @@ def with_restarts(situation: Situation, advice: str, only: Sequence[str] = ()) -
     node = only[0] if len(only) == 1 else "NODE"
     advice = when_settled(situation, advice)
     if situation.replicas == 1 and not all(x.has_disk for x in situation.nodes if x.is_owner):
-        return f"{advice}; a restart loses the only replica of keys: first hypercache export FILE"
+        return f"{advice}; restarting loses unreplicated keys: first run hypercache export FILE"
     if situation.replicas in (1, 2):  # a quorum needs all of them
         return (
             f"{advice}; keys are unavailable while one of their owners restarts: stop one at a "
-            f"time, by hypercache drain {node} --force"
+            f"time, using hypercache drain {node} --force"
         )
     stopping = f"stop only {node}" if len(only) == 1 else "stop one node at a time"
-    return f"{advice}; {stopping}, by hypercache drain {node}"
+    return f"{advice}; {stopping}, using hypercache drain {node}"
 
 
 def for_too_small(situation: Situation) -> str:
     """Return the advice about owners without room for their replicas. Waiting would not help."""
     small = named(situation.too_small, ", ")
     return (
-        f"give {small} the --memory-max of the other nodes; to lower it on all nodes, at most "
-        "halve it in each round of restarts"
+        f"give {small} the --memory-max of the other nodes; to lower it on all nodes, reduce it "
+        "by at most half per rolling restart"
     )
 
 
@@ -103,7 +105,7 @@ def for_load(situation: Situation, busy: Iterable[str]) -> str:
     the advice names what helps against each kind.
     """
     general = (
-        "slow down the busiest clients, which hypercache top shows, or give the nodes more CPU "
+        "slow down the busiest clients (see hypercache top), or give the nodes more CPU "
         "time; add nodes only if all are about equally busy "
         "(docs/operating/sizing.md#headroom-for-the-loss-of-a-node)"
     )
@@ -112,7 +114,7 @@ def for_load(situation: Situation, busy: Iterable[str]) -> str:
         return general
     return (
         f"one core of the leader ({named(leaders, ', ')}) executes all commands of an ordered "
-        "database, so more nodes do not help with these: use a faster core, keep caches at the "
+        "database, so more nodes do not help with these: use a faster core, keep caches on the "
         f"cache port, or send fewer commands; {RATES_OF_A_LEADER}; for other load, {general}"
     )
 
@@ -122,8 +124,8 @@ def for_crashes(crashing: Sequence[str]) -> str:
     if not crashing:
         return ""
     return (
-        f"end the crashes of {named(crashing, ', ')}: their cause is at the end of the log, or "
-        "else look for a lack of memory and for a failing liveness probe"
+        f"fix the crashes of {named(crashing, ', ')}: check the end of the log, and look for "
+        "out-of-memory kills or a failing liveness probe"
     )
 
 
@@ -132,17 +134,19 @@ def for_late_answers(situation: Situation) -> str:
 
     A node with a bad network accuses healthy ones. So only `late_places` names the cause.
     """
-    general = "look for what pauses these nodes, and for lost packets"
+    general = "check these nodes for process pauses and packet loss"
     if situation.is_late_everywhere:
-        slower = with_restarts(situation, "raise --probe-timeout on all, if their network is slow")
+        slower = with_restarts(
+            situation, "raise --probe-timeout on all nodes if their network is slow"
+        )
         return joined(general, slower)
     steps = [
-        f"look for lost packets at {each.nodes[0]}, and for what pauses it"
+        f"look for packet loss at {each.nodes[0]}, and for process pauses"
         if len(each.nodes) == 1
-        else f"look for lost packets between {' and '.join(each.nodes)}"
+        else f"look for packet loss between {' and '.join(each.nodes)}"
         for each in situation.late_places
     ]
-    return joined(named(steps) or f"if these numbers grow, {general}", "restart no node")
+    return joined(named(steps) or f"if these numbers grow, {general}", "do not restart any node")
 
 
 def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
@@ -151,7 +155,7 @@ def for_late_disks(situation: Situation, late: Sequence[str]) -> str:
     hanging = named((each for each in late if each not in situation.failing_disks), ", ")
     steps = joined(
         failing and f"free space on the disk of {failing}, or replace it if it is broken",
-        hanging and f"find out what holds up the disk of {hanging}, or replace it",
+        hanging and f"find out what is blocking the disk of {hanging}, or replace it",
     )
     page = "docs/alerts/HyperCacheDiskBehind.md"
     return f"{steps} ({page}); the running node then saves everything"
@@ -203,10 +207,10 @@ def _for_refusals(situation: Situation) -> str:
         )
         opening = "nodes refuse each other:"
         if _has_node_without_cuts(situation):  # the refusals may be from before a correction
-            opening = "wait a minute, since other nodes accept both sides; if this stays,"
+            opening = "wait a minute, since other nodes accept both sides; if this persists,"
         return (
             f"{opening} {remedy}, in the secret_file that --auth-file names; "
-            "restart no node: they reload that file, and connect again within a minute"
+            "do not restart any node: nodes reload that file and reconnect within a minute"
         )
     if not odd:
         return joined(CORRECTING_OPTIONS, RESTARTING_FOR_OPTIONS)
@@ -217,7 +221,7 @@ def _for_refusals(situation: Situation) -> str:
 
 def _mending(cuts: Sequence[Cut]) -> str:
     sides = (f"between {one} and {', '.join(others)}" for one, others in sides_of(cuts).items())
-    return f"mend the network {', '.join(sides)}"
+    return f"fix the network {', '.join(sides)}"
 
 
 def sides_of(cuts: Sequence[Cut]) -> dict[str, list[str]]:
@@ -247,14 +251,17 @@ def for_absent(situation: Situation, silent: Sequence[str], down: Sequence[str])
     steps = [for_crashes([each for each in (*silent, *down) if each in situation.crashing])]
     if silent:
         steps.append(
-            f"look for {', '.join(silent)}: if the process runs, it is frozen or cut off, so let "
-            f"it go on and mend its network; if it has exited, start it {_as_before(situation)}, "
-            "on another machine only if its own is lost"
+            f"check on {', '.join(silent)}: if the process is running, it is frozen, starved of "
+            "CPU or cut off, so resume it or fix its machine or network; if it has exited, start "
+            f"it {_as_before(situation)}, and move it only if its machine is lost"
         )
     if down:
         then = "then " if silent else ""
         steps.append(f"{then}start {', '.join(down)} again, {_as_before(situation)}")
-        steps.append("if a process still runs there, leave it, and check --advertise and firewalls")
+        steps.append(
+            "if a process is still running there, do not stop it, and check --advertise and "
+            "firewalls"
+        )
     return joined(*steps, keep_running(situation))
 
 
@@ -269,7 +276,7 @@ def for_replacing(situation: Situation) -> str:
     successor = situation.successor_of(lost)
     new = successor if successor in idle else idle[0]
     command = f"hypercache plan replace {lost} --with {new} --commit"
-    return f"if {lost} is lost for good, run this instead: {command}"
+    return f"if {lost} is permanently lost, run this instead: {command}"
 
 
 def for_addresses(situation: Situation, causes: Mapping[str, DialCause]) -> str:
@@ -304,16 +311,16 @@ def for_strays(situation: Situation) -> str:
     options = f"--seed {shlex.quote(home.address)},{disks} and no --bootstrap-expect"
     failing = [each.id for each in situation.strays if each.id in situation.failing_disks]
     steps = [
-        f"clusters never merge, so give up the cluster of {ids}",
+        f"clusters never merge, so abandon the cluster formed by {ids}",
         _freeing(failing) if failing else "",  # else an export cannot read ordered databases
-        *(f"save its keys by {each}" for each in exports),
+        *(f"save its keys using {each}" for each in exports),
         f"only then stop {ids}, and start {them} with {options}",
-        *(f"note for when all nodes are ready: {each} --skip-existing" for each in imports),
+        *(f"later, when all nodes are ready, run {each} --skip-existing" for each in imports),
     ]
     if imports:
         steps.append(
-            "a key that both clusters have keeps the value of the larger one, or without "
-            "--skip-existing gets the saved one"
+            "a key that exists in both clusters keeps the larger cluster's value, unless you omit "
+            "--skip-existing"
         )
     return joined(*steps)
 
@@ -330,7 +337,7 @@ def for_seeds(situation: Situation) -> str:
     if situation.is_broken:
         return as_consequence(situation)
     if situation.with_ring:
-        return with_restarts(situation, f"start the node that is meant, or {correcting}")
+        return with_restarts(situation, f"start the seed node, or {correcting}")
     causes = {each.target: each.cause for each in failures}
     return f"{for_addresses(situation, causes)}; if there is no such node, {correcting}"
 
@@ -339,10 +346,10 @@ def for_founding(situation: Situation) -> str:
     """Return the advice for nodes that run and reach each other, but of which none has a ring."""
     mount = ""
     if situation.has_disks:
-        mount = "if the cluster had data, mount the volumes of --data-dir, and restart all nodes"
+        mount = "if the cluster had data, mount the volumes for --data-dir, and restart all nodes"
     return joined(
         mount,
-        "if the cluster has more nodes, start these or mend their network",
-        f"if it has not, start all nodes again with --bootstrap-expect {len(situation.nodes)} "
+        "if the cluster has more nodes, start them or fix their network",
+        f"otherwise, restart all nodes with --bootstrap-expect {len(situation.nodes)} "
         "(docs/operating/troubleshooting.md#after-a-full-outage)",
     )

@@ -92,7 +92,7 @@ def _clocks(answered: Sequence[Answer], nodes: Sequence[NodeAnswers]) -> Finding
     trips.
     """
     limit_ms = OFFSET_SHARE_MAX * min(each.body["clock_offset_max_ms"] for each in answered)
-    advice = "run a time service (chrony, ntpd) on {}; meanwhile nodes go by the majority"
+    advice = "run a time service (chrony, ntpd) on {}; meanwhile nodes use the majority's time"
     own_ms = {each.id: each.metric("clock_offset_seconds") * 1000 for each in nodes}
     off = {node_id: off_ms for node_id, off_ms in own_ms.items() if abs(off_ms) > limit_ms}
     if off:
@@ -148,15 +148,16 @@ def _releases(situation: Situation) -> Finding:
     }
     distinct = set(versions.values())
     advice = (
-        "finish the upgrade, or go back (docs/operating/upgrading.md#going-back): neighbouring "
-        "releases work together, but not for ever"
+        "finish the upgrade, or roll back (docs/operating/upgrading.md#going-back): adjacent "
+        "releases are compatible, but should only be mixed temporarily"
     )
     counts = Counter(versions.values())
     minority = [node_id for node_id, each in versions.items() if 2 * counts[each] < len(versions)]
     headline = "Nodes have different releases"
     if 0 < len(minority) < len(versions):
         headline = (
-            nodes_that(minority, "has another release", "have another release") + " than the rest"
+            nodes_that(minority, "runs a different release", "run a different release")
+            + " than the rest"
         )
     return judged(
         "one release",
@@ -191,8 +192,8 @@ def _openness(situation: Situation) -> Finding:
 
 
 _OPENNESS: Final = {
-    "open": "docs/security.md: name identities, or confirm by --insecure that this is meant to be",
-    "lenient": "docs/security.md, A running cluster: finish the change; it protects nobody before",
+    "open": "set up identities (docs/security.md), or pass --insecure if open access is intended",
+    "lenient": "finish the change (docs/security.md): nothing is protected until then",
 }
 """Advice for each field of the status in which nodes report open access."""
 

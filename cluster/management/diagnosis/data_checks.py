@@ -72,14 +72,14 @@ def _ordered(situation: Situation, answer: Answer) -> Finding:
     rows = [] if answer.body is None else answer.body["databases"]
     wrong = answer.error or named(database_text(each) for each in rows if "error" in each)
     headline = "Ordered databases cannot be read now"
-    advice = "if this stays, look for owners that are slow, or have trouble with their disks"
+    advice = "if this persists, look for owners that are slow, or have trouble with their disks"
     if situation.is_broken:
         advice = as_consequence(situation)
     if damaged := [database_label(each["database"]) for each in rows if each.get("is_damaged")]:
         headline = f"Ordered database {', '.join(damaged)} has lost data"
         advice = when_settled(
             situation,
-            "a majority of the owners of some pages has lost its memory: empty the database by "
+            "some pages were lost on a majority of their owners: empty the database with "
             "FLUSHDB, and import a backup if you have one; --data-dir prevents this",
         )
     well = named(map(database_text, rows))
@@ -93,7 +93,7 @@ def _scripts(situation: Situation) -> Iterator[Finding]:
     counts = {each.id: each.metric("scripts_without_lua_total") for each in situation.nodes}
     if seen := named(f"{node} has refused {count:.0f}" for node, count in counts.items() if count):
         advice = with_restarts(situation, "install it on all nodes (pip install lupa)")
-        headline = "Scripts are refused for lack of the extra `lua`"
+        headline = "Scripts are refused because the `lua` extra is missing"
         yield judged("scripts can run", seen, advice, headline=headline)
 
 
@@ -117,28 +117,28 @@ def _losses(situation: Situation) -> Finding:
     ages_s = [(each.status["wall_ms"] - loss["until_ms"]) / 1000 for each, loss in losses]
     ages_s += [each.uptime_s for each, _ in legacy_counts]
     seen = []
-    advice = "find out why these owners exited, and write again what can be written again; "
+    advice = "find out why these owners exited, and repeat the lost writes if you can; "
     if losses:
         seen.append(
             f"if they were made {span_text([loss for _, loss in losses])}: too many of their "
-            "owners had restarted at once, according to "
+            "owners restarted at once, according to "
             f"{named((each.id for each, _ in losses), ', ')}"
         )
         have_known_starts = not legacy_counts and all(loss["from_ms"] for _, loss in losses)
         advice += (
             "the disks have all earlier writes, so import no backup"
             if have_known_starts
-            else "import --skip-existing adds the missing keys of a backup, and deleted ones too"
+            else "import --skip-existing restores missing keys from a backup, even deleted ones"
         )
         advice += " (docs/alerts/HyperCacheDataLoss.md); then run hypercache acknowledge-loss"
     else:
-        advice += "nothing else brings it back"
+        advice += "there is no other way to recover them"
     if legacy_counts:
         names = named(
             (f"{each.id} {age_text(each.uptime_s)} ago" for each, _ in legacy_counts), ", "
         )
         seen.append(
-            "for good: too many of their owners had restarted at once when these nodes started: "
+            "permanently: too many of their owners restarted at once when these nodes started: "
             f"{names}"
         )
     wrong = "; ".join(f"writes to {share_text(lost_share)} may be lost {each}" for each in seen)
@@ -159,20 +159,22 @@ def _memory(situation: Situation) -> Finding:
     seen = [_memory_use_text(each) for each in full]
     headline = nodes_that((each.id for each in full), "is low on memory", "are low on memory")
     if evicted:
-        headline = "Keys were evicted for lack of memory"
+        headline = "Keys were evicted because memory is full"
     if refused_per_hour >= 1:
-        headline = "Writes are refused for lack of memory"
-        seen.insert(0, f"nodes refuse writes, {refused_per_hour:.0f} in an hour")
+        headline = "Writes are refused because memory is full"
+        seen.insert(0, f"nodes refuse writes, {refused_per_hour:.0f} per hour")
     if evicted:
         seen.insert(
-            0, f"{evicted:.0f} values were evicted so far, {share_text(evicted_share)} in an hour"
+            0, f"{evicted:.0f} values were evicted so far, {share_text(evicted_share)} per hour"
         )
     more_memory = "add nodes (hypercache plan join), or raise --memory-max on all nodes"
     if any(map(_marker_bytes, full)):
         more_memory += ", or --tombstone-bytes-max"
-    advice = f"let values live shorter (--ttl); {with_restarts(situation, more_memory)}"
+    advice = f"use shorter TTLs; {with_restarts(situation, more_memory)}"
     if any(map(_marker_bytes, full)):
-        advice = f"keys that are gone are purged within minutes while all owners run; else {advice}"
+        advice = (
+            f"tombstones are purged within minutes while all owners are running; otherwise {advice}"
+        )
     if full and {each.id for each in full} <= set(situation.low_limits):
         small = [each.id for each in full]
         headline = nodes_that(small, "has too low a memory limit", "have too low a memory limit")
@@ -181,7 +183,7 @@ def _memory(situation: Situation) -> Finding:
         "there is memory for all values",
         named(seen),
         advice,
-        "as far as --memory-max goes",
+        "within --memory-max",
         headline=headline,
         is_warning=refused_per_hour < 1 and evicted_share < EVICTED_SHARE_MAX,
     )
@@ -191,7 +193,7 @@ def _memory_use_text(node: NodeAnswers) -> str:
     used = size_text(memory_of(node.status))
     text = f"{node.id} uses {used} of {size_text(int(node.memory_size_bytes))}"
     if gone_bytes := _marker_bytes(node):
-        text += f", {size_text(gone_bytes)} of it for keys that are gone"
+        text += f", {size_text(gone_bytes)} of it for tombstones"
     return text
 
 
@@ -220,10 +222,11 @@ def _void(situation: Situation) -> Iterator[Finding]:
     if not void:
         return
     advice = (
-        "a void member gets its replicas back by itself once it keeps running, reaches all others "
-        "and can save, which may take ten minutes; until then, stop no other node"
+        "an excluded (void) member recovers automatically once it stays up, reaches all other "
+        "nodes and can write to its disk, which may take ten minutes; until then, do not stop "
+        "another node"
     )
-    headline = nodes_that(void, "has no replicas that count", "have no replicas that count")
+    headline = nodes_that(void, "is excluded from quorums", "are excluded from quorums")
     wrong = named(map(void_text, void))
     yield judged("all members hold copies", wrong, advice, headline=headline, is_warning=True)
 
@@ -269,7 +272,7 @@ def _disks(situation: Situation) -> Finding:
         seen.append(f"the journal of {named(damaged, ', ')} was damaged when it was loaded")
         headlines.append(nodes_that(damaged, "had a damaged journal", "had damaged journals"))
         advice.append(
-            "look for faults of the disk; keep the files that end with .damaged until you know "
+            "check the disk for errors; keep the files that end with .damaged until you know "
             "that no keys are missing"
         )
     if without := [each.id for each in nodes if each.is_owner and not each.has_disk]:
@@ -306,15 +309,16 @@ def _set_aside(situation: Situation) -> Finding:
     names = named((f"{node} ({size_text(size)})" for node, size in sizes.items() if size), ", ")
     return judged(
         "no records are set aside",
-        names and f"records that the cluster may lack were set aside in .old files on {names}",
+        names and f"records that the cluster may lack were quarantined in .old files on {names}",
         when_settled(
             situation,
             "if keys are missing, hypercache restore DIR adds them from the --data-dir of these "
-            "nodes, and deleted ones too; if none are, delete the .old files "
+            "nodes, including deleted ones; if none are, delete the .old files "
             "(docs/operating/disk.md#records-that-were-set-aside)",
         ),
         "as far as the nodes know",
-        headline="Records were set aside, so keys may be missing",
+        headline="Records were quarantined, so keys may be missing",
+        passed="No records are quarantined",
         is_warning=True,
     )
 
@@ -336,9 +340,9 @@ def _certificates(nodes: Sequence[NodeAnswers]) -> Finding:
     return judged(
         "certificates last",
         wrong,
-        "renew them (docs/security.md#tls), and nothing has to be restarted; nodes and "
+        "renew them (docs/security.md#tls), which needs no restart; nodes and "
         "clients refuse a node whose certificate has expired",
-        "valid for a week at least" if left_s else "there are none",
+        "valid for at least a week" if left_s else "there are none",
         headline=f"A certificate {when}",
         passed="No certificate expires soon",
         is_warning=least_s > EXPIRY_WRONG_S,
@@ -351,7 +355,7 @@ def check_ownership(situation: Situation) -> Finding:
     wanted = max(each.status.get("replication_factor", 0) for each in situation.nodes)
     lacks_replicas = 0 < situation.replicas < wanted
     headline = nodes_that(idle, "owns no keys", "own no keys")
-    seen = f"requests are only passed on by {named(idle, ', ')}"
+    seen = f"requests are only forwarded by {named(idle, ', ')}"
     if lacks_replicas:
         replicas = "1 replica" if situation.replicas == 1 else f"{situation.replicas} replicas"
         headline = f"Keys have only {replicas} of {wanted}"

@@ -56,7 +56,7 @@ def check_hosts(situation: Situation) -> Iterator[Finding]:
         wrong,
         with_restarts(
             situation,
-            "give each node the name of its host as --zone, and then apply that by hypercache "
+            "set each node's --zone to its host name, and apply the change using hypercache "
             "plan weight NODE... --commit (docs/operating/scaling.md)",
         ),
         f"as far as {host_count} hosts allow",

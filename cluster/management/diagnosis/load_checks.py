@@ -37,15 +37,16 @@ def _refusals(situation: Situation) -> Finding:
     shed = shed_lately or _shed_by_node(situation.nodes, SAMPLES_MAX)
     when = "the last minute" if shed_lately else "the last ten minutes"
     if shed_lately:
-        headline = "Requests are refused for overload"
+        headline = "Overloaded nodes are refusing requests"
     else:
-        headline = "Requests were refused for overload some minutes ago"
+        headline = "Overloaded nodes refused requests a few minutes ago"
     return judged(
         "no requests are refused for overload",
         named(f"{node_id} refused {count:,} in {when}" for node_id, count in shed.items()),
         for_load(situation, shed),
         "in the last ten minutes, by the nodes that count them",
         headline=headline,
+        passed="No node is overloaded",
         is_warning=not shed_lately,
     ).about(shed)
 
@@ -61,7 +62,7 @@ def _shed_by_node(nodes: Sequence[NodeAnswers], samples: int) -> dict[str, int]:
 def _headroom(situation: Situation) -> Finding:
     """Check whether the other nodes would have the CPU time for the work of a failed one."""
     check = "the others can take the load of a node"
-    headline = "The cluster may not bear the loss of a node"
+    headline = "The cluster may be overloaded if a node fails"
     nodes = situation.nodes
     loads = {each.id: load_of(each.samples[-RECENT:]) for each in nodes}
     busy = {
@@ -87,7 +88,7 @@ def _headroom(situation: Situation) -> Finding:
             passed="No other node shares the load",
         )
     after = busy_after_loss(busy.values(), owners)
-    seen += f"; after the loss of a node, one may be {_percent(min(1.0, after))} busy"
+    seen += f"; if a node fails, another may be {_percent(min(1.0, after))} busy"
     if unknown := [node_id for node_id in loads if node_id not in busy]:
         seen += f"; not measured: {named(unknown, ', ')}"
     return judged(
@@ -96,6 +97,7 @@ def _headroom(situation: Situation) -> Finding:
         for_load(situation, [busiest]),
         seen,
         headline=headline,
+        passed="There is enough capacity if a node fails",
         is_warning=True,
     ).about([busiest])
 
@@ -115,7 +117,7 @@ def _containers(situation: Situation) -> Finding:
         limit = int(node.metric("container_memory_bytes"))
         resident = int(node.metric("resident_memory_bytes"))
         if limit and resident > _share_max(node) * limit:
-            seen[node.id] = f"{node.id} takes {size_text(resident)} of {size_text(limit)}"
+            seen[node.id] = f"{node.id} uses {size_text(resident)} of {size_text(limit)}"
     return judged(
         "nodes fit into their containers",
         named(seen.values()),

@@ -29,7 +29,7 @@ def _crashes(situation: Situation) -> Iterator[Finding]:
             "nodes keep running",
             named(f"{node} has crashed {count} times in {span}" for node, count in crashes.items()),
             advice.for_crashes(list(crashes)),
-            headline=nodes_that(crashes, "crashes again and again", "crash again and again"),
+            headline=nodes_that(crashes, "keeps crashing", "keep crashing"),
             is_warning=True,
         )
 
@@ -47,7 +47,7 @@ def _late_probes(situation: Situation) -> Iterator[Finding]:
     elif nodes:
         headline = nodes_that(nodes, "often answers late", "often answer late")
     seen = (
-        f"{each.probes} probes {each.text} had to be repeated in {age_text(LATE_PROBES_S)}"
+        f"{each.probes} probes {each.text} were retried in {age_text(LATE_PROBES_S)}"
         for each in places
     )
     remedy = advice.for_late_answers(situation)
@@ -70,9 +70,9 @@ def _clients(situation: Situation) -> Iterator[Finding]:
     predicate = "cannot be reached by some clients"
     yield judged(
         "clients reach every member",
-        named(f"{x} is out of reach for the clients of {_hosts_text(hosts[x])}" for x in members),
+        named(f"{x} is unreachable for clients on {_hosts_text(hosts[x])}" for x in members),
         f"open the network from the clients to {names} (hypercache story names their hosts); "
-        "if they are meant to use only the other nodes, do nothing; restart no node",
+        "if they are meant to use only the other nodes, do nothing; do not restart any node",
         headline=nodes_that(members, predicate, predicate),
         is_warning=True,
     )

@@ -24,7 +24,7 @@ def check_network(situation: Situation) -> Iterator[Finding]:
             "nodes are close to each other",
             named(f"{a} to {b}: {s * 1000:.0f} ms round trip" for (a, b), s in distant.items()),
             f"if this distance is intended, adapt the timeouts ({GUIDE}), otherwise check the "
-            "routes; restart no node",
+            "routes; do not restart any node",
             headline=f"Node {min(in_all)} is distant"
             if len(in_all) == 1
             else "Nodes are far apart",
@@ -40,7 +40,8 @@ def check_network(situation: Situation) -> Iterator[Finding]:
                 f"{count:.0f} probes between {link} waited behind large messages in {span}"
                 for link, count in slow.items()
             ),
-            f"add bandwidth, or use smaller or compressed values ({GUIDE}); restart no node",
+            f"add bandwidth, or use smaller or compressed values ({GUIDE}); do not restart any "
+            "node",
             headline=f"Bandwidth is too low between {named(slow, ', and between ')}",
             is_warning=True,
         )

@@ -63,9 +63,9 @@ def _rings(situation: Situation) -> Finding:
     return judged(
         "one ring on all nodes",
         grouped(rings) if len(distinct) > 1 else "",
-        _unless_caused(situation, "wait: the nodes are learning of a ring change"),
+        _unless_caused(situation, "wait: a ring change is still propagating"),
         min(distinct, default="none yet"),
-        headline="Some nodes have an earlier ring",
+        headline="Some nodes have an outdated ring",
         passed="Nodes have the same ring",
     )
 
@@ -86,7 +86,7 @@ def _links(situation: Situation) -> Finding:
         [(isolated, others)] = sides.items()
         headline = f"Node {isolated} is cut off from {named(others, ', ')}"
     if odd := advice.odd_nodes(situation):
-        headline = nodes_that(odd, "is shut out by the others", "are shut out by the others")
+        headline = nodes_that(odd, "is rejected by the others", "are rejected by the others")
     elif situation.refusals:
         headline = "Nodes refuse each other"
     return judged(
@@ -111,7 +111,7 @@ def _members(situation: Situation) -> Finding:
     statuses = situation.survey.statuses
     if not statuses:
         wrong = "no member is known"
-        return judged(check, wrong, "name a node by --target", headline="No node answers")
+        return judged(check, wrong, "specify a node with --target", headline="No node answers")
     dismissed = situation.that_are(Presence.DISMISSED)
     missed = [each for each in statuses if each.body is None and each.member.id not in dismissed]
     wrong = named(_absence(situation, each) for each in missed)
@@ -121,7 +121,7 @@ def _members(situation: Situation) -> Finding:
         return _hidden(situation, check, wrong)
     well = named((each.id for each in situation.nodes), ", ")
     if dismissed:
-        well += f"; away, and without keys: {named(dismissed, ', ')}"
+        well += f"; absent, but not owning keys: {named(dismissed, ', ')}"
     headline = nodes_that(down, "is down", "are down")
     if silent:
         headline = nodes_that(sorted(silent + down), "does not answer", "do not answer")
@@ -163,7 +163,7 @@ def _hidden(situation: Situation, check: str, seen: str) -> Finding:
     otherwise = "ask from another machine, or give a busy node a longer --timeout"
     if asker:
         otherwise = "check whether the machines are busy, or open another node's console"
-    remedy = f"do not restart {named(hidden, ', ')}: mend the network from {here}, {otherwise}"
+    remedy = f"do not restart {named(hidden, ', ')}: fix the network from {here}, {otherwise}"
     if refusing := situation.that_are(Presence.REFUSING):
         hidden += refusing
         remedy = advice.as_consequence(situation)
@@ -190,7 +190,7 @@ def _targets(situation: Situation) -> Finding:
     )
     remedy = _unless_caused(situation, f"{starting}; if there is no such node, correct --target")
     if not situation.survey.statuses:
-        remedy = f"check --target, and name all nodes with it; if none answers, {starting}"
+        remedy = f"check --target, and list all nodes; if none answers, {starting}"
     return judged(
         "targets answer",
         named(
@@ -210,6 +210,7 @@ def _seeds(situation: Situation) -> Finding:
         named(f"{x.source} cannot connect to {x.target}: {x.reason}" for x in failures),
         advice.for_seeds(situation),
         headline="A seed cannot be reached",
+        passed="Seeds are reachable",
     )
 
 
@@ -223,7 +224,7 @@ def _change(situation: Situation) -> Finding:
     if disks and not away:
         remedy = advice.for_disks_in_change(disks)
     if away and joining.issuperset(away):
-        remedy = "wait: a change is cancelled when a node that joins has been away for 10 s"
+        remedy = "wait: a change is cancelled when a joining node has been unreachable for 10 s"
     texts = ", ".join(dict.fromkeys(change["text"] for change in changes))
     return judged(
         "a change of the ring goes on",
@@ -265,7 +266,7 @@ def _for_waiting(situation: Situation) -> str:
     if recovering := situation.recovering:
         waiting = f"wait until the replicas of {named(recovering, ', ')} are complete again"
         return advice.joined(waiting, advice.keep_running(situation))
-    return "wait a minute: it passes, or the node's reason says what to do"
+    return "wait a minute, and if this persists, act on the reason that the node reports"
 
 
 def _quorums(situation: Situation) -> Finding:
@@ -277,7 +278,7 @@ def _quorums(situation: Situation) -> Finding:
         return judged(check, wrong, remedy, headline="The cluster has not formed yet")
     shares = {each.id: _part_without_quorum(each) for each in situation.with_ring}
     affected = [node_id for node_id, share in shares.items() if share]
-    wrong = named(f"{each} finds no majority for {_part_text(shares[each])}" for each in affected)
+    wrong = named(f"{each} has no quorum for {_part_text(shares[each])}" for each in affected)
     headline = f"{_part_text(min(shares.values())).capitalize()} are unavailable at QUORUM"
     if len(affected) < len(shares):
         headline = nodes_that(affected, "cannot serve all keys", "cannot serve all keys")

@@ -19,21 +19,21 @@ DROP_TOLD_S: Final = HOUR_S
 _CHECKS: Final = {
     RefusalReason.WRONG_DATABASE: (
         "Redis commands fit their databases",
-        "Programs need an ordered database",
+        "Applications need an ordered database",
     ),
     RefusalReason.NO_SUCH_DATABASE: (
         "Redis databases exist",
-        "Programs select a database that their port lacks",
+        "Applications select a database that does not exist on their port",
     ),
     RefusalReason.TOO_LARGE: ("Redis commands fit the limits", "Redis commands were too large"),
-    RefusalReason.UNKNOWN: ("Redis commands are known", "Programs send unknown Redis commands"),
+    RefusalReason.UNKNOWN: ("Redis commands are known", "Applications send unknown Redis commands"),
     RefusalReason.CLIENT_LEFT: (
         "Redis clients wait for their writes",
-        "Writes of Redis clients that had left were dropped",
+        "Writes from disconnected Redis clients were dropped",
     ),
     RefusalReason.UNSUPPORTED: (
         "Redis commands are supported",
-        "Programs ask for what only Redis does",
+        "Applications use unsupported Redis features",
     ),
 }
 """The name and the headline of the check for each reason."""

@@ -62,7 +62,7 @@ def _failures(situation: Situation) -> Finding:
         if failed > FAILED_SHARE_MAX * attempts:
             seen.append(
                 f"{node.id}: {failed:.0f} of {attempts:.0f} attempts ended as Unavailable or "
-                f"Timeout since its start {age_text(node.uptime_s)} ago"
+                f"Timeout since it started {age_text(node.uptime_s)} ago"
             )
     advice = "if these numbers keep growing, look for slow nodes; if not, the outage is over"
     if situation.is_broken:
@@ -104,8 +104,9 @@ def _suspicions(situation: Situation) -> Finding:
         if (often := each.in_an_hour("refutations_total")) > REFUTATIONS_MAX
     ]
     advice = for_late_answers(situation)
-    headline = "Running nodes are often suspected to be dead"
-    return _warning("no running node is taken for dead", seen, advice, "rarely suspected", headline)
+    headline = "Running nodes are often suspected of having failed"
+    check, passed = "no running node is taken for dead", "Failure detection is stable"
+    return _warning(check, seen, advice, "few false suspicions", headline, passed=passed)
 
 
 def _hints(situation: Situation) -> Finding:
@@ -115,7 +116,7 @@ def _hints(situation: Situation) -> Finding:
         age_s = node.metric("hints_oldest_age_seconds")
         members = node.members.get("members", ())
         if age_s > HINT_AGE_S_MAX and all(row["state"] == ALIVE for row in members):
-            seen.append(f"{node.id} has kept some for {age_text(age_s)}")
+            seen.append(f"{node.id} has held hints for {age_text(age_s)}")
     syncing = when_settled(situation, "hypercache sync repairs its replicas without hints")
     advice = f"look for a node that is full or slow, or whose clock is wrong; {syncing}"
     well = "no hints wait for reachable nodes"
@@ -129,7 +130,7 @@ def _comparisons(situation: Situation) -> Finding:
         for each in situation.nodes
         if (gap_s := each.metric("repair_gap_seconds")) > GAP_S_MAX
     ]
-    advice = when_settled(situation, "hypercache sync compares them, and says what is in the way")
+    advice = when_settled(situation, "hypercache sync compares them, and reports any errors")
     return _warning(
         "copies are compared",
         seen,
@@ -148,9 +149,9 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
         for kind, limit in node.by_label("connections_max", "kind").items():
             count = counts.get(kind, 0.0)
             if count > CONNECTIONS_SHARE_MAX * limit:
-                seen.append(f"{node.id} has {count:.0f} of {limit:.0f} of kind {kind}")
+                seen.append(f"{node.id} has {count:.0f} of {limit:.0f} {kind} connections open")
     advice = (
-        "let programs keep one client for each process, add nodes, or let these open more files "
+        "reuse one client per process, add nodes, or raise their open file limit "
         "(docs/operating/sizing.md#connections-and-open-files)"
     )
     headline = "Connection slots are running out"
@@ -160,7 +161,7 @@ def _connections(nodes: Sequence[NodeAnswers]) -> Finding:
 def _pops(situation: Situation) -> Iterator[Finding]:
     """Check for workers that lose a task if their node dies while it answers their pop."""
     seen = [
-        f"{each.id}: {count:.0f} blocking pops could not have been undone"
+        f"{each.id}: {count:.0f} blocking pops were not protected by redelivery"
         for each in situation.nodes
         if (count := each.metric("ordered_unprotected_pops_total"))
     ]
@@ -170,7 +171,7 @@ def _pops(situation: Situation) -> Iterator[Finding]:
         "nodes --resp-redeliver all (docs/queues.md)",
     )
     if seen:
-        yield _warning("popped tasks are kept", seen, advice, "", "A task can be lost with a node")
+        yield _warning("popped tasks are kept", seen, advice, "", "A node failure can lose a task")
 
 
 def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
@@ -182,10 +183,10 @@ def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
         if watching or partial:
             seen.append(
                 f"{each.id}: {watching:.0f} used WATCH with several keys, {partial:.0f} were "
-                f"executed in part, since its start {age_text(each.uptime_s)} ago"
+                f"partially executed, since it started {age_text(each.uptime_s)} ago"
             )
     several = sum(each.metric("resp_transactions_total", scope="several_keys") for each in nodes)
-    well = f"{several:.0f} used several keys, a step for each" if several else "all used one key"
+    well = f"{several:.0f} used several keys, one key at a time" if several else "all used one key"
     advice = (
         "the logs of these nodes name the clients and commands; give such a program the address "
         "of --resp-ordered, or keep its transactions to one key (docs/redis.md, Transactions)"
@@ -196,5 +197,5 @@ def _transactions(nodes: Sequence[NodeAnswers]) -> Finding:
         advice,
         well,
         "Redis transactions over several keys were not atomic",
-        passed="No Redis transaction was executed in part",
+        passed="No Redis transaction was partially executed",
     )

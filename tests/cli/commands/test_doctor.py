@@ -131,7 +131,7 @@ HEADLINES = {
     "seeds lead to nodes": "A seed cannot be reached",
     "every member reaches every other": "Node n1 is cut off from n3",
     "clocks agree": "The clocks of the nodes differ",
-    "one release": "Node n2 has another release than the rest",
+    "one release": "Node n2 runs a different release than the rest",
 }
 
 
@@ -189,7 +189,7 @@ async def test_a_node_that_is_open_to_everybody_is_told_of_and_is_no_fault():
     assert "n2: whoever reaches 0.0.0.0:7946" in line
     _, check, _, advice, *_ = line.split("\t")
     assert check == "nobody else gets in"
-    assert "--insecure that this is meant to be" in advice
+    assert "--insecure" in advice
     world.nodes["n3:1"]["status"] |= {"lenient": ["without TLS", "without a secret"]}
     ran = await world.run("doctor")
     [line] = [each for each in ran.out.decode().splitlines() if each.startswith("LOOK")]

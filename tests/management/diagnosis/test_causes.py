@@ -56,6 +56,14 @@ def test_a_past_shortage_explains_only_past_symptoms():
     assert groups(busy_machine(IDLE))[CPU] == set()
 
 
+@pytest.mark.parametrize(("address", "is_folded"), [("n2:2", True), ("n3:1", False)])
+def test_a_busy_machine_explains_the_timeouts_of_its_other_nodes(address, is_folded):
+    asked = busy_machine()
+    silent = Answer(SurveyedMember("n3", address), None, "no answer")
+    found = groups(attrs.evolve(asked, statuses=[*asked.statuses[:2], silent]))
+    assert (MEMBERS in found[CPU]) == is_folded
+
+
 def test_lost_data_is_never_folded():
     asked = busy_machine(possible_data_loss_total=5)
     rows = [{"database": 0, "error": "lost", "is_damaged": True}]

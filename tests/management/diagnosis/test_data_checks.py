@@ -63,9 +63,9 @@ def test_a_possible_loss_is_wrong_for_a_day():
     lost = [("possible_data_loss_total", 171)]
     [(word, seen, advice)] = found(seen_by("n3", metrics=lost, uptime_s=90))
     assert word == "WRONG"
-    assert seen.startswith("writes to 33 % of the keys may be lost for good")
+    assert seen.startswith("writes to 33 % of the keys may be lost permanently")
     assert seen.endswith("n3 90 s ago")
-    assert "write again" in advice
+    assert "acknowledge-loss" not in advice, "these nodes do not support it"
     [(word, seen, _)] = found(seen_by("n3", metrics=lost, uptime_s=3 * DAY_S))
     assert (word, seen.endswith("n3 3 days ago")) == ("LOOK", True)
 
@@ -125,14 +125,14 @@ def test_a_void_member_is_named_with_what_that_costs():
     assert word == "LOOK"
     assert seen.startswith("the replicas of n3 are void")
     assert "disk no longer help if another node is lost" in seen
-    assert "gets its replicas back by itself" in advice
+    assert "recovers automatically" in advice
 
 
 @pytest.mark.parametrize(("tombstone_mib", "is_blamed"), [(40, False), (112, True)])
 def test_a_full_node_blames_tombstones_only_if_they_count(tombstone_mib, is_blamed):
     sizes = {"tombstone_bytes": tombstone_mib * MIB, "tombstone_bytes_max": 32 * MIB}
     [(_, seen, advice)] = found(seen_by("n1", memory_max=100 * MIB, memory_bytes=99 * MIB, **sizes))
-    assert seen.endswith("80.0 MiB of it for keys that are gone") == is_blamed
+    assert seen.endswith("80.0 MiB of it for tombstones") == is_blamed
     assert ("--tombstone-bytes-max" in advice) == is_blamed
 
 
@@ -152,7 +152,7 @@ def test_disks():
     assert found(on_disks("n2", metrics=disk)) == []
     [(word, seen, advice)] = found(on_disks("n2", metrics=[*disk, ("journal_damaged", 1)]))
     assert (word, seen) == ("LOOK", "the journal of n2 was damaged when it was loaded")
-    assert advice.startswith("look for faults of the disk")
+    assert advice.startswith("check the disk for errors")
     slow = [("journal_bytes", 1), ("journal_behind_seconds", 200)]
     [(word, seen, _)] = found(on_disks("n2", metrics=slow))
     assert (word, seen) == (
@@ -171,14 +171,14 @@ def test_disks():
 @pytest.mark.parametrize(
     ("used_mib", "metrics", "uptime_s", "word", "told"),
     [
-        (50, {}, 60, "ok", "as far as --memory-max goes"),
+        (50, {}, 60, "ok", "within --memory-max"),
         (95, {}, 60, "LOOK", "n2 uses 95.0 MiB of 100.0 MiB"),
         (95, {"evicted_total": 36}, 60, "WRONG", "36 values were evicted so far, 36 % of the keys"),
         (95, {"evicted_total": 6}, 60, "LOOK", "6 values were evicted so far, 9 % of the keys"),
         (50, {"evicted_total": 360}, 10 * DAY_S, "LOOK", "360 values were evicted so far, 2 % of"),
-        (95, {"full_refusals_total": 3}, 60, "WRONG", "nodes refuse writes, 3 in an hour; n2 uses"),
+        (95, {"full_refusals_total": 3}, 60, "WRONG", "nodes refuse writes, 3 per hour; n2 uses"),
         (95, {"full_refusals_total": 3}, 10 * DAY_S, "LOOK", "n2 uses 95.0 MiB of 100.0 MiB"),
-        (50, {"full_refusals_total": 3}, 60, "ok", "as far as --memory-max goes"),
+        (50, {"full_refusals_total": 3}, 60, "ok", "within --memory-max"),
     ],
 )
 def test_memory(used_mib, metrics, uptime_s, word, told):
@@ -193,7 +193,7 @@ def test_memory(used_mib, metrics, uptime_s, word, told):
 @pytest.mark.parametrize(
     ("left_s", "word", "told"),
     [
-        (30 * DAY_S, "ok", "valid for a week at least"),
+        (30 * DAY_S, "ok", "valid for at least a week"),
         (5 * DAY_S, "LOOK", "n1: expires in 5 days"),
         (DAY_S, "WRONG", "n1: expires in 24 h"),
         (-1, "WRONG", "n1: has expired"),
@@ -236,10 +236,10 @@ EXPIRY = "certificate_expiry_timestamp_seconds"
             "Writes to 33 % of the keys may be lost",
         ),
         (seen_by("n2", **FULL), "Node n2 is low on memory"),
-        (seen_by("n2", metrics=[("evicted_total", 9)]), "Keys were evicted for lack of memory"),
+        (seen_by("n2", metrics=[("evicted_total", 9)]), "Keys were evicted because memory is full"),
         (
             seen_by("n2", metrics=[("evicted_total", 9), ("full_refusals_total", 3)], **FULL),
-            "Writes are refused for lack of memory",
+            "Writes are refused because memory is full",
         ),
         (on_disks("n2", disk={"failure": "full"}), "Node n2 is not saving to disk"),
         (on_disks("n2", metrics=[("journal_damaged", 1)]), "Node n2 had a damaged journal"),

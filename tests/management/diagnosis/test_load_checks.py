@@ -63,8 +63,8 @@ def test_the_headroom_of_clusters_of_any_size_and_load(word, busy):
 
 def test_the_finding_names_the_busiest_node_and_those_that_do_not_tell():
     found = finding(loaded(0.7, 0.8, None), HEADROOM)
-    assert found.headline == "The cluster may not bear the loss of a node"
-    assert found.seen.startswith("n2 was 80 % busy in the last minute; after the loss of a node")
+    assert (found.word, found.nodes) == ("LOOK", ("n2",))
+    assert found.seen.startswith("n2 was 80 % busy in the last minute; if a node fails")
     assert found.seen.endswith("; not measured: n3")
     assert finding(loaded(None, None), HEADROOM).headline == "The load is not known"
     assert finding(loaded(0.95), HEADROOM).headline == "No other node shares the load"
@@ -131,4 +131,4 @@ def test_a_process_near_the_limit_of_its_container():
     assert finding(in_container(340, memory_max=0), CONTAINERS).word == "ok"
     assert finding(in_container(360, memory_max=0), CONTAINERS).word == "LOOK"
     found = finding(in_container(410), CONTAINERS)
-    assert (found.word, found.seen) == ("LOOK", "n1 takes 410.0 MiB of 500.0 MiB")
+    assert (found.word, found.seen) == ("LOOK", "n1 uses 410.0 MiB of 500.0 MiB")

@@ -45,7 +45,9 @@ def test_late_probes_count_against_the_node_that_explains_most(late, places):
 def test_only_a_network_that_is_slow_everywhere_needs_restarts():
     [one] = troubles(with_gauge(outage(), "member_recent_late_probes", LOSSY_N3))
     assert one.headline == "Node n3 often answers late"
-    assert one.advice == "look for lost packets at n3, and for what pauses it; restart no node"
+    assert (
+        one.advice == "look for packet loss at n3, and for process pauses; do not restart any node"
+    )
     everywhere = LOSSY_N3 | {("n1", "n2"): 25, ("n2", "n1"): 25}
     [every] = troubles(with_gauge(outage(), "member_recent_late_probes", everywhere))
     assert every.headline == "Nodes often answer each other late"
@@ -55,15 +57,15 @@ def test_only_a_network_that_is_slow_everywhere_needs_restarts():
 def test_the_cause_of_crashes_is_ended_before_the_node_is_started():
     crashes = {("n1", "n3"): 2, ("n2", "n3"): 1, ("n1", "n2"): 1}
     down, crashing = troubles(with_gauge(outage(down=["n3"]), "member_recent_crashes", crashes))
-    assert down.advice.startswith("end the crashes of n3: ")
+    assert down.advice.startswith("fix the crashes of n3: ")
     assert "; start n3 again" in down.advice
-    assert (crashing.word, crashing.headline) == ("LOOK", "Node n3 crashes again and again")
+    assert (crashing.word, crashing.headline) == ("LOOK", "Node n3 keeps crashing")
 
 
 def test_clients_are_mentioned_only_for_a_member_that_nodes_reach():
     hosts = {("n1", "n3"): 2, ("n2", "n3"): 1, ("n1", "n2"): 0}
     [found] = troubles(with_gauge(outage(), "member_cut_off_hosts", hosts))
-    assert found.seen == "n3 is out of reach for the clients of 2 hosts"
+    assert found.seen == "n3 is unreachable for clients on 2 hosts"
     [down] = troubles(with_gauge(outage(down=["n3"]), "member_cut_off_hosts", hosts))
     assert down.headline == "Node n3 is down"
 
@@ -85,7 +87,7 @@ def test_a_lower_memory_limit_is_raised_or_made_up_for_by_a_weight(size):
     assert found.headline == "Node n2 has too low a memory limit"
     raising, stopping, *other_way = found.advice.split("; ")
     assert raising == "give n2 the --memory-max of the other nodes"
-    assert stopping == "stop only n2, by hypercache drain n2"
+    assert stopping == "stop only n2, using hypercache drain n2"
     assert [each.partition(": ")[2] for each in other_way] == (size > 3) * [
         "hypercache plan weight n2=0.5 --commit"
     ]

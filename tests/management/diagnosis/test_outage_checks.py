@@ -73,7 +73,7 @@ def troubles(asked):
 def test_the_cause_comes_before_its_consequences():
     link, node, keys = troubles(outage(down=["n3"], cuts=[("n1", "n2")]))
     assert link.headline == "Node n1 is cut off from n2"
-    assert link.advice.startswith("mend the network between n1 and n2")
+    assert link.advice.startswith("fix the network between n1 and n2")
     assert link.advice.endswith("do not stop n1, n2, which may hold the last replicas of writes")
     assert node.headline == "Node n3 is down"
     assert node.advice.startswith(
@@ -81,7 +81,7 @@ def test_the_cause_comes_before_its_consequences():
     )
     assert keys.headline == "All keys are unavailable at QUORUM"
     assert keys.advice == (
-        "this follows from the above: first mend the network between n1 and n2; "
+        "another problem causes this: first fix the network between n1 and n2; "
         "meanwhile clients can read the remaining replicas at consistency level ONE"
     )
 
@@ -94,13 +94,13 @@ def test_keys_that_only_one_node_cannot_serve_are_not_unavailable():
 
 def test_a_cut_is_found_although_the_node_behind_it_is_down():
     link, *_ = troubles(outage(down=["n1", "n2"], cuts=[("n3", "n1"), ("n3", "n2")]))
-    assert link.advice.startswith("mend the network between n3 and n1, n2")
+    assert link.advice.startswith("fix the network between n3 and n1, n2")
 
 
 def test_a_silent_node_is_looked_for_before_another_is_started():
     node, _ = troubles(outage(down=["n3"], silent=["n2"]))
     assert node.headline == "Nodes n2, n3 do not answer"
-    assert re.fullmatch(r"look for n2: .*; then start n3 again.*stop n1, n2, .*", node.advice)
+    assert re.fullmatch(r"check on n2: .*; then start n3 again.*stop n1, n2, .*", node.advice)
 
 
 def beside_idle_node(size=3, replicas=3, **faults):
@@ -115,7 +115,7 @@ def beside_idle_node(size=3, replicas=3, **faults):
 @pytest.mark.parametrize("fault", ["down", "silent"])
 def test_a_missed_node_may_be_started_or_replaced_by_an_idle_one(fault):
     node, idle = troubles(beside_idle_node(**{fault: ["n3"]}))
-    replacing = "if n3 is lost for good, run this instead: hypercache plan replace n3 --with n4"
+    replacing = "if n3 is permanently lost, run this instead: hypercache plan replace n3 --with n4"
     assert "with the same options as before" in node.advice
     assert replacing in node.advice
     assert "hypercache plan join n4 --commit" in idle.advice
@@ -140,11 +140,11 @@ def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
     refusal = "n3:1 refused the connection: this is the cluster other"
     dials = [{"address": "n3:1", "reason": refusal, "seed": False}]
     link, node = troubles(with_fields_of_all(outage(silent=["n3"]), silent=dials))
-    assert link.headline == "Node n3 is shut out by the others"
-    assert "that the refusal names, on n3; " in link.advice
+    assert link.headline == "Node n3 is rejected by the others"
+    assert "named in the error, on n3; " in link.advice
     assert "leave n1, n2 running" in link.advice
-    assert "restart only the node that has it wrong" in link.advice
-    assert node.advice == "this follows from the above: first correct the options of n3"
+    assert "restart only the misconfigured node" in link.advice
+    assert node.advice == "another problem causes this: first correct the options of n3"
 
 
 def refused_between(size, pairs, cause="secret"):
@@ -168,7 +168,7 @@ def refused_between(size, pairs, cause="secret"):
 def test_only_a_minority_is_blamed_for_its_secret_and_no_node_restarts(size, odd, others, step):
     link, *_ = troubles(refused_between(size, list(itertools.product(odd, others))))
     assert step in link.advice
-    assert "restart no node" in link.advice
+    assert "do not restart any node" in link.advice
     assert "(their secrets differ)" in link.seen
     assert link.advice.startswith("wait a minute") is (len(odd + others) < size)
 
@@ -222,8 +222,8 @@ def with_fields_of_all(asked, **fields):
 def test_a_node_that_has_missed_a_ring_change_is_no_second_cluster():
     asked = with_ring_of(outage(cuts=[("n1", "n2")]), "n3", epoch=3, digest="cc")
     _, ring = troubles(asked)
-    assert ring.headline == "Some nodes have an earlier ring"
-    assert ring.advice.startswith("this follows from the above")
+    assert ring.headline == "Some nodes have an outdated ring"
+    assert ring.caused_by == "every member reaches every other"
 
 
 def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
@@ -231,9 +231,12 @@ def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
     asked = with_ring_of(outage(), "n3", epoch=3, digest="cc", lineage="bb", nodes=alone)
     [ring] = troubles(asked)
     assert ring.advice.split("; ")[1:4] == [
-        "save its keys by hypercache export --target n3:1 n3.hc",
+        "save its keys using hypercache export --target n3:1 n3.hc",
         "only then stop n3, and start it with --seed n1:1, and no --bootstrap-expect",
-        "note for when all nodes are ready: hypercache import --target n1:1 n3.hc --skip-existing",
+        (
+            "later, when all nodes are ready, run hypercache import --target n1:1 n3.hc "
+            "--skip-existing"
+        ),
     ]
     moved = Answer(attrs.evolve(asked.statuses[2].member, target="n3:9"), asked.statuses[2].body)
     ring, *_ = troubles(attrs.evolve(asked, statuses=[*asked.statuses[:2], moved]))
@@ -263,7 +266,7 @@ def test_advised_addresses_are_quoted_for_the_shell():
 @pytest.mark.parametrize(
     ("fields", "advice"),
     [
-        ({"ring": NO_RING}, "if it has not, start all nodes again with --bootstrap-expect 3"),
+        ({"ring": NO_RING}, "otherwise, restart all nodes with --bootstrap-expect 3"),
         ({"ring": NO_RING, "disk": DISK}, "if the cluster had data, mount the volumes"),
         (
             {"ring": NO_RING, "silent": [{"address": "n4:1", "reason": REFUSED, "seed": True}]},
@@ -282,7 +285,7 @@ def test_reading_at_one_is_not_advised_while_all_nodes_recover():
     asked = with_fields_of_all(outage(), partitions_without_quorum=51, **RECOVERING)
     _, keys = troubles(asked)
     assert keys.headline == "10 % of the keys are unavailable at QUORUM"
-    assert "--consistency ONE" not in keys.advice
+    assert "ONE" not in keys.advice
 
 
 @pytest.mark.parametrize(

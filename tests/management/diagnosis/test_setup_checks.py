@@ -124,7 +124,7 @@ def test_dropped_writes_deserve_a_look_for_an_hour_and_blame_no_program_in_an_ou
     assert finding(dropped_before(3500), check).word == "LOOK"
     assert check not in [each.check for each in diagnose(dropped_before(3700))]
     in_outage = attrs.evolve(without_third(), stats=dropped_before(5).stats)
-    assert finding(in_outage, check).advice == "this follows from the above: first start n3 again"
+    assert finding(in_outage, check).advice == "another problem causes this: first start n3 again"
 
 
 @pytest.mark.parametrize(("slow_steps", "is_named"), [(1, False), (6, True)])

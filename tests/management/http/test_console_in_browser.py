@@ -73,7 +73,7 @@ def look_around(browser, data):
     page.locator("dt:text-is('Journal') + dd").get_by_text("MiB").wait_for()
     page.get_by_role("figure", name="Memory").get_by_text("of 256 MiB").wait_for()
     assert page.locator("main b").count() == 0, "options stay text"
-    page.get_by_text("Actors and their queues").click()
+    page.get_by_text("All actors and their mailboxes").click()
     page.get_by_role("table", name="Actors").get_by_text("replicator").wait_for()
 
     phone = browser.page(viewport=PHONE, is_mobile=True, color_scheme="dark")
@@ -173,7 +173,7 @@ def stop_a_node(browser):
     page.get_by_text("unknown: the node does not answer").first.wait_for()
     assert not page.get_by_role("button", name="Stop n3").is_visible()
     page.get_by_role("link", name="Requests", exact=True).click()
-    page.get_by_role("region", name="Hot keys").get_by_text("Without n3: no answer.").wait_for()
+    page.get_by_role("region", name="Hot keys").get_by_text("No answer from n3.").wait_for()
 
 
 def lose_the_connection(browser):
@@ -228,7 +228,7 @@ def change_the_ring(browser):
     page.get_by_role("button", name="Begin this change").click()
     question.get_by_role("button", name="Begin").click()
     page.get_by_text("The change has begun.").wait_for()
-    page.get_by_text("The ring changes: n4 joins, n5 joins").wait_for()
+    page.get_by_text("Ring change in progress: n4 joins, n5 joins").wait_for()
     page.get_by_role("button", name="Cancel this change").click()
     question.get_by_role("button", name="Cancel the change").click()
     page.get_by_text("Cancelled: the ring is as it was").wait_for()
@@ -258,7 +258,7 @@ def sign_in(browser, token):
     page = browser.page()
     page.get_by_label("Token", exact=True).fill("wrong")
     page.keyboard.press("Enter")
-    page.get_by_text("The node refuses this token").wait_for()
+    page.get_by_text("The node rejected this token").wait_for()
     page.get_by_label("Token", exact=True).fill(token)
     page.keyboard.press("Enter")
     page.get_by_text(PASSED).wait_for()

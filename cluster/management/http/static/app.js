@@ -109,7 +109,7 @@ function troubleText(error) {
 
 function ask(reason) {
   identity.hidden = false;
-  const refused = reason && `The node refuses this token: ${reason}`;
+  const refused = reason && `The node rejected this token: ${reason}`;
   fill(document.getElementById("sign-in-reason"), token() ? refused : "This cluster requires a token.");
   document.getElementById("forget").hidden = !token();
   signIn.returnValue = "";

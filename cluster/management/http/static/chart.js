@@ -16,16 +16,16 @@ const EVENTS_SHOWN = 4;
 const compact = new Intl.NumberFormat("en", { notation: "compact" });
 
 const TERMS = [
-  ["Requests/s", "Requests of clients, how many of them failed, and how many more were refused as overloaded."],
-  ["Latency", "From reading a request to answering it, without the network to the client. Requests that were refused as unavailable do not count. Half of the requests were faster than p50, and 99 of 100 were faster than p99. The scale is logarithmic."],
-  ["Hit ratio", "How many of the keys that clients read had a value."],
-  ["Busy", "Share of the time in which the busiest node worked or waited for a core. At 100 % it can do no more."],
-  ["Waiting time", "99 of 100 requests waited less for their turn. It grows before nodes refuse requests."],
-  ["Resident memory", "Memory of the whole processes, without nodes of earlier releases."],
-  ["Memory", "Memory of the records, with all their replicas."],
+  ["Requests/s", "Client requests, how many of them failed, and how many more were refused as overloaded."],
+  ["Latency", "From reading a request to answering it, without the network to the client. Requests that were refused as unavailable do not count. p50 is the median, and p99 is the 99th percentile. The scale is logarithmic."],
+  ["Hit ratio", "The share of reads that found a value."],
+  ["Busy", "Share of the time that the busiest node spent running or waiting for a core. At 100 % it is saturated."],
+  ["Waiting time", "The 99th percentile of queueing delay. It rises before nodes refuse requests."],
+  ["Resident memory", "Total process memory, excluding nodes whose release does not report it."],
+  ["Memory", "Memory used by records, including all replicas."],
   ["Evictions/s", "Keys that were dropped because the memory was full."],
   ["Missed writes", "A node that was down or slow has missed writes. The others keep them for it as hints, and repair what is still missing later."],
-  ["Shading", "The figures lack a node that reported before. It is down, or it went down before any console had asked for its figures of that time."],
+  ["Shading", "Data from a node is missing. It was down, or failed before a console had fetched its data for that period."],
 ];
 
 /** All charts of a page. They have the same time axis, and one cursor. */
@@ -72,9 +72,9 @@ export class Charts {
   /** Explains the lines and shadings that the charts have at present. */
   showLegend() {
     const entries = [
-      this.events.length && legendEntry("marks", "M6 0V14", "an event: point at it to read it"),
+      this.events.length && legendEntry("marks", "M6 0V14", "an event (hover for details)"),
       this.memoryMax && legendEntry("limit", "M0 7H14", "the memory limit"),
-      this.partial.length && legendEntry("shade", "M0 0H14V14H0Z", "figures of a node are missing"),
+      this.partial.length && legendEntry("shade", "M0 0H14V14H0Z", "data from a node is missing"),
     ];
     fill(this.legend, entries.filter(Boolean));
   }

@@ -79,7 +79,7 @@ export class KeyView {
     const { type, source, stamp } = this.value;
     const text = element("textarea", { spellcheck: "false", autocapitalize: "off", rows: 16 });
     text.value = type === "string" ? source : indented(source).map(([each]) => each).join("");
-    const hint = element("p", { class: "quiet" }, "The type and the time of expiry stay as they are.");
+    const hint = element("p", { class: "quiet" }, "The type and expiry time are preserved.");
     this.ask([field(type === "string" ? "Text" : `The ${type} as JSON`, text), hint], () => ({ stamp, source: text.value }));
   }
 
@@ -154,7 +154,7 @@ function refusal(error, silent) {
   if (error.status === 404) return [problem("Nothing was changed: the key no longer exists.")];
   if (error.status === 400) return [problem(`Nothing was changed: ${error.message}`)];
   if (![0, 500, 504].includes(error.status)) return failure(error, "change this key", silent);
-  return [problem("It is not known whether the change was made. Look at the key again before you repeat it."), details(error)];
+  return [problem("It is not known whether the change was made. Check the key before you retry."), details(error)];
 }
 
 function problem(text) {

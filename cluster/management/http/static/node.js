@@ -33,7 +33,7 @@ export class NodePage {
     this.inside = element(
       "details",
       { class: "card inside", on: { toggle: () => this.inside.open && this.actors.load() } },
-      element("summary", {}, "Actors and their queues"),
+      element("summary", {}, "All actors and their mailboxes"),
       this.actors.root,
     );
     this.live = element("div", {}, ...[this.clients, this.options].map((each) => element("section", { class: "card long" }, each.root)), this.inside);
@@ -128,8 +128,8 @@ function diskFacts({ disk, error }) {
   return [
     ["State", trouble ? bad(disk.failure ? `${trouble}: ${disk.failure}` : trouble) : "working"],
     ["Journal", bytes(disk.bytes)],
-    ["Unsaved changes", disk.behind_s ? `of the last ${seconds(disk.behind_s)}` : "none"],
-    ["Set aside", disk.set_aside_bytes ? bad(`${bytes(disk.set_aside_bytes)} in .old files`) : null],
+    ["Unsaved changes", disk.behind_s ? `from the last ${seconds(disk.behind_s)}` : "none"],
+    ["Quarantined", disk.set_aside_bytes ? bad(`${bytes(disk.set_aside_bytes)} in .old files`) : null],
   ];
 }
 
@@ -195,7 +195,7 @@ const FULL = 0.5;
 const ACTOR_COLUMNS = [
   {
     label: "Actor",
-    means: "A part of the node that does one job, with a queue of its own. Some have further actors below them.",
+    means: "A part of the node that does one job, with its own mailbox. Some have child actors.",
     of: (row) => {
       const name = element("span", { class: "actor", title: row.path }, row.path.split("/").at(-1));
       name.style.paddingLeft = `${1.1 * (row.depth - 1)}rem`;
@@ -203,13 +203,13 @@ const ACTOR_COLUMNS = [
     },
   },
   { label: "State", of: (row) => element("span", { class: row.state === "running" ? "" : "state warn" }, row.state) },
-  { label: "Queue", means: "Messages that wait for the actor, and how many can wait at most.", number: true, of: (row) => meter(row.queue_len, row.queue_capacity, `${number(row.queue_len)} of ${number(row.queue_capacity)}`, `at most ${row.queue_peak} so far`, row.queue_len > FULL * row.queue_capacity ? "warn" : "") },
-  { label: "Longest queue", means: "The most messages that have waited at a time since the actor started.", number: true, of: (row) => number(row.queue_peak) },
-  { label: "Handled", means: "Messages that the actor has worked on.", number: true, of: (row) => number(row.handled) },
-  { label: "Wait time", means: "How long a message waits in the queue on average.", number: true, of: (row) => seconds(row.handled ? row.waited_total_s / row.handled : null) },
-  { label: "Work time", means: "How long the actor works on a message on average.", number: true, of: (row) => seconds(row.handled ? row.took_total_s / row.handled : null) },
-  { label: "Refused", means: "Messages that found the queue full, or were dropped.", number: true, of: (row) => number(row.refused + row.dropped) },
-  { label: "Restarts", means: "How often the actor has failed and was started again.", number: true, of: (row) => element("span", { class: row.restarts ? "state warn" : "", title: row.last_error }, number(row.restarts)) },
+  { label: "Mailbox", means: "Messages waiting for the actor, and the mailbox capacity.", number: true, of: (row) => meter(row.queue_len, row.queue_capacity, `${number(row.queue_len)} of ${number(row.queue_capacity)}`, `at most ${row.queue_peak} so far`, row.queue_len > FULL * row.queue_capacity ? "warn" : "") },
+  { label: "Peak", means: "The highest mailbox depth since the actor started.", number: true, of: (row) => number(row.queue_peak) },
+  { label: "Handled", means: "Messages that the actor has processed.", number: true, of: (row) => number(row.handled) },
+  { label: "Wait time", means: "Average time that a message spends in the mailbox.", number: true, of: (row) => seconds(row.handled ? row.waited_total_s / row.handled : null) },
+  { label: "Work time", means: "Average processing time per message.", number: true, of: (row) => seconds(row.handled ? row.took_total_s / row.handled : null) },
+  { label: "Refused", means: "Messages that found the mailbox full, or were dropped.", number: true, of: (row) => number(row.refused + row.dropped) },
+  { label: "Restarts", means: "How often the actor was restarted after a crash.", number: true, of: (row) => element("span", { class: row.restarts ? "state warn" : "", title: row.last_error }, number(row.restarts)) },
 ];
 
 const CLIENT_COLUMNS = [

@@ -103,11 +103,11 @@ export function keyShare(row, nodes) {
 /** A ring change as it moves. */
 export function changeProgress(change) {
   const done = change.partitions - change.to_go;
-  const waits = change.waits_for.length ? ` It waits for ${change.waits_for.join(", ")}, which cannot be reached.`
-    : change.waits_for_disks?.length ? ` It waits for the disk of ${change.waits_for_disks.join(", ")}.` : "";
+  const waits = change.waits_for.length ? ` It is waiting for ${change.waits_for.join(", ")}, which cannot be reached.`
+    : change.waits_for_disks?.length ? ` It is waiting for the disk of ${change.waits_for_disks.join(", ")}.` : "";
   const bar = element("progress", { max: change.partitions || 1, value: done, "aria-label": "Replicas that are complete" });
   return [
-    element("h2", {}, `The ring changes: ${change.text}`),
+    element("h2", {}, `Ring change in progress: ${change.text}`),
     bar,
     element("p", {}, `${number(done)} of ${number(change.partitions)} replicas are complete.${waits}`),
   ];
@@ -115,8 +115,8 @@ export function changeProgress(change) {
 
 const STATES = { unreachable: ["unreachable", "bad"], suspect: ["suspect", "warn"], dead: ["dead", "bad"], left: ["shut down", "bad"] };
 
-const BUSY = { label: "Busy", means: "Share of the last minute in which the node worked or waited for a core. At 100 % it can do no more.", number: true, sort: (row) => row.busy, of: busyOf };
-const REFUSED = { label: "Refused/s", means: "Requests that had waited too long and were refused as overloaded, on average over the last minute.", number: true, sort: (row) => row.shed_per_s, of: (row) => element("span", { class: row.shed_per_s ? "state bad" : "" }, number(row.shed_per_s)) };
+const BUSY = { label: "Busy", means: "Share of the last minute that the node spent running or waiting for a core. At 100 % it is saturated.", number: true, sort: (row) => row.busy, of: busyOf };
+const REFUSED = { label: "Refused/s", means: "Requests that had waited too long and were refused as overloaded, averaged over the last minute.", number: true, sort: (row) => row.shed_per_s, of: (row) => element("span", { class: row.shed_per_s ? "state bad" : "" }, number(row.shed_per_s)) };
 
 const COLUMNS = [
   {
@@ -126,14 +126,14 @@ const COLUMNS = [
   },
   { label: "State", sort: (row) => stateOf(row)[0], of: stateMark },
   { label: "Share of keys", means: "The node has a replica of this share of all keys. Each key has several replicas, so the shares add up to more than 100 %.", number: true, sort: (row) => row.copies, of: (row) => meter(row.key_share, 1, percent(row.key_share), `replicas of ${counted(row.copies, "partition")}`) },
-  { label: "Cache keys", means: "Keys of which the node has a replica, without those of ordered databases.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
-  { label: "Memory", means: "Memory of the records, and its limit: --memory-max.", number: true, sort: (row) => row.memory_bytes, of: memoryOf },
+  { label: "Cache keys", means: "Keys stored on this node, excluding ordered databases.", number: true, sort: (row) => row.keys, of: (row) => number(row.keys) },
+  { label: "Memory", means: "Memory used by records, and the node's limit (--memory-max).", number: true, sort: (row) => row.memory_bytes, of: memoryOf },
   { label: "Disk", means: "Size of the journal in --data-dir. Without one, the node keeps its records in memory only.", number: true, sort: (row) => row.disk?.bytes, of: diskOf },
-  { label: "Requests/s", means: "Requests of clients that the node has answered, on average over the last minute.", number: true, sort: (row) => row.requests_per_s, of: (row) => number(row.requests_per_s) },
+  { label: "Requests/s", means: "Client requests that the node answered, averaged over the last minute.", number: true, sort: (row) => row.requests_per_s, of: (row) => number(row.requests_per_s) },
   REFUSED,
-  { label: "p99", means: "Latency: 99 of 100 of these requests were answered faster.", number: true, sort: (row) => row.p99_s, of: (row) => seconds(row.p99_s) },
+  { label: "p99", means: "The 99th percentile of request latency.", number: true, sort: (row) => row.p99_s, of: (row) => seconds(row.p99_s) },
   BUSY,
-  { label: "Hints", means: "Writes that other nodes have missed. The node keeps them until the others have them.", number: true, sort: (row) => row.hints, of: (row) => number(row.hints) },
+  { label: "Hints", means: "Writes that other nodes have missed. The node keeps them until they are delivered.", number: true, sort: (row) => row.hints, of: (row) => number(row.hints) },
   { label: "Uptime", number: true, sort: (row) => row.uptime_s, of: (row) => span(row.uptime_s) },
 ];
 
@@ -153,14 +153,14 @@ function busyOf({ busy = null }) {
 function residentOf({ resident_bytes: resident, container_bytes: limit }) {
   if (!resident || !limit) return bytes(resident);
   const level = resident > CONTAINER_FULL * limit ? "warn" : "";
-  return meter(resident, limit, `${bytes(resident)} of ${bytes(limit)}`, "memory of the process, and the limit of its container", level);
+  return meter(resident, limit, `${bytes(resident)} of ${bytes(limit)}`, "process memory and container limit", level);
 }
 
 export function memoryOf(row) {
   if (!row.memory_max) return bytes(row.memory_bytes);
   const level = row.memory_bytes > FULL * row.memory_max ? "warn" : "";
   const text = `${bytes(row.memory_bytes)} of ${bytes(row.memory_max)}`;
-  return meter(row.memory_bytes, row.memory_max, text, "memory of the records, and its limit", level);
+  return meter(row.memory_bytes, row.memory_max, text, "record memory and its limit", level);
 }
 
 function diskOf(row) {
@@ -199,9 +199,9 @@ const QUEUE_COLUMNS = [
   { label: "Queue", means: "A list, sorted set or stream of an ordered database.", wide: true, of: (row) => keyLink(row.key) },
   { label: "Type", of: (row) => row.type },
   { label: "Length", number: true, of: (row) => number(row.length) },
-  { label: "Trend", means: "Change of the length, on average over up to a minute.", number: true, of: ({ growth_per_s: rate }) => (rate ? `${rate > 0 ? "+" : ""}${number(rate)}/s` : "steady") },
-  { label: "Waiting workers", means: "Clients that wait in a blocking pop. Busy workers do not count.", number: true, of: (row) => number(row.waiting) },
-  { label: "Leader", means: "The node that executes the commands of the database. If there is none, the next command finds one.", of: (row) => row.leader ?? "none" },
+  { label: "Trend", means: "Change in length, averaged over up to a minute.", number: true, of: ({ growth_per_s: rate }) => (rate ? `${rate > 0 ? "+" : ""}${number(rate)}/s` : "steady") },
+  { label: "Waiting workers", means: "Clients waiting in a blocking pop. Busy workers do not count.", number: true, of: (row) => number(row.waiting) },
+  { label: "Leader", means: "The node that executes the database's commands. If there is none, the next command triggers an election.", of: (row) => row.leader ?? "none" },
 ];
 
 const EVENT_COLUMNS = [

@@ -19,7 +19,7 @@ export class Loader {
       this.content.hidden = false;
     } catch (error) {
       this.isForbidden = error.status === 403;
-      fill(this.told, error.status === 403 ? `You may not see this: ${error.message}` : error.message);
+      fill(this.told, error.status === 403 ? `Permission denied: ${error.message}` : error.message);
       this.told.hidden = false;
     }
   }

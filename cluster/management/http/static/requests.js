@@ -50,7 +50,7 @@ export class Part {
       if (!found.length && answers.length) throw answers[0].reason;
       const silent = this.members.filter((each) => answers[running.indexOf(each)]?.status !== "fulfilled").map((each) => each.id);
       const gaps = found.flatMap((each) => each.gaps ?? []).map((gap) => ` Some may be missing: ${gap}.`);
-      fill(this.silent, (silent.length ? `Without ${silent.join(", ")}: no answer.` : "") + gaps.join(""));
+      fill(this.silent, (silent.length ? `No answer from ${silent.join(", ")}.` : "") + gaps.join(""));
       this.table.update((await merge(found)).slice(0, ROWS));
     });
     this.silent = element("p", { class: "quiet" });
@@ -147,27 +147,27 @@ const KEY = { label: "Key", wide: true, of: (row) => keyLink(row.key) };
 
 const BUSIEST = [
   { label: "Client", means: "An identity, or the address of clients without one.", wide: true, of: (row) => visible(row.id, /[\n\t]/g) },
-  { label: "Requests/s", means: "Requests that all nodes together got from it, on average over the last 10 to 20 s. On the direct path, a call is a request to each of several owners.", number: true, of: (row) => number(row.rate) },
-  { label: "Most at", means: "The node that gets most of them.", of: (row) => row.node },
+  { label: "Requests/s", means: "Its requests to all nodes, averaged over the last 10 to 20 s. On the direct path, a call is a request to each of several owners.", number: true, of: (row) => number(row.rate) },
+  { label: "Main node", means: "The node that receives most of its requests.", of: (row) => row.node },
 ];
 
 const HOT = [
   KEY,
-  { label: "Reads/s", means: "Reads a second, estimated from a sample.", number: true, of: (row) => number(row.reads) },
-  { label: "Writes/s", means: "Writes a second, estimated from a sample.", number: true, of: (row) => number(row.writes) },
+  { label: "Reads/s", means: "Reads per second, estimated from a sample.", number: true, of: (row) => number(row.reads) },
+  { label: "Writes/s", means: "Writes per second, estimated from a sample.", number: true, of: (row) => number(row.writes) },
 ];
 
-const LARGE = [KEY, { label: "Size", means: "Memory of the key and its value in one replica.", number: true, of: (row) => bytes(row.size) }];
+const LARGE = [KEY, { label: "Size", means: "Memory used by one replica of the key and its value.", number: true, of: (row) => bytes(row.size) }];
 
 const SLOW = [
-  { label: "Request", means: "What the client asked for. The link shows its way through all nodes.", of: requestLink },
+  { label: "Request", means: "The operation. The link shows its path through the cluster.", of: requestLink },
   { label: "Latency", means: "From reading the request to answering it.", number: true, of: (row) => seconds(row.took_s) },
   { label: "Time", number: true, of: (row) => clock(row.at_ms) },
-  { label: "Coordinator", means: "The node that the client asked. It asks the replicas of the keys.", of: (row) => row.node },
+  { label: "Coordinator", means: "The node that received the request and contacted the replicas.", of: (row) => row.node },
   { label: "Consistency", means: "How many replicas had to answer: ONE, a majority (QUORUM), or ALL. LINEARIZABLE: a majority that agrees on the order of changes.", of: (row) => row.level || UNKNOWN },
   { label: "Client", means: "Its address, and the name of a Redis client.", of: (row) => row.client || UNKNOWN },
   { label: "Outcome", of: (row) => element("span", { class: row.outcome === "ok" ? "" : "state bad" }, row.outcome) },
-  { label: "Cause", means: `Why it has failed. For the ${EXPLAINED_MAX} slowest of the others, what it waited for; the link of any request shows that, too.`, wide: true, of: (row) => visible(row.cause) || UNKNOWN },
+  { label: "Cause", means: `Why the request failed or, for the ${EXPLAINED_MAX} slowest groups, what it waited for. Open any request to see its cause.`, wide: true, of: (row) => visible(row.cause) || UNKNOWN },
   { label: "Keys", wide: true, of: keysOf },
 ];
 

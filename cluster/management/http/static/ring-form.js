@@ -14,8 +14,8 @@ const RISKS = [
 const BEGUN = "The change has begun.";
 
 const KINDS = {
-  join: "Let nodes join",
-  leave: "Let nodes leave",
+  join: "Add nodes",
+  leave: "Decommission nodes",
   replace: "Replace a node",
   remove: "Remove dead nodes",
   weights: "Change the weight of a node",
@@ -138,7 +138,7 @@ export class ChangeForm {
     event.preventDefault();
     this.forget();
     if (!this.several.hidden && !this.chosen().length) {
-      fill(this.told, this.boxes.size ? "Choose the nodes first." : "There is no node for this change.");
+      fill(this.told, this.boxes.size ? "Choose the nodes first." : "No node is eligible for this change.");
       return;
     }
     fill(this.told, "Planning …");
@@ -171,7 +171,7 @@ export class ChangeForm {
     const answer = await confirmed({
       title: `Change the ring: ${text}?`,
       text: `${number(moves)} replicas move, about ${bytes(size)}. Clients keep working meanwhile, and you can cancel the change until it is complete.`,
-      warning: [...costs, ...(lost ? ["Some acknowledged writes may be lost for good."] : [])].join(" "),
+      warning: [...costs, ...(lost ? ["Some acknowledged writes may be permanently lost."] : [])].join(" "),
       accept: "Begin",
     });
     if (!answer) return;
@@ -180,7 +180,7 @@ export class ChangeForm {
   }
 
   async cancel() {
-    const answer = await confirmed({ title: "Cancel this change?", text: "All owners stay as they were before it.", accept: "Cancel the change" });
+    const answer = await confirmed({ title: "Cancel this change?", text: "All keys keep their previous owners.", accept: "Cancel the change" });
     if (answer) await this.order("/dist/cancel", {}, "Cancelled: the ring is as it was before the change.");
   }
 
@@ -199,7 +199,7 @@ export class ChangeForm {
 const NOBODY = {
   join: "Every node owns keys already. Start another one with a --seed of this cluster, and it appears here.",
   leave: "No node owns keys.",
-  remove: "Every owner of keys answers. A node that answers can leave, and hands over its replicas.",
+  remove: "All owners are reachable. Decommission a running node instead, so that it hands over its replicas.",
 };
 
 function show(part, input, isNeeded) {
@@ -216,9 +216,9 @@ function choose(select, names) {
 
 const LOADS = [
   { label: "Node", of: (row) => row.id },
-  { label: "Replicas", means: "Partitions of which the node has a replica now.", number: true, of: (row) => number(row.copies) },
+  { label: "Replicas", means: "Partitions currently stored on the node.", number: true, of: (row) => number(row.copies) },
   { label: "Replicas after", number: true, of: (row) => number(row.copies_after) },
   { label: "Receives", means: "Replicas that the node gets from others.", number: true, of: (row) => number(row.receives) },
-  { label: "Data", means: "Memory of the replicas.", number: true, of: (row) => bytes(row.bytes) },
+  { label: "Data", means: "Memory used by the replicas.", number: true, of: (row) => bytes(row.bytes) },
   { label: "Data after", number: true, of: (row) => bytes(row.bytes_after) },
 ];

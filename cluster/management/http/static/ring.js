@@ -15,10 +15,10 @@ const TERMS = [
   ["Partition", "The hash of a key decides its partition. The picture sorts the partitions by their owners."],
   ["Owners", "The nodes that store the replicas of a partition. From the outside inwards, the picture has one circle for each."],
   ["Primary", "The first owner of a partition. It coordinates atomic operations on its keys."],
-  ["Zone", "A place that may fail as a whole. The replicas of a partition are spread over the zones."],
+  ["Zone", "A failure domain, such as a host or rack. The replicas of a partition are spread over the zones."],
   ["Weight", "A node with weight 2 owns twice as much as a node with weight 1."],
   ["Synced", "During a change: how much of the partitions that move the node has pulled, or compared with the other owners."],
-  ["Epoch", "The number of the ring. Each decision about a change raises it by one."],
+  ["Epoch", "The ring's version number. Each decision about a change increments it."],
 ];
 
 export class RingPage {
@@ -46,7 +46,7 @@ export class RingPage {
   columns() {
     const name = (row) => element("a", { href: `#/node/${encodeURIComponent(row.id)}`, "data-node": row.id }, this.picture.swatch(row), row.id);
     const copies = ({ copies: now, after = now }) => (after === now ? number(now) : `${number(now)} → ${number(after)}`);
-    const share = (row) => meter(row.copies, this.mostCopies, copies(row), "Partitions of which the node has a replica");
+    const share = (row) => meter(row.copies, this.mostCopies, copies(row), "Partitions stored on the node");
     return [
       { label: "Node", of: name },
       { label: "State", wide: true, of: stateOf },

@@ -12,10 +12,10 @@ const ROW = 34;
 const HEAD = 52;
 const TERMS = [
   ["Columns", "The client, and the nodes that worked on its call."],
-  ["Solid arrows", "Requests, at the time when they arrived. A cross at the end: the message got lost."],
+  ["Solid arrows", "Requests, at the time when they arrived. A cross marks a lost message."],
   ["Dashed arrows", "Answers, at the time when they arrived. Red ones are failures."],
   ["Dots", "Steps within a node or client."],
-  ["Times", "Since the call began. Those of solid arrows between nodes are only as exact as their clocks agree."],
+  ["Times", "Time since the call began. For solid arrows between nodes, it includes any clock skew."],
 ];
 
 export class SequencePage {
@@ -41,7 +41,7 @@ export class SequencePage {
     fill(this.silent, body.silent.length ? `${body.silent.join(", ")} did not answer.` : "");
     fill(this.why, body.why ? `This call ${body.reason ? "failed: " : ""}${visible(body.why)}.` : steps.length ? "The end of this call is not recorded." : "");
     if (!steps.length) {
-      fill(this.drawing, "The nodes have forgotten the trace of this request. Start them with --trace to keep traces in files.");
+      fill(this.drawing, "The trace of this request is no longer in memory. Start them with --trace to keep traces in files.");
       return;
     }
     fill(this.drawing, draw(participants, steps));
