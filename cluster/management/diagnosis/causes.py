@@ -66,8 +66,6 @@ def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Ru
     yield _Rule(_LINKS, (_SUSPICIONS,))
     yield _Rule(_LINKS, (_PROBES,), {end for x in situation.cuts for end in (x.source, x.target)})
     yield _Rule(_MEMBERS, ("a change of the ring goes on", _PROBES), situation.missed)
-    if situation.missed:  # the remaining nodes do its work
-        yield _Rule(_MEMBERS, (_HEADROOM,))
     absent = {situation.address_of(each) for each in situation.missed}
     if all(each.member.address in absent for each in situation.survey.unreachable):
         yield _Rule(_MEMBERS, ("targets answer",))
@@ -86,6 +84,7 @@ def _load_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule
     if recent:  # a slow node also suspects healthy ones, and makes their requests time out
         yield _Rule(_CPU, (_SUSPICIONS, *failures))
     yield _Rule(_MEMBERS, (_PROBES,), hidden)
+    yield _Rule(_MEMBERS, (_HEADROOM,))  # only the nodes that answer count as capacity
     yield _Rule(_REFUSALS, (_HEADROOM,))
     yield _Rule(_PROBES, (_PACE,), {node for x in situation.late_places for node in x.nodes})
     yield _Rule(_PROBES, (_SUSPICIONS,))

@@ -16,6 +16,7 @@ import attrs
 
 from cluster.client.control.answers import replicas_per_key
 from cluster.core.owners.memory_sizes import LARGER_FACTOR
+from cluster.core.telemetry.load import RECENT
 from cluster.core.values import quorum
 from cluster.management.diagnosis.answers import ALIVE, Answer
 from cluster.management.diagnosis.findings import Survey
@@ -181,10 +182,18 @@ class Situation:
         """The nodes whose timers fire late, or that recently had to wait for a core.
 
         Timer lag is counted since the start, so on an old node it does not reveal a new shortage.
+        A running node that is too slow to answer is judged by its earlier reports, if recent.
         """
+        samples = self.survey.samples
+        newest = max((each[-1].number for each in samples.values() if each), default=0)
+        unanswered = [
+            NodeAnswers(node_id, {}, {}, {}, {}, kept)
+            for node_id in self.that_are(Presence.HIDDEN)
+            if (kept := samples.get(node_id)) and kept[-1].number >= newest - RECENT
+        ]
         return [
             each
-            for each in self.nodes
+            for each in (*self.nodes, *unanswered)
             if each.percentile("loop_lag_seconds", "p99") > LAG_S_MAX
             or each.cpu_wait_share >= BUSY_SHARE
         ]

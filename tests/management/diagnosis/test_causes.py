@@ -64,6 +64,13 @@ def test_a_busy_machine_explains_the_timeouts_of_its_other_nodes(address, is_fol
     assert (MEMBERS in found[CPU]) == is_folded
 
 
+@pytest.mark.parametrize(("now_min", "root"), [(1.5, CPU), (5, MEMBERS)])
+def test_a_node_that_misses_a_report_is_judged_by_its_recent_ones(now_min, root):
+    statuses = [*survey().statuses[:2], Answer(NODES[2], None, "no answer")]
+    samples = {"n1": minutes(now_min, busy=0.3), "n3": STARVED}
+    assert list(groups(survey(statuses=statuses, samples=samples))) == [root]
+
+
 def test_lost_data_is_never_folded():
     asked = busy_machine(possible_data_loss_total=5)
     rows = [{"database": 0, "error": "lost", "is_damaged": True}]
