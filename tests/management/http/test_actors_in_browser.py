@@ -61,7 +61,7 @@ def see_one_cause(browser):
     cause["seen"] = "new evidence"
     first.get_by_text("new evidence").wait_for()
     assert first.locator("h3:visible").count() == 6, "an update leaves the card open"
-    first.get_by_role("link", name="Requests").first.click()
+    first.get_by_role("link").first.click()
     page.get_by_role("table", name="Slow requests").wait_for()
 
 

@@ -5,9 +5,9 @@ import { counted } from "./format.js";
 
 /** The pages that do the same as a command, so that advice can be followed without a terminal. */
 const PAGES = [
-  [/hypercache (?:plan|cancel)/, () => ["#/ring", "Open the Ring page"]],
-  [/hypercache (?:top|slow-requests)/, () => ["#/requests", "Open the Requests page"]],
-  [/hypercache drain (?!NODE)([\w.-]+)/, (id) => [`#/node/${id}`, `Open node ${id}`]],
+  [/hypercache (?:plan|cancel)/, () => ["#/ring", "Plan or cancel in the console"]],
+  [/hypercache (?:top|slow-requests)/, () => ["#/requests", "View client activity"]],
+  [/hypercache drain (?!NODE)([\w.-]+)/, (id) => [`#/node/${id}`, "View this node"]],
 ];
 
 /** Groups the failed checks by root cause. They arrive sorted by severity, so a group's first one sets its `word`. */
