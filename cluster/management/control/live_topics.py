@@ -2,13 +2,14 @@
 
 import math
 from collections.abc import Awaitable, Callable, Mapping, Sequence
+from contextlib import suppress
 from functools import partial
 from typing import Any, Final
 
 import attrs
 import trio
 
-from actors import ActorSystem
+from actors import ActorSystem, NoSuchActor
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import INNER_PREFIXES
@@ -104,8 +105,8 @@ class LiveTopics:
         body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
         body["actors"] = {}
         for name in SUBSYSTEMS:  # the whole tree is expensive: it has an actor per client
-            if (ref := getattr(self._node.refs, name)) is not None:
-                actor = self._system.cell(ref.path).introspect()
+            with suppress(NoSuchActor):  # it is disabled
+                actor = self._system.cell(name).introspect()
                 body["actors"][name] = {field: getattr(actor, field) for field in ACTOR_FIELDS}
         return body
 

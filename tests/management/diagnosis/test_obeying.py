@@ -180,7 +180,7 @@ async def test_doctor_console_and_status_call_idle_nodes_wrong():
         advised = "run hypercache plan join n2 n3 --commit"
         doctor = await night.shell.run("doctor")
         assert doctor.code == 1
-        assert doctor.out.decode().splitlines()[1].endswith(f"{advised}\t{headline}")
+        assert doctor.out.decode().splitlines()[1].split("\t")[3:5] == [advised, headline]
         first = (await cluster.ask("n2", "overview"))["findings"][0]
         assert (first["word"], first["headline"]) == ("WRONG", headline)
         status = await night.shell.run("status")

@@ -41,7 +41,7 @@ export class SequencePage {
     fill(this.silent, body.silent.length ? `${body.silent.join(", ")} did not answer.` : "");
     fill(this.why, body.why ? `This call ${body.reason ? "failed: " : ""}${visible(body.why)}.` : steps.length ? "The end of this call is not recorded." : "");
     if (!steps.length) {
-      fill(this.drawing, "The trace of this request is no longer in memory. Start them with --trace to keep traces in files.");
+      fill(this.drawing, "The trace of this request is no longer in memory. Start the nodes with --trace to keep traces in files.");
       return;
     }
     fill(this.drawing, draw(participants, steps));
