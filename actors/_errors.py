@@ -7,7 +7,7 @@ twice, an `offer` from inside a handler) are errors of their own.
 
 
 class ActorError(Exception):
-    """The root of all errors raised by `actors`."""
+    """The base class of all errors raised by `actors`."""
 
 
 class AskError(ActorError):
@@ -70,7 +70,7 @@ class NoReply(ActorError):
 
 
 class NotAnAsk(ActorError):
-    """An actor tried to answer while it handles no unanswered ask."""
+    """An actor tried to reply when no ask was pending."""
 
 
 class OfferInHandler(ActorError):
@@ -98,7 +98,7 @@ class InvalidTransition(ActorError):
 
 
 class TraceFormatError(ActorError):
-    """A trace file is not one, is of another version, or is cut off in the middle of a record."""
+    """A trace file is invalid, has an unsupported version, or is truncated mid-record."""
 
 
 def single(error: BaseException) -> BaseException:

@@ -68,7 +68,7 @@ def actors(tree: Tree) -> Iterator[ActorTree]:
 
 
 def render(tree: Tree) -> str:
-    """The tree as text, an actor a line."""
+    """Render the tree as text, one actor per line."""
     return "\n".join(_lines(tree, 0))
 
 

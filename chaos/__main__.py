@@ -1,4 +1,4 @@
-"""`python -m chaos`: play scenarios, illnesses or a swarm of random faults, or explore schedules.
+"""`python -m chaos`: run scenarios, the failure matrix or random faults, or explore schedules.
 
 Exit codes: 0 every property held; 1 a property was violated; 2 usage, or a file could not be
 written; 3 not live; 5 the scenario failed or the product crashed; 130 interrupted; 141 the reader
@@ -64,7 +64,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     from chaos.table.command import add_table_parser  # noqa: PLC0415 - see above
 
     parser = argparse.ArgumentParser(
-        prog=program(), description="Break a cluster and look whether its promises hold."
+        prog=program(), description="Inject faults into a cluster and check its guarantees."
     )
     commands = parser.add_subparsers(dest="command", required=True, metavar="COMMAND")
     add_list_parser(commands)

@@ -136,7 +136,7 @@ async def _as_process(
     show_cpu_time(node.registry)
     show_memory(node.registry, machine.container_bytes)
     node.registry.counter(
-        "hypercache_dist_read_loop_reads_total", "Always 0; kept for dashboards that name it."
+        "hypercache_dist_read_loop_reads_total", "Always 0; kept for existing dashboards."
     ).labels()
     with collector_watched(node.registry):
         async with trio.open_nursery() as nursery:

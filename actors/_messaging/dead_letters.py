@@ -79,7 +79,7 @@ class DeadLetters:
     ) -> Callable[[], None]:
         """Call back for every dead letter, or at most `per_second` times.
 
-        Return a function that ends it.
+        Return a function that unsubscribes.
         """
         if per_second is None:
             return self._told.add(callback)

@@ -48,7 +48,7 @@ class Hook(Generic[T]):
 
 @attrs.frozen
 class CrashReport:
-    """The facts about a crashed actor, reported before its supervisor decides what follows."""
+    """The details of a crash, reported before the supervisor acts on it."""
 
     path: str
     incarnation: int
@@ -67,7 +67,7 @@ def log_crash(report: CrashReport) -> None:
 
 @attrs.frozen
 class SlowHandler:
-    """A handler that blocked its actor for long.
+    """A handler that blocked its actor for too long.
 
     If it never waited, it blocked the whole thread.
     """

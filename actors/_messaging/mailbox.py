@@ -25,7 +25,7 @@ MAILBOX_CAPACITY: Final = 1024
 
 
 class Overflow(enum.Enum):
-    """The policy for a message to a full mailbox. With all of them, the sender never waits.
+    """What happens to a message sent to a full mailbox. No policy blocks the sender.
 
     A sender that may wait, at the edge to a network, uses `Ref.offer`, with any policy.
     """
@@ -40,7 +40,7 @@ class Overflow(enum.Enum):
 
 @attrs.frozen(kw_only=True)
 class MailboxSpec:
-    """How much may wait for an actor."""
+    """The capacity limits of an actor's mailbox."""
 
     capacity: int = attrs.field(default=MAILBOX_CAPACITY, validator=ge(1))
     """Messages on the user lane."""

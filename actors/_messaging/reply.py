@@ -33,7 +33,7 @@ class Request(Generic[R]):
 class Askable(Protocol[M_co, R_co]):
     """For annotations: a `Request` that is a message of type `M` and has an answer of type `R`.
 
-    By it, type checkers refuse a request that the asked actor does not take.
+    It lets type checkers reject a request that the actor does not accept.
     """
 
     def _with_answer(self) -> tuple[M_co, R_co]: ...

@@ -73,7 +73,7 @@ class Behaviour(Generic[M]):
         """
 
     async def stopping(self, ctx: "Context[M]") -> None:
-        """Clean up at an ordered stop, within the grace.
+        """Clean up during an orderly stop, within the grace period.
 
         Children have stopped, helpers still run.
         """

@@ -156,7 +156,7 @@ class Context(Generic[M_contra]):
         then: "Callable[[Outcome[T]], M_contra] | None" = None,
         name: str | None = None,
     ) -> None:
-        """Run `fn(*args)` beside the actor.
+        """Run `fn(*args)` as a background task of the actor.
 
         Its outcome comes back as the message `then(outcome)`, on the control lane, unless the
         actor has been restarted. It is cancelled when the incarnation ends. Without `then` an
@@ -185,7 +185,7 @@ class Context(Generic[M_contra]):
         return self._incarnation.start_child(spec)
 
     async def stop_child(self, ref: Ref[Any]) -> None:
-        """Stop a child for good and wait until it has ended and its name is free."""
+        """Stop a child permanently, and wait until its name is free."""
         group = self._incarnation.group
         if group is not None:
             await group.remove_child(ref._recipient)  # noqa: SLF001  # one package
@@ -199,7 +199,7 @@ class Context(Generic[M_contra]):
         """The actor with an absolute path, or with one relative to the siblings of this actor.
 
         Raises:
-            NoSuchActor: If there is none.
+            NoSuchActor: If the actor does not exist.
         """
         return self._cell.system.find(path, beside=self.path)
 

@@ -124,7 +124,7 @@ class ActorSystem:
         self._suspended.pop(cell, None)
 
     def stream(self, name: str) -> random.Random:
-        """Return a random stream of its own for this name: more draws from it change no other."""
+        """Return an independent random stream for this name."""
         digest = hashlib.blake2b(f"{self._seed}:{name}".encode(), digest_size=16).digest()
         return random.Random(int.from_bytes(digest, "big"))  # noqa: S311  # reproducible on purpose
 
@@ -134,7 +134,7 @@ class ActorSystem:
         """The reference to an actor, by its absolute path or one relative to the system.
 
         Raises:
-            NoSuchActor: If there is none.
+            NoSuchActor: If the actor does not exist.
         """
         return self.cell(path).ref
 
@@ -199,22 +199,22 @@ class ActorSystem:
     # Faults, for tests and simulations.
 
     def suspend(self, path: str) -> None:
-        """Let an actor handle no further messages after the current one; its mailbox fills.
+        """Suspend an actor after its current message; its mailbox keeps filling.
 
         Raises:
-            NoSuchActor: If there is none.
+            NoSuchActor: If the actor does not exist.
         """
         cell = self.cell(path)
         self._suspended[cell] = None
         cell.suspend()
 
     def resume(self, path: str) -> None:
-        """Let a suspended actor handle messages again.
+        """Resume a suspended actor.
 
         After `suspend_all`, `resume_all` must follow.
 
         Raises:
-            NoSuchActor: If there is none.
+            NoSuchActor: If the actor does not exist.
         """
         cell = self.cell(path)
         self._suspended.pop(cell, None)
@@ -238,20 +238,20 @@ class ActorSystem:
                 cell.resume()
 
     def squeeze(self, path: str) -> None:
-        """Let the mailbox of an actor refuse user messages, as if it were full, until released.
+        """Make an actor's mailbox reject user messages as if it were full, until released.
 
         This does not affect its control lane, or messages that wait already.
 
         Raises:
-            NoSuchActor: If there is none.
+            NoSuchActor: If the actor does not exist.
         """
         self.cell(path).mailbox.squeeze()
 
     def release(self, path: str) -> None:
-        """Let the mailbox of an actor accept messages again after `squeeze`.
+        """Undo `squeeze`.
 
         Raises:
-            NoSuchActor: If there is none.
+            NoSuchActor: If the actor does not exist.
         """
         self.cell(path).mailbox.release()
 

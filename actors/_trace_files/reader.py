@@ -144,7 +144,7 @@ class TraceReader:
 
     Raises:
         OSError: If the file cannot be opened.
-        TraceFormatError: If it is no trace file of this version.
+        TraceFormatError: If it is not a trace file of this version.
     """
 
     def __init__(self, path: str | Path) -> None:

@@ -73,7 +73,7 @@ class TraceWriter:
             sample: The share of trace ids and other messages to write, 0 to 1. Slow and failed
                 calls are always written.
             buffer_max: How many records may wait.
-            file_bytes_max: Most bytes of the file.
+            file_bytes_max: Maximum file size in bytes.
             threads: Write in a worker thread, so that a slow disk delays no actor. False under
                 virtual time, where the run must not wait for anything real.
             older_files: How many full files are kept, as `n1.older1.trace` and so on, while a new

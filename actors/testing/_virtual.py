@@ -91,7 +91,7 @@ class HorizonPassed(AssertionError):
 
 
 class Spinning(AssertionError):
-    """Tasks run without end, and time does not move."""
+    """Tasks keep running without virtual time advancing."""
 
 
 @attrs.define(eq=False)

@@ -43,37 +43,39 @@ SCENARIO_TASK: Final = "._guarded"
 DIGITS: Final = re.compile(r"\d+")
 EXIT_INTERRUPTED: Final = 128 + signal.SIGINT
 EXIT_CODES: Final = (
-    "Exit codes: 0 every property held; 1 one did not; 2 usage, also of a run in which nothing was "
+    "Exit codes: 0 every property held; 1 one did not; 2 usage error, or nothing was "
     "tested; 3 not live; 5 the scenario failed or the product crashed; 130 interrupted; 141 "
-    "whoever reads the output has left."
+    "the output pipe was closed."
 )
 
 
 def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
     """Add the command `run` and its arguments."""
     parser = commands.add_parser(
-        "run", help="play one scenario", description="Play one scenario and judge it.",
+        "run", help="run one scenario", description="Run one scenario and check the results.",
         epilog=EXIT_CODES,
     )  # fmt: skip
     parser.set_defaults(act=_run)
-    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name that `list` shows")
-    parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="of everything random (1)")
+    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name from `list`")
+    parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="random seed (default: 1)")
     parser.add_argument(
-        "--seeds", type=int, metavar="N", help="try N seeds from --seed on, until one fails"
+        "--seeds", type=int, metavar="N", help="try N seeds starting at --seed, until one fails"
     )
-    parser.add_argument("--nodes", type=int, help="how many (what the scenario says, else 5)")
-    parser.add_argument("--replication-factor", type=int, metavar="N", help="replicas of every key")
+    parser.add_argument("--nodes", type=int, help="number of nodes (default: the scenario's, or 5)")
+    parser.add_argument(
+        "--replication-factor", type=int, metavar="N", help="number of replicas per key"
+    )
     parser.add_argument(
         "--option", action="append", default=[], metavar="NAME=VALUE", type=_option,
-        help="an option of all nodes, as in memory_max=64MiB; repeatable",
+        help="an option for all nodes, such as memory_max=64MiB; repeatable",
     )  # fmt: skip
-    parser.add_argument("--processes", action="store_true", help="on real node processes")
+    parser.add_argument("--processes", action="store_true", help="run on real node processes")
     parser.add_argument(
         "--trace", type=Path, metavar="DIR",
-        help="leave full traces of all nodes, their log and the history in this folder",
+        help="save full traces, the log and the history in this directory",
     )  # fmt: skip
     parser.add_argument("--report", type=Path, metavar="FILE.html", help="write a report")
-    parser.add_argument("--json", action="store_true", help="everything as JSON")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
 
 
 def _option(text: str) -> tuple[str, Any]:

@@ -54,7 +54,7 @@ class Cache(_cache.Cache):
     _driver: AsyncioDriver
 
     async def close(self) -> None:
-        """Close all connections; calls that still wait fail."""
+        """Close all connections, failing any pending calls."""
         await self._driver.close()
         if self._near is not None:
             self._near.close()
@@ -130,10 +130,10 @@ def connect(
     mutual_auth: bool = False,
     prefix: Key = "",
 ) -> _Connecting:
-    """Connect to a cluster by the addresses of some of its nodes, with `async with` or `await`.
+    """Connect to a cluster through its seed nodes, using `async with` or `await`.
 
-    Arguments and errors are those of `cluster.client.connect`. `WrongContext` is raised if asyncio
-    does not run here, or if a client is used in another event loop than its own.
+    Arguments and errors are the same as for `cluster.client.connect`. Raises `WrongContext` if
+    asyncio is not running, or if the client is used in a different event loop.
     """
     seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
     settings = partial(

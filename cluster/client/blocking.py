@@ -124,10 +124,10 @@ class _Items(Iterator[T]):
 
 
 class Cache:
-    """A connected client, made by `connect`; any number of threads may share it.
+    """A thread-safe client, created by `connect`.
 
-    It has the methods of `cluster.client.Cache`, with the same arguments and errors. They block
-    until the operation is complete. Functions passed to them are plain ones, without `async`.
+    It has blocking versions of the `cluster.client.Cache` methods, with the same arguments and
+    errors. Callbacks must be synchronous.
     """
 
     get = _plain(_cache.Cache.get)
@@ -215,7 +215,7 @@ class Cache:
     def lock(
         self, name: Key, ttl: Duration = LOCK_TTL_S, *, timeout: Duration = WAIT_S
     ) -> AbstractContextManager[Lock]:
-        """Return a lock for a `with` block; one client of the cluster holds it at a time.
+        """Return a cluster-wide lock for use in a `with` block.
 
         See `cluster.client.Cache.lock`. A thread cannot be interrupted: if the lock is lost, the
         block continues, and `LockLost` is raised at its end. A long block should check
@@ -277,7 +277,7 @@ class Cache:
 
     @property
     def last_chain(self) -> int:
-        """The trace id of the call that has ended last; 0: none."""
+        """The trace id of the last completed call, or 0."""
         return self._session.last_chain
 
     def statistics(self) -> Statistics:
@@ -287,7 +287,7 @@ class Cache:
     # ---------------------------------------------------------------- its life
 
     def close(self) -> None:
-        """Close all connections; calls that still wait fail."""
+        """Close all connections, failing any pending calls."""
         self._driver.close()
         if near := self._session._near:  # noqa: SLF001 - it was given this one
             near.close()
@@ -339,48 +339,44 @@ def connect(
     mutual_auth: bool = False,
     prefix: Key = "",
 ) -> Cache:
-    """Connect to a cluster by the addresses of some of its nodes.
+    """Connect to a cluster through its seed nodes.
 
-    The client finds the other nodes by itself, and returns to the seeds whenever it has lost all
-    others. Use one client for as long as the program runs: `close` it at the end, or use it as a
-    `with` block.
+    The client discovers the other nodes, and falls back to the seeds if it loses them all. Keep one
+    client for the program's lifetime, and `close` it or use a `with` block.
 
     Args:
-        seeds: `host:port` of one or more nodes, or one URL with nodes, TLS and token, such as
-            `hypercaches://TOKEN@n1:7946,n2:7946`. Without any, the URL is that of `HYPERCACHE_URL`.
+        seeds: one or more `host:port` addresses, or a URL such as
+            `hypercaches://TOKEN@n1:7946,n2:7946`. Defaults to `HYPERCACHE_URL`.
         codec: `msgpack` or `json`, which is slower but readable on the wire.
-        consistency: how many replicas of a key must answer, unless a call gives its own level.
-        read_consistency: the same for `get`, `get_many`, `get_entry`, `exists` and `ttl`; None:
-            as `consistency`. Reads at ONE cost least, and may miss recent writes of other clients.
-        timeout: seconds for connecting, and for each call that gives no `timeout`.
+        consistency: the default consistency level.
+        read_consistency: overrides it for `get`, `get_many`, `get_entry`, `exists` and `ttl`. ONE
+            is cheapest, but may miss other clients' recent writes.
+        timeout: the connection timeout and default call timeout, in seconds.
         serializer: encodes values that are neither `bytes` nor `str`, in place of msgpack.
-        required: whether a node must answer now. False: this returns at once, and the first call
-            connects, so that a program can start while the cluster is unreachable.
-        token: identifies this client, for clusters with access control (docs/security.md). A
-            function is called for each connection, so that the token can change. Over the network
-            the token itself is sent only with TLS; otherwise the client proves that it knows it.
+        required: if False, connect lazily on the first call, so that the program can start while
+            the cluster is unreachable.
+        token: the access token (docs/security.md), or a function called for each connection to
+            allow rotation. It crosses the network only over TLS; otherwise the client proves that
+            it knows it.
         near: caches values in this process's memory, and serves reads from there. A number is for
             how many seconds; `Near(...)` has more options. None: every read asks the nodes.
-        tls: encrypts connections. Give the path of a PEM file with the certificate authorities of
-            the nodes, or an `ssl.SSLContext`, which may also hold a certificate of this client.
-            None: connections are not encrypted.
-        direct: True: this client sends to the replicas of a key and counts their answers itself.
-            False: a node does so for it. None: a node does so for the first 32 keys, for a while
-            after a direct call had to fall back on one, and from 64 calls in flight if each node
-            holds all keys.
-        mutual_auth: whether each node has to prove that it knows the token, too. A node without
-            access control cannot do so, and is refused.
-        prefix: stands before every key of this client in the cluster. Callers neither give nor see
-            it, and cannot reach other keys.
+        tls: enables TLS. Pass the path of a PEM CA file, or an `ssl.SSLContext`, which can include
+            a client certificate.
+        direct: True contacts replicas directly, and False uses a coordinator. None uses a
+            coordinator only for the first 32 keys, briefly after a fallback, and with 64 or more
+            calls in flight if every node holds all keys.
+        mutual_auth: whether nodes must also prove that they know the token. This rejects nodes
+            without access control.
+        prefix: transparently prepended to every key, confining the client to that namespace.
 
     Raises:
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
-        Unauthorized: the nodes require a token or certificate, and do not accept this client's.
-        ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
-            unknown, or `token`, `tls` or `prefix` cannot be used.
-        InvalidValue: a level, `timeout` or `near` is not allowed.
-        WrongContext: an event loop runs in this thread, and would be blocked.
+        Unauthorized: the nodes did not accept this client's token or certificate.
+        ConfigError: the seeds are missing or malformed, or `codec`, `token`, `tls` or `prefix` is
+            invalid.
+        InvalidValue: a level, `timeout` or `near` is invalid.
+        WrongContext: this would block the thread's running event loop.
     """
     settings = check_arguments(
         codec, consistency, timeout, serializer, near, prefix, read_consistency

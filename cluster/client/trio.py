@@ -51,52 +51,46 @@ def connect(
     transport: StreamTransport | None = None,
     environment: "Environment | None" = None,
 ) -> Connecting[Cache]:
-    """Connect to a cluster by the addresses of some of its nodes, for an `async with` block.
+    """Connect to a cluster through its seed nodes, for use in an `async with` block.
 
-    The client finds the other nodes by itself. Whenever it has lost all others, it returns to the
-    seeds and never gives up. At the end of the block all connections are closed, and calls that
-    still wait fail. Errors are raised as the block is entered.
+    The client discovers the other nodes, and retries the seeds indefinitely if it loses them all.
+    Connection errors are raised on entry. On exit, connections close and pending calls fail.
 
     Args:
-        seeds: `host:port` of one or more nodes, or one URL with nodes, TLS and token, such as
-            `hypercaches://TOKEN@n1:7946,n2:7946`. Without any, the URL is that of `HYPERCACHE_URL`.
+        seeds: one or more `host:port` addresses, or a URL such as
+            `hypercaches://TOKEN@n1:7946,n2:7946`. Defaults to `HYPERCACHE_URL`.
         codec: `msgpack` or `json`, which is slower but readable on the wire.
-        consistency: how many replicas of a key must answer, unless a call gives its own level.
-        read_consistency: the same for `get`, `get_many`, `get_entry`, `exists` and `ttl`; None:
-            as `consistency`. Reads at ONE cost least, and may miss recent writes of other clients.
-        timeout: seconds for connecting, and for each call that gives no `timeout`.
+        consistency: the default consistency level.
+        read_consistency: overrides it for `get`, `get_many`, `get_entry`, `exists` and `ttl`. ONE
+            is cheapest, but may miss other clients' recent writes.
+        timeout: the connection timeout and default call timeout, in seconds.
         serializer: encodes values that are neither `bytes` nor `str`, in place of msgpack.
-        required: whether a node must answer before the block begins. False: a program can start
-            while the cluster is unreachable. The block begins as soon as a node has answered or all
-            have failed to; calls raise `Unavailable` until one answers.
-        token: identifies this client, for clusters with access control (docs/security.md). A
-            function is called for each connection, so that the token can change. Over the network
-            the token itself is sent only with TLS; otherwise the client proves that it knows it.
+        required: if False, enter the block even if every seed fails. Calls then raise `Unavailable`
+            until a node responds.
+        token: the access token (docs/security.md), or a function called for each connection to
+            allow rotation. It crosses the network only over TLS; otherwise the client proves that
+            it knows it.
         near: caches values in this process's memory, and serves reads from there. A number is for
             how many seconds; `Near(...)` has more options. None: every read asks the nodes.
-        tls: encrypts connections. Give the path of a PEM file with the certificate authorities of
-            the nodes, or an `ssl.SSLContext`, which may also hold a certificate of this client.
-            None: connections are not encrypted.
-        direct: True: this client sends to the replicas of a key and counts their answers itself.
-            False: a node does so for it. None: a node does so for the first 32 keys, for a while
-            after a direct call had to fall back on one, and from 64 calls in flight if each node
-            holds all keys.
-        mutual_auth: whether each node has to prove that it knows the token, too. A node without
-            access control cannot do so, and is refused.
-        prefix: stands before every key of this client in the cluster. Callers neither give nor see
-            it, and cannot reach other keys.
-        transport: carries the bytes in place of TCP, for nodes with `--transport`
-            (docs/plugins.md).
+        tls: enables TLS. Pass the path of a PEM CA file, or an `ssl.SSLContext`, which can include
+            a client certificate.
+        direct: True contacts replicas directly, and False uses a coordinator. None uses a
+            coordinator only for the first 32 keys, briefly after a fallback, and with 64 or more
+            calls in flight if every node holds all keys.
+        mutual_auth: whether nodes must also prove that they know the token. This rejects nodes
+            without access control.
+        prefix: transparently prepended to every key, confining the client to that namespace.
+        transport: replaces TCP, for nodes that use `--transport` (docs/plugins.md).
         environment: the clock, randomness and network to use, for simulations; None: the real ones.
 
     Raises:
         Unavailable: no node answered within `timeout`; the message gives the reason for each
             address.
-        Unauthorized: the nodes require a token or certificate, and do not accept this client's.
-        ConfigError: there is no seed, a seed is neither `host:port` nor a URL, the codec is
-            unknown, or `token`, `tls`, `prefix` or `transport` cannot be used.
-        InvalidValue: a level, `timeout` or `near` is not allowed.
-        WrongContext: trio does not run here.
+        Unauthorized: the nodes did not accept this client's token or certificate.
+        ConfigError: the seeds are missing or malformed, or `codec`, `token`, `tls`, `prefix` or
+            `transport` is invalid.
+        InvalidValue: a level, `timeout` or `near` is invalid.
+        WrongContext: trio is not running.
     """
 
     @asynccontextmanager

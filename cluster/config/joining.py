@@ -26,23 +26,21 @@ class JoiningOptions:
         unset="host name and port of --bind",
         empty="",
     )
-    """The ring knows the node by this name, so keep it when the node restarts. No other node of the
-    cluster may have it. It has 1 to 64 letters, digits and `. _ : -`. With port 0, the default has
-    the process id in place of the port."""
+    """It must be unique, stay the same across restarts, and consist of 1 to 64 letters, digits and
+    `. _ : -`. With port 0, the default uses the process id instead of the port."""
 
     cluster_name: str = option("cluster-name", name, "NAME", "default", "name of the cluster")
-    """The handshake refuses nodes with another cluster name, so that a mistyped seed never merges
-    two clusters. A client keeps to the name that it has found first."""
+    """Nodes with a different name are rejected, so a mistyped seed cannot merge two clusters.
+    Clients stay with the first name they see."""
 
     bind: str = option(
         "bind",
         completed(host_port, 7946),
         "HOST:PORT",
         "127.0.0.1:7946",
-        "address at which peers and clients connect; port 0 picks a free one",
+        "listen address for peers and clients; port 0 picks a free port",
     )
-    """IPv6 is written as `'[::1]:7946'`, with the quotes for the shell. The `listening` line
-    shows the port that was picked."""
+    """Quote IPv6 addresses for the shell: `'[::1]:7946'`. The `listening` line shows the port."""
 
     advertise: str = option(
         "advertise",
@@ -53,47 +51,47 @@ class JoiningOptions:
         unset="the bound address",
         empty="",
     )
-    """Required if `--bind` is a wildcard, which names no machine. Port 0 stands for the bound
-    port."""
+    """Required if `--bind` is a wildcard address. Port 0 means the bound port."""
 
     seeds: tuple[str, ...] = option(
         "seed",
         completed(host_fixed_port, 7946),
         "HOST:PORT",
         None,
-        "another node of the cluster; repeatable",
+        "address of another node in the cluster; repeatable",
         unset="none",
         repeatable=True,
         empty=(),
     )
-    """Host names are looked up again and again, and may stand for several nodes. Seeds are tried
-    for ever."""
+    """Host names are resolved periodically and can have several addresses. Seeds are retried
+    indefinitely."""
 
     seed_source: str | None = option(
         "seed-source",
         class_with_options,
         "MODULE:CLASS",
         None,
-        "your own class that is asked for seeds again and again",
+        "custom class that is polled for seeds",
         unset="none",
         is_secret=True,
     )
-    """Its options follow, as in `my_module:MyClass,name=value`. See docs/plugins.md."""
+    """Append its options, as in `my_module:MyClass,name=value`. See docs/plugins.md."""
 
     bootstrap_expect: int | None = count(
         "bootstrap-expect",
         "1",
         str(MEMBERS_MAX),
         None,
-        "wait until N nodes have met, and create a new cluster with them",
+        "create a new cluster once N nodes have connected",
         unset="look for a running cluster at --seed; without a seed, create a cluster of one node",
     )
-    """Give all the first nodes the same N, which has to be their exact number. A node that finds a
-    running cluster does not create another one."""
+    """Set N to the exact number of initial nodes, on each of them. A node that finds a running
+    cluster does not create another."""
 
-    join: bool = switch("join", "take a share of the keys in the running cluster of --seed")
-    """Without it, a node that finds a cluster holds no keys until a user adds it to the ring, and
-    logs a warning."""
+    join: bool = switch(
+        "join", "join the ring of the running cluster at --seed and take a share of its keys"
+    )
+    """Without it, the node logs a warning and holds no keys until you add it to the ring."""
 
     http: str | None = option(
         "http",
@@ -108,12 +106,11 @@ class JoiningOptions:
         class_with_options,
         "MODULE:CLASS",
         None,
-        "your own class that carries the bytes of peers and clients",
+        "custom transport class for peer and client connections",
         unset="TCP",
         is_secret=True,
     )
-    """It is written like `--seed-source`. The ports for HTTP and Redis stay on TCP. See
-    docs/plugins.md."""
+    """It uses the `--seed-source` syntax. HTTP and Redis always use TCP. See docs/plugins.md."""
 
     also_tcp: bool = switch("also-tcp", "with --transport, also accept TCP connections at --bind")
     """The blocking and asyncio clients, Django and Flask need this, since they only use TCP. The

@@ -90,7 +90,7 @@ class NodeProcess:
 
     @property
     def has_unsaved_changes(self) -> bool:
-        """Whether it was shut down, and its disk did not take the last changes."""
+        """Whether it shut down without saving its last changes."""
         return self._process is not None and self._process.poll() == EXIT_UNSAVED
 
     @property
@@ -194,7 +194,7 @@ class NodeProcess:
         return await self.wait()
 
     async def restart(self, timeout_s: float = READY_TIMEOUT_S) -> None:
-        """Start again at the same addresses, after ending a running process; returns when ready."""
+        """Restart at the same addresses, stopping the process if necessary; returns when ready."""
         if self.running:
             await self.terminate()
         await self.start(self.ws, self.http or "off", self.seeds)
@@ -293,22 +293,22 @@ async def launch_cluster(
     node_prefix: str = "n",
     own_options: Sequence[Sequence[str]] = (),
 ) -> AsyncIterator[LocalCluster]:
-    """Start a cluster of real processes, yield it when ready, and always end it with the block.
+    """Start a cluster of real processes, yield it when ready, and stop it when the block exits.
 
     Args:
         nodes: number of nodes; they are named `n1`, `n2`, ...
-        options: further options of every node, such as `("--replication-factor", "2")`; `{node}`
-            stands for the id of each, as in `("--trace", "/tmp/{node}.trace")`.
+        options: extra options for every node, such as `("--replication-factor", "2")`. `{node}`
+            expands to the node id, as in `("--trace", "/tmp/{node}.trace")`.
         command: the program and its first arguments.
-        binds: (websocket, HTTP) address for each node to bind; None: free ports of the loopback.
+        binds: each node's (websocket, HTTP) addresses; None: free loopback ports.
         log_dir: directory that keeps the nodes' output; None: a temporary one, removed with the
             block.
-        ready_timeout_s: seconds for the whole start.
-        node_prefix: beginning of the node ids.
-        own_options: further options of the first node, of the second, and so on.
+        ready_timeout_s: startup timeout for the whole cluster.
+        node_prefix: prefix for node ids.
+        own_options: extra options for each node, in order.
 
     Raises:
-        LaunchError: a node ended or was not ready in time; all nodes are ended then.
+        LaunchError: a node exited or was not ready in time; all nodes are then stopped.
     """
     require_unix("a node process")
     assert nodes >= 1, "a cluster needs at least one node"

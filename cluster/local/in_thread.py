@@ -31,14 +31,14 @@ _DEFAULTS: Final = {"node_id": "local", "bind": FREE_PORT, "http": "off"}
 
 
 class ThreadNode:
-    """A node in a thread of this process; made by `node`. A `with` block stops it at its end.
+    """A node running in a thread, created by `node`. It stops when its `with` block exits.
 
     Attributes:
         id: node id.
         address: `host:port` for `connect`. All addresses stay the same after `stop` and `start`.
-        http_address: of the management port; empty if that is off.
-        resp_address: of the cache port; empty if that is off.
-        resp_ordered_address: of the ordered port; empty if that is off.
+        http_address: the HTTP address; empty if disabled.
+        resp_address: the cache port address; empty if disabled.
+        resp_ordered_address: the ordered port address; empty if disabled.
     """
 
     def __init__(self, config: Config, log: bool) -> None:
@@ -71,7 +71,7 @@ class ThreadNode:
         return self._thread is not None and self._thread.is_alive()
 
     def start(self) -> None:
-        """Start a stopped node again, and wait until it serves. Raises as `node`."""
+        """Restart a stopped node and wait until it is ready. Raises the same errors as `node`."""
         if not self.running:
             self._begin()
             self._wait_serving()
@@ -80,7 +80,7 @@ class ThreadNode:
         """Shut the node down; without `data_dir` it loses its records. It keeps its ports.
 
         Raises:
-            NodeFailed: it had failed, its disk did not take the last changes, or it does not end.
+            NodeFailed: it had failed, could not save its last changes, or did not stop.
             WrongContext: this process was forked off from the one that runs the node.
         """
         self._check_process()
@@ -166,7 +166,7 @@ class ThreadNode:
 
 
 class ClusterFault:
-    """A fault of a `ThreadCluster`, in force until `stop` or the end of its `with` block."""
+    """A `ThreadCluster` fault, active until `stop` or the end of its `with` block."""
 
     def __init__(self, tally: FaultTally, ends: ExitStack) -> None:
         self._tally: Final = tally
@@ -174,11 +174,11 @@ class ClusterFault:
 
     @property
     def frames(self) -> int:
-        """How many frames it has hit."""
+        """The number of frames affected."""
         return self._tally.frames
 
     def stop(self) -> None:
-        """End the fault. Calling it again does no harm."""
+        """End the fault. This is idempotent."""
         self._ends.close()
 
     def __enter__(self) -> Self:
@@ -190,10 +190,10 @@ class ClusterFault:
 
 @attrs.frozen
 class ThreadCluster:
-    """Nodes in threads of this process; made by `nodes`. A `with` block stops them at its end.
+    """Nodes running in threads, created by `nodes`. They stop when the `with` block exits.
 
-    Faults need the option `chaos`, and are those of scenarios. They name nodes as `n1` or `n*`, all
-    clients as `c*`, and both as `*`. A wrong argument raises `ConfigError`.
+    Faults require the `chaos` option and work as in scenarios. Select nodes with `n1` or `n*`, all
+    clients with `c*`, and both with `*`. Invalid arguments raise `ConfigError`.
 
     Attributes:
         nodes: `n1`, `n2` and so on.
@@ -211,7 +211,7 @@ class ThreadCluster:
         self, sources: Hosts, targets: Hosts, rate: float, *, message: str | None = None,
         both: bool = False, times: float = math.inf,
     ) -> ClusterFault:  # fmt: skip
-        """Lose a part of the frames, or of one kind of message, but no more than `times`."""
+        """Drop a fraction of all frames, or of one message type, at most `times` times."""
         if type(times) not in {int, float} or not times >= 0:
             raise ConfigError(f"times: expected a number of frames, not {times!r:.80}")
         return self._begin(sources, targets, both, times, kind="drop", rate=rate, message=message)
@@ -227,11 +227,11 @@ class ThreadCluster:
         )  # fmt: skip
 
     def cut(self, sources: Hosts, targets: Hosts, *, both: bool = False) -> ClusterFault:
-        """Lose all frames of one direction."""
+        """Drop all frames in one direction."""
         return self._begin(sources, targets, both, kind="cut")
 
     def partition(self, one: Hosts, other: Hosts) -> ClusterFault:
-        """Cut two sides from each other, in both directions."""
+        """Partition two sides in both directions."""
         return self.cut(one, other, both=True)
 
     def heal(self) -> None:
@@ -287,17 +287,17 @@ class ThreadCluster:
 
 
 def node(*, log: bool = False, **options: object) -> ThreadNode:
-    """Start a node in a thread, on a free port of the loopback; returns when it serves.
+    """Start a node in a thread on a free loopback port, and return when it is ready.
 
     Args:
-        log: whether the node writes its log, to the sinks of loguru: by default standard error.
+        log: whether to log to loguru's sinks (standard error by default).
         options: those of `hypercache node`, as in `memory_max="64MiB"` or `data_dir=path`.
             `resp=True`, `resp_ordered=True` and `http=True` open these ports. Environment
             variables are not read.
 
     Raises:
         ConfigError: an option is unknown or wrong, or a file or directory cannot be used.
-        NodeFailed: a port is taken, or the node did not serve in time.
+        NodeFailed: a port is in use, or the node was not ready in time.
         WrongContext: gevent has patched this process.
     """
     made = ThreadNode(_config_of(options), log)
@@ -306,10 +306,10 @@ def node(*, log: bool = False, **options: object) -> ThreadNode:
 
 
 def nodes(count: int = 3, *, log: bool = False, **options: object) -> ThreadCluster:
-    """Start a cluster of nodes in threads; returns when all serve.
+    """Start a cluster of nodes in threads, and return when all are ready.
 
-    The arguments and errors are those of `node`. In the value of an option, `{node}` stands for the
-    id of each node, as in `data_dir="data/{node}"`.
+    Arguments and errors are the same as for `node`. In option values, `{node}` expands to the node
+    id, as in `data_dir="data/{node}"`.
     """
     if count < 1:
         raise ConfigError(f"a cluster needs at least one node, not {count}")

@@ -42,7 +42,7 @@ class SharedNode:
     """The node of a directory; made by `shared`. Reading an address or the token calls `start`.
 
     Attributes:
-        directory: has the node's records, its token and its log.
+        directory: contains the node's records, token and log.
     """
 
     def __init__(self, directory: Path, options: dict[str, list[str]]) -> None:
@@ -100,11 +100,11 @@ class SharedNode:
         return redis_url(option, address, is_encrypted=is_encrypted, token=self.token)
 
     def start(self) -> Self:
-        """Begin to use the node, start it if necessary, and wait until it serves.
+        """Attach to the node, starting it if necessary, and wait until it is ready.
 
         Raises:
             ConfigError: the directory cannot be used, or an option is wrong.
-            NodeFailed: a port is taken, or the node did not serve in time.
+            NodeFailed: a port is in use, or the node was not ready in time.
         """
         self._addresses()
         return self
@@ -276,14 +276,14 @@ class SharedNode:
 def shared(directory: str | os.PathLike[str], **options: object) -> SharedNode:
     """Return the node of a directory; all processes that name this directory share it.
 
-    Nothing happens before its first use, so this may stand in the settings of a program.
+    The node starts on first use, so this is safe to call from a settings module.
 
     Args:
-        directory: on a local disk; it is created if there is none.
+        directory: a path on a local disk; created if missing.
         options: as for `node`. Only the options of the process that starts the node apply.
 
     Raises:
-        ConfigError: no directory is named, or an option is one that the directory decides.
+        ConfigError: the directory is not given, or an option is one that the directory determines.
     """
     require_unix("a shared node")
     if not os.fspath(directory):

@@ -59,7 +59,7 @@ class ConnectionBudget:
         """Publish the limits in the metrics of a node."""
         family = registry.gauge(
             CONNECTIONS_MAX,
-            "Accepted connections that may be open, by the limit of open files.",
+            "Maximum incoming connections, given the open file limit.",
             ("kind",),
         )
         for kind, limit in (("client", self.clients), ("http", self.http), ("peer", self.peers)):

@@ -209,7 +209,7 @@ def show_memory(registry: Registry, container_bytes: Callable[[], int]) -> None:
     registry.gauge(RESIDENT_BYTES, "Resident memory of the process.").follow(resident_bytes)
     registry.gauge(
         CONTAINER_BYTES,
-        "Most memory that the process may take: the limit of its container, else the machine's.",
+        "Memory limit of the container, or else the machine.",
     ).follow(container_bytes)
 
 

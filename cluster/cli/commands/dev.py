@@ -90,19 +90,17 @@ def add_commands(commands: Commands) -> None:
         type=checked(between(whole, "1", str(NODES_MAX))),
         metavar="N",
         default=3,
-        help="how many nodes (default: 3)",
+        help="number of nodes (default: 3)",
     )
     dev.add_argument(
         "--base-port",
         type=checked(between(whole, "0", str(PORT_MAX - RESP_OFFSET - NODES_MAX))),
         metavar="PORT",
         default=BASE_PORT,
-        help="port of the first node; the others have the next ones, and the HTTP ports are "
+        help="port of the first node; the others are consecutive, and the HTTP ports are "
         f"{HTTP_OFFSET} higher; 0: free ports (default: {BASE_PORT})",
     )
-    dev.add_argument(
-        "--tls", action="store_true", help="encrypt, with a certificate made for this cluster"
-    )
+    dev.add_argument("--tls", action="store_true", help="enable TLS with a generated certificate")
     dev.add_argument(
         "--resp",
         action="store_true",
@@ -113,13 +111,13 @@ def add_commands(commands: Commands) -> None:
         "--keep",
         type=checked(path),
         metavar="DIR",
-        help="keep the data here for the next time (default: deleted at the end)",
+        help="keep the data here between runs (default: deleted on exit)",
     )
     dev.add_argument(
         "--log-dir",
         type=checked(path),
         metavar="DIR",
-        help="keep the logs here (default: deleted at the end)",
+        help="keep the logs here (default: deleted on exit)",
     )
     dev.add_argument("--restart", action="store_true", help="restart killed nodes")
     dev.add_argument(

@@ -134,7 +134,7 @@ def check_arguments(
     Raises:
         ConfigError: `codec`, `serializer` or `prefix` cannot be used; `near` is given with a
             consistency at which no read uses it.
-        InvalidValue: a level, `timeout` or `near` is not allowed.
+        InvalidValue: a level, `timeout` or `near` is invalid.
     """
     level, timeout_s = check_level(consistency), check_timeout(timeout)
     read_level = level if read_consistency is None else check_level(read_consistency)

@@ -58,16 +58,14 @@ RELAY_PAUSE_S: Final = 0.2
 
 
 class Cache(AtomicCache):
-    """A connected client, made by `connect`; any number of tasks may share it.
+    """A client created by `connect`, which any number of tasks can share.
 
-    Methods take `consistency` and `timeout` for a single call; the defaults are those given to
-    `connect`. Methods that read and write in one atomic step take no `consistency`: they are always
-    LINEARIZABLE. Every time is seconds or a `timedelta`.
+    The `consistency` and `timeout` arguments override the defaults from `connect`. Atomic methods
+    are always LINEARIZABLE. Durations are seconds or a `timedelta`.
 
-    Besides the errors that it lists, every method may raise `Unavailable` (too few replicas, or no
-    node, could be reached; nothing was done), `Timeout` (the outcome is unknown), `Overloaded`,
-    `ClockSkew`, `Draining` and `InternalError`. If only some keys of a batch succeed, `BatchError`
-    is raised with the results and the errors by key.
+    Every method can also raise `Unavailable` (nothing was done), `Timeout` (the outcome is
+    unknown), `Overloaded`, `ClockSkew`, `Draining` and `InternalError`. A partially successful
+    batch raises `BatchError` with results and errors by key.
     """
 
     def __init__(
@@ -98,22 +96,21 @@ class Cache(AtomicCache):
     def lock(
         self, name: Key, ttl: Duration = LOCK_TTL_S, *, timeout: Duration = WAIT_S
     ) -> LockBlock:
-        """Return a lock for an `async with` block; one client of the cluster holds it at a time.
+        """Return a cluster-wide lock for use in an `async with` block.
 
-        The lock is renewed while the block runs. If this process ends, the lock expires after
-        `ttl`. The lock can be lost while the block runs: no node answered for `ttl`, or the lock's
-        key was deleted. Then the block is cancelled where it waits, and `LockLost` is raised
-        instead.
+        The lock is renewed while the block runs, and expires after `ttl` if the process dies. If no
+        node responds for `ttl`, or the lock's key is deleted, the block is cancelled and `LockLost`
+        is raised.
 
-        A lock cannot stop a process that was paused and resumes after the lock has expired. So the
-        protected resource should refuse tokens (`Lock.token`) below the highest that it has seen.
+        A paused process can resume after its lock has expired, so the protected resource should
+        reject any `Lock.token` lower than the highest it has seen.
 
-        The lock is not reentrant. Waiting callers get it roughly in the order in which they came.
-        It is stored as the key `<name>:lock`, and its next waiter as `<name>:lock:next:lock`.
+        The lock is not reentrant, and waiters acquire it roughly in arrival order. It is stored as
+        `<name>:lock`, and the next waiter as `<name>:lock:next:lock`.
 
         Args:
             name: any key; a value stored under the same key is not affected.
-            ttl: seconds after which the lock is free if its holder has ended; at least 1.
+            ttl: seconds until a dead holder's lock expires; at least 1.
             timeout: seconds to wait for the lock.
 
         Raises:
@@ -148,28 +145,24 @@ class Cache(AtomicCache):
         The value is stored only if the key was not written or deleted while the loader ran, and
         only if later callers would read an equal value of the same type.
 
-        One caller in the whole cluster loads at a time, and the others wait for the value. If the
-        process of that caller ends, another caller loads a few seconds later. If the loader raises,
-        its caller gets the exception and nothing is stored. The callers that waited share one more
-        attempt, and its exception if that fails as well.
+        One caller in the cluster loads while the others wait. If its process dies, another takes
+        over within seconds. If the loader raises, its caller gets the exception and nothing is
+        stored; the waiters then share the outcome of one more attempt.
 
-        Problems of the cluster do not reach the caller. If the cluster does not answer, does not
-        store the value, or has one that cannot be decoded, the caller still gets what the loader
-        returns, and `statistics().loads` counts it.
+        If the cluster is down, or the value cannot be stored or decoded, the caller still gets the
+        loader's result, and `statistics().loads` counts the failure.
 
         Args:
             key: `str` or `bytes`.
             loader: an async function without arguments. It has no time limit other than its
                 caller's.
             ttl: seconds for which the value is fresh; None: it never expires.
-            stale: seconds after `ttl` in which the old value is still served. One caller reloads
-                the value in a task of the client, and all others get the old value at once. The
-                caller that reloads gets the old value, too, if its loader fails or takes longer
-                than a second. All callers of a key should give the same `stale`.
-            timeout: seconds to wait for another caller that is loading the value. If the loader has
-                run for this time minus 5 s, and for at least 25 s, one more caller begins to load.
-            strict: whether errors of the cluster are raised, instead of loading without the
-                cluster.
+            stale: seconds after `ttl` during which the old value is served while it is refreshed in
+                the background. The caller that triggers the refresh waits up to a second, then also
+                gets the old value. Use the same `stale` for all callers of a key.
+            timeout: seconds to wait for another caller's load. An additional caller starts loading
+                after this time minus 5 s, but no sooner than 25 s.
+            strict: whether to raise cluster errors instead of falling back to the loader.
 
         Raises:
             Contended: other callers were loading the value for all of `timeout`.
@@ -187,19 +180,19 @@ class Cache(AtomicCache):
     def watch(
         self, key: Key, *, every: Duration = WATCH_EVERY_S, timeout: Duration | None = None
     ) -> AsyncIterator[Entry | None]:
-        """Return an iterator over the present `Entry` of a key and newer ones; None: it is absent.
+        """Iterate over a key's current `Entry` and later ones, yielding None when it is absent.
 
-        It may skip states, and never goes back. It reads at QUORUM, waits while the cluster is
-        unavailable, and ends when the client is closed. One task or thread uses it at a time.
+        It can skip states but never goes backwards. It reads at QUORUM, waits through outages, and
+        ends when the client closes. Use it from one task or thread at a time.
 
         Args:
             key: `str` or `bytes`.
-            every: seconds after which it reads again, even if no node has reported a change.
+            every: polling interval in seconds, in case no change is reported.
             timeout: seconds that each step waits for a new state; None: no limit.
 
         Raises:
-            Timeout: no new state was read within `timeout`. The iterator can go on.
-            InvalidValue: a time is not allowed, or a value cannot be decoded.
+            Timeout: no new state arrived within `timeout`. The iterator remains usable.
+            InvalidValue: a duration is invalid, or a value cannot be decoded.
         """
         from cluster.client.methods.error_log import warn  # noqa: PLC0415 - as below
         from cluster.client.methods.watching import KeyWatch  # noqa: PLC0415 - most programs do without
@@ -237,15 +230,14 @@ class Cache(AtomicCache):
     def keys(
         self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
     ) -> AsyncIterator[Key]:
-        """Return an iterator over keys, for `async for`. It asks for a page of them at a time.
+        """Iterate over keys with `async for`, fetching one page at a time.
 
-        Each key that exists during the whole listing is yielded exactly once, in no useful order. A
-        key that was deleted before is not. Keys that are written or deleted meanwhile may be
-        yielded or not.
+        Keys that exist throughout the listing are yielded exactly once, in arbitrary order.
+        Previously deleted keys never appear, and concurrently changed keys may or may not.
 
         Args:
-            prefix: the beginning of the wanted keys. If it is `bytes`, so are the keys. It is not a
-                pattern: a `str` that ends with `*` is refused.
+            prefix: a literal key prefix; a `str` ending in `*` is rejected. Pass `bytes` to receive
+                keys as bytes.
             match: a pattern for the whole key, with `*`, `?` (one byte), `[a-z]` and `[!a-z]`.
                 Unlike in Redis, `^` and the backslash are ordinary characters.
             timeout: seconds for each request.
@@ -253,7 +245,7 @@ class Cache(AtomicCache):
         Raises:
             InvalidKey: `prefix` or `match` is not allowed; or `prefix` is a `str`, and a key is not
                 UTF-8.
-            Unavailable: so many nodes do not answer that keys could be missed.
+            Unavailable: too few nodes responded to guarantee a complete listing.
         """
         return self._listed(prefix, match, timeout)
 
@@ -264,15 +256,14 @@ class Cache(AtomicCache):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> None:
-        """Delete every key that begins with a prefix, including locks; `""`: all of this client.
+        """Delete all keys with a prefix, including locks; `""` matches all of this client's keys.
 
-        This is not atomic: keys that are written meanwhile may stay. `timeout` is for each request.
+        This is not atomic, so concurrent writes may survive. `timeout` applies to each request.
 
         Raises:
             InvalidKey: `prefix` is not allowed.
-            Forbidden: the client lacks one of the scopes `read` and `write`.
-            Unavailable: keys may be left, since too few nodes have answered or deletes have failed.
-                The keys that can be reached are deleted.
+            Forbidden: the client lacks the `read` or `write` scope.
+            Unavailable: the reachable keys were deleted, but others may remain.
         """
         level, _ = self._level_and_deadline(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
@@ -308,13 +299,13 @@ class Cache(AtomicCache):
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
         **arguments: str | float | bool,
     ) -> Any:
-        """Send a request of the control protocol to a node; this is meant for tools.
+        """Send a control request to a node; intended for tools.
 
         Args:
             topic: `status`, `members`, `ring`, `stats`, ...
             node: id or address of the node to ask; None: any node.
             timeout: seconds.
-            arguments: as the topic takes them.
+            arguments: the topic's arguments.
 
         Raises:
             InvalidValue: the node does not know the topic or refuses an argument.
@@ -332,7 +323,7 @@ class Cache(AtomicCache):
 
     @property
     def last_chain(self) -> int:
-        """The trace id of the call that has ended last; 0: none.
+        """The trace id of the last completed call, or 0.
 
         It is meant for callers that make one call at a time. Reading it makes the client report
         that call to a node, as it does with slow and failed ones.

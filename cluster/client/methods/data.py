@@ -122,9 +122,9 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> float | None:
-        """Return the seconds until a key expires; `math.inf`: never; None: it is absent.
+        """Return a key's TTL in seconds, `math.inf` if it has none, or None if it is absent.
 
-        They are counted on the clock of the nodes. This asks the nodes, as `exists` does.
+        This always queries the nodes, and uses their clock.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -153,8 +153,7 @@ class DataCache(Calls):
 
         Args:
             key: `str` or `bytes`.
-            value: `bytes`, `str`, or anything that msgpack or the serializer of `connect` can
-                encode.
+            value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
             ttl: seconds until the value expires; None: it never expires.
             consistency: how many replicas must have stored the value before this returns; None: as
                 given to `connect`.
@@ -226,10 +225,9 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> bool:
-        """Let a key expire `ttl` seconds from now at the earliest; False if it is absent.
+        """Extend a key's TTL to at least `ttl` seconds; return False if it is absent.
 
-        A touch never makes a key expire earlier, and never overwrites a newer value. A key without
-        expiry stays without.
+        This never shortens a TTL, adds one to a persistent key, or overwrites a newer value.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
@@ -284,7 +282,7 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Any]:
-        """Return the values of several keys, in the order of `keys`, without those that have none.
+        """Return the values of several keys in the order given, omitting missing keys.
 
         Raises:
             InvalidKey: one of the keys is not valid, or `keys` is a single key; nothing was read.
@@ -364,10 +362,10 @@ class DataCache(Calls):
         consistency: ConsistencyOrName | None = None,
         timeout: Duration | None = None,  # noqa: ASYNC109 - as above
     ) -> dict[K, Stamp]:
-        """Store several values, without order or transaction; returns their stamps.
+        """Store several values independently, in no particular order, and return their stamps.
 
-        A `str` key and its UTF-8 bytes are the same key. Of two such items the last one is written,
-        and both are answered with its stamp.
+        A `str` and its UTF-8 bytes are the same key. If both are given, the last one is written and
+        both receive its stamp.
 
         Raises:
             InvalidKey: one of the keys is not valid; nothing was written.

@@ -29,9 +29,9 @@ class Near:
     Attributes:
         lease: seconds for which a value may be served, counted from when it was requested from the
             nodes.
-        entries: most keys in the near cache.
-        bytes: most memory for values, keys and the index. The least recently used entries are
-            removed first.
+        entries: maximum number of cached keys.
+        bytes: memory limit for values, keys and the index. The least recently used entries are
+            evicted first.
         absent: seconds for which the near cache may answer that a key is absent; None: a fifth of
             the lease; 0: absent keys are not cached.
         follow: whether nodes send invalidations when other clients change keys, so that most
@@ -44,7 +44,7 @@ class Near:
             made without this cache.
 
     Raises:
-        InvalidValue: an argument is not allowed.
+        InvalidValue: an argument is invalid.
     """
 
     lease: float = attrs.field(default=LEASE_S, converter=seconds_of)

@@ -43,7 +43,7 @@ class RequestSamples:
         self._now: Final = node.environment.now
         self._seconds: Final = node.registry.histogram(
             "hypercache_dist_direct_request_seconds",
-            "Time from reading a request on the direct path to answering it; one in 32.",
+            "Direct path request latency, sampled one in 32.",
         ).labels()
         self._by_op: Final = node.registry.histogram(
             DIRECT_OPERATION_SECONDS,

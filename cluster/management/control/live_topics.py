@@ -190,7 +190,7 @@ def client_family(registry: Registry) -> MetricFamily[Gauge]:
     """Register the metric of the busiest clients. It gets series only for a scrape."""
     return registry.gauge(
         "hypercache_dist_client_requests_per_second",
-        "Requests of the ten busiest clients in the last 10 to 20 seconds. Only at /metrics.",
+        "Request rate of the ten busiest clients over 10 to 20 seconds. Only at /metrics.",
         ("client",),
     )
 

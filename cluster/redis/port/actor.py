@@ -164,7 +164,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         )
         connections.follow(lambda: len(self._open), "resp")
         self._ended: Final = registry.counter(
-            ENDED_TOTAL, "Connections of Redis clients that have ended, by how.", ("outcome",)
+            ENDED_TOTAL, "Closed Redis connections.", ("outcome",)
         )
 
     async def started(self, ctx: Context[ToRedisPort]) -> None:

@@ -76,7 +76,7 @@ class SeedPoller(Behaviour[SeedPollerMessage]):
         self._threads: Final = trio.CapacityLimiter(THREADS_MAX) if threads else None
         self._failures: Final = node.registry.counter(
             "hypercache_dist_seed_source_failures_total",
-            "Calls of --seed-source that raised, hung or returned something else than addresses.",
+            "Calls to --seed-source that raised, hung or returned invalid addresses.",
         ).labels()
         self._timer: Final = Timer(_AskNow())
         self._calls = 0

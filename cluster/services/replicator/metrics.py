@@ -19,17 +19,16 @@ OPERATION_SECONDS: Final = "hypercache_dist_operation_seconds"
 _HEDGES: Final = (
     "read_hedges",
     (
-        "Slow reads: one more replica was asked (sent), and answered first (won); or there had "
-        "been too many such reads (refused)."
+        "Hedged reads: an extra replica was queried (sent) or replied first (won), or the hedging "
+        "budget was spent (refused)."
     ),
     "outcome",
 )
 _REPAIRS: Final = (
     "read_repairs",
     (
-        "Keys of which a read found an outdated replica. The newest record was written before the "
-        "answer (written_back), after it (sent), or not yet (dropped). Does not rise in a healthy "
-        "cluster."
+        "Stale keys found by reads, and repaired before the reply (written_back), after it (sent) "
+        "or not yet (dropped). Does not increase in a healthy cluster."
     ),
     "outcome",
 )
@@ -44,9 +43,9 @@ _DIRECT: Final = (
 _SECOND_ROUNDS: Final = (
     "second_rounds",
     (
-        "Keys for which this coordinator needed another round trip: a write asked for stamps "
-        "first, since a replica was away or in trouble (asked_first); a write met a newer one and "
-        "got a new stamp (restamped); or a read met newer writes and began again (reread)."
+        "Keys that needed another round trip: a write fetched stamps first because a replica was "
+        "unhealthy (asked_first), or a write (restamped) or read (reread) conflicted with a newer "
+        "write."
     ),
     "reason",
 )
@@ -99,8 +98,8 @@ class ReplicatorMetrics:
         """The sessions of the Redis port, which lists slow commands itself."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
-            "Requests that this node coordinated and answered; a batch is one. Not those that "
-            "were refused before they began, nor those on the direct path.",
+            "Requests coordinated by this node, counting a batch as one. Excludes direct requests "
+            "and those rejected before starting.",
             ("op", "level", "outcome"),
         )
         self._seconds: Final = registry.histogram(

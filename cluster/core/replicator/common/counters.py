@@ -10,19 +10,18 @@ class Counters:
     Attributes:
         requests: requests received.
         requests_repeated: retries of a write that the node already knew.
-        requests_expired: requests that did not begin, since their deadline had passed.
-        requests_overloaded: requests that did not begin, since too many were pending at the node or
-            in flight for the client.
+        requests_expired: requests rejected because their deadline had passed.
+        requests_overloaded: requests rejected by the node's or client's pending request limit.
         requests_unavailable: requests that ended as `Unavailable`.
         requests_timed_out: requests that ended as `Timeout`.
-        requests_refused: requests that did not begin, since their arguments were invalid.
+        requests_refused: requests rejected for invalid arguments.
         rounds: rounds started.
         restamps: keys written again with a higher stamp.
-        writes_asked_first: keys whose write began by asking the replicas for their stamps, since a
-            replica was away, recovering, refusing or being replaced.
+        writes_asked_first: keys whose write first fetched stamps because a replica was down,
+            recovering, rejecting writes or being replaced.
         rereads: keys that were read again, since newer writes had replaced the record found.
         resends: messages sent again.
-        writes_held: messages of small writes that waited for others to the same node.
+        writes_held: small write messages delayed for batching.
         write_backs: keys that a read wrote to a majority before it answered.
         read_repairs: keys that a read sent to other replicas after it had answered.
         read_repairs_coalesced: read repairs that were merged with a waiting one.
@@ -30,18 +29,18 @@ class Counters:
             waiting.
         read_hedges: additional replicas asked because others were slow.
         read_hedges_won: hedges that answered first.
-        read_hedges_refused: hedges that were not sent, since there had been too many.
+        read_hedges_refused: hedges skipped because the budget was spent.
         reads_timing: slow replicas asked in addition, to see whether they are still slow.
         reads_apart: keys of mixed rounds that were read again, since their replicas differed or one
             failed.
         acks_warming: acknowledgements that did not count, since their replicas are being recovered.
-        answers_late: answers of replicas that came after the end, or twice.
+        answers_late: late or duplicate replica replies.
         answers_void: answers that came from an earlier boot.
         answers_refused: answers that were refusals.
-        answers_invalid: answers that made no sense.
+        answers_invalid: invalid replies.
         stamps_skewed: stamps of replicas that were too far ahead.
-        boots_refused: boots of other nodes, as named by a peer, that were too far ahead or one too
-            many. The answers with them did not count.
+        boots_refused: boot ids reported by a peer that were too far ahead or over the limit; their
+            replies were ignored.
         rounds_let_go: completed writes that were dropped while a replica was still behind, because
             it was unreachable or too many such writes were waiting.
         direct_writes: writes on the direct path.
