@@ -62,7 +62,7 @@ def test_other_files_are_named_in_one_line(capsys, tmp_path):
     (tmp_path / "text").write_text("some other text")
     assert main([str(tmp_path / "text"), str(tmp_path / "none")]) == 1
     other, missing = capsys.readouterr().err.splitlines()
-    assert other.endswith("text: it does not begin like a file of the journal")
+    assert other.endswith("text: it does not start with a journal header")
     assert missing.endswith("none: No such file or directory")
 
 

@@ -115,7 +115,7 @@ class Command:
         if len(words) > len(operand_details) and not takes_any_number:
             word = f"{words[len(operand_details)]!r:.80}"
             why = (
-                f"{word} is one word too many"
+                f"{word} is an unexpected argument"
                 if operand_details
                 else f"takes options only, not {word}"
             )

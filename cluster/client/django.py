@@ -83,7 +83,8 @@ class Cache(BaseCache):
         except TypeError:
             names = ", ".join(options)  # no values: a token may be among them
             raise ImproperlyConfigured(
-                f"CACHES, OPTIONS: a list or a dict is no option of this cache; one of {names} is"
+                "CACHES, OPTIONS: this cache accepts no list or dict as an option, but one of "
+                f"{names} has such a value"
             ) from None
         self._front = f"{self.key_prefix}:"
 
@@ -305,7 +306,7 @@ class Cache(BaseCache):
         except errors as error:
             if not self._ignores_errors:
                 raise
-            warn("the cache did not do what it was asked for, and the program goes on", error)
+            warn("a cache operation failed and the error was ignored", error)
             return instead
 
 

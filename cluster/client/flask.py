@@ -51,7 +51,9 @@ class Cache(BaseCache):
         super().__init__(_seconds(default_timeout))
         self.ignore_delete_many_errors = ignore_delete_many_errors
         if not key_prefix:
-            raise ConfigError("the cache needs a key_prefix, to know its keys from those of others")
+            raise ConfigError(
+                "the cache needs a key_prefix to distinguish its keys from other keys"
+            )
         self._front = key_prefix
         self._objects = Objects(options.pop("serializer", None))
         self._location = Location(nodes, options)

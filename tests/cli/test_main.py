@@ -36,10 +36,10 @@ def no_variables(monkeypatch):
         (["dev", "--port=7000"], "there is no option --port; use --base-port PORT"),
         (["clear", "user:"], "not 'user:'; write --prefix TEXT, or --all"),
         (["hget", "k", "f"], "a key holds one value: see get, set, and replace --expected"),
-        (["get", "k", "more"], "get: 'more' is one word too many (try hypercache get --help)"),
-        (["set", "k", "two", "words"], "set: 'words' is one word too many; quote a value with "),
+        (["get", "k", "more"], "get: 'more' is an unexpected argument (try hypercache get --help)"),
+        (["set", "k", "two", "words"], "set: 'words' is an unexpected argument; quote a value "),
         (["set", "k", "v", "EX", "60"], "--ttl 60s lets the key expire"),
-        (["keys", "user:*"], "keys: takes options only, not 'user:*'; for keys that are like a "),
+        (["keys", "user:*"], "keys: takes options only, not 'user:*'; to list keys that match a "),
         (["get", "k", "--jsno"], "there is no option --jsno; is it --json?"),
         (["status", "n1"], "status: takes options only, not 'n1'"),
         (

@@ -169,7 +169,10 @@ async def _export(shell: Shell, arguments: argparse.Namespace) -> int:
         return _report_missing(shell, lacking_databases(place.incomplete), "exported")
     require_unix("export: a FILE", "in cmd.exe, use hypercache export - > FILE")
     if arguments.resume and kind != BINARY:
-        raise ConfigError(f"export: --resume needs --format {BINARY}; begin a {kind} file again")
+        raise ConfigError(
+            f"export: --resume needs --format {BINARY}; restart the {kind} export from the "
+            "beginning"
+        )
     path = _new_file(arguments.file, replace=arguments.force)
 
     def target() -> Path:
@@ -212,7 +215,7 @@ def _target(shell: Shell, path: Path, partial_path: Path, place: Place) -> Path:
     if not path.exists():
         return path
     if place.incomplete:
-        shell.output.remark(f"{path} may have the lost keys, and stays; see {path}.incomplete")
+        shell.output.remark(f"{path} may contain the lost keys and was kept; see {path}.incomplete")
         return Path(f"{path}.incomplete")
     if warning := keep_if_fuller(path, place.keys, partial_path.stat().st_size):
         shell.output.remark(warning)
@@ -341,7 +344,9 @@ async def _import_redis(shell: Shell, arguments: argparse.Namespace) -> int:
         raise ConfigError("import: --from-byte needs a file")
     port = PortKind.ORDERED if arguments.ordered else PortKind.ALL
     if (arguments.database or 0) >= len(port.databases):
-        raise ConfigError(f"import: with --ordered, --database is 0 to {len(port.databases) - 1}")
+        raise ConfigError(
+            f"import: with --ordered, --database must be 0 to {len(port.databases) - 1}"
+        )
     async with _connected(shell) as cache, linked(url) as link:
         status = await cache.control("status")
         importer = _importer(shell, cache, arguments)
@@ -416,7 +421,7 @@ def _read(shell: Shell, name: str) -> Iterator[tuple[Stored, bool]]:
             return True
         if not is_export(start):
             raise CoreError(
-                "it does not begin like a file of hypercache export or like JSON Lines; "
+                "it does not look like a hypercache export file or like JSON Lines; "
                 + advice_for_file(name, start)
             )
         check_start(start)
@@ -494,7 +499,7 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
     _, status = await first_answer(shell, "status", {})
     if found.cluster not in {"", status["cluster"]}:
         raise ConfigError(
-            f"restore: the records are of cluster {found.cluster}, and this is "
+            f"restore: the records belong to cluster {found.cluster}, but this is "
             f"{status['cluster']}: name another --target, or move them with --to-file"
         )
     async with _connected(shell) as cache:

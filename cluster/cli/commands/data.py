@@ -151,7 +151,7 @@ def _add_keys(command: Command) -> None:
 
 
 def _add_item(command: Command) -> None:
-    command.instead = "quote a value with blanks; --ttl 60s lets the key expire"
+    command.instead = "quote a value that contains spaces; --ttl 60s lets the key expire"
     command.add_argument("key", type=unquoted, metavar="KEY")
     command.add_argument(
         "value",
@@ -244,10 +244,10 @@ async def _replace(shell: Shell, arguments: argparse.Namespace) -> int:
         raise ConfigError("replace: give either --expected or --expected-value")
     if arguments.expected is not None:
         condition["expected"] = Stamp.parse(arguments.expected)
-        why = "no such key, or it has another stamp"
+        why = "no such key, or it has a different stamp"
     elif arguments.expected_value is not None:
         condition["expected_value"] = _text(arguments.expected_value)
-        why = "no such key, or it has another value"
+        why = "no such key, or it has a different value"
     async with shell.cache() as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.replace(arguments.key, value, ttl=arguments.ttl, **condition)
@@ -325,7 +325,7 @@ async def _delete_if(shell: Shell, arguments: argparse.Namespace, keys: list[byt
     async with shell.cache() as cache:
         with _trace_id_shown(shell, arguments, cache):
             stamp = await cache.delete(keys[0], expected=expected)
-    return _done_if(shell, keys[0], stamp, "not deleted, no such key, or it has another stamp")
+    return _done_if(shell, keys[0], stamp, "not deleted, no such key, or it has a different stamp")
 
 
 async def _clear(shell: Shell, arguments: argparse.Namespace) -> int:
@@ -363,7 +363,7 @@ def _prefix_to_clear(arguments: argparse.Namespace) -> bytes:
     if not prefix:  # as from a variable of the shell that is not set
         raise ConfigError("clear: --prefix is empty; to delete every key, write --all")
     if text.endswith("*"):
-        raise ConfigError("clear: --prefix is no pattern; leave out the * at its end")
+        raise ConfigError("clear: --prefix is not a pattern; leave out the * at its end")
     if prefix.startswith(_ORDERED_PREFIXES):
         raise ConfigError(f"clear: {ORDERED_STAY}")
     return prefix
@@ -416,7 +416,7 @@ async def _mset(shell: Shell, arguments: argparse.Namespace) -> int:
     for pair in pairs:
         item = split_pair(pair)
         if item is None:
-            raise ConfigError(f"mset: {pair!r:.80} is no KEY=VALUE")
+            raise ConfigError(f"mset: {pair!r:.80} is not in the form KEY=VALUE")
         key_text, value_text = item
         items[unquoted(key_text)] = _text(value_text)
     async with shell.cache() as cache:
@@ -439,7 +439,9 @@ async def _touch(shell: Shell, arguments: argparse.Namespace) -> int:
     if not found:
         return _absent(shell, arguments.key)
     if is_same:
-        shell.output.remark("it already lives at least that long; hypercache expire can shorten it")
+        shell.output.remark(
+            "its time to live is already at least that long; hypercache expire can shorten it"
+        )
     _done(shell, {"key": arguments.key, "touched": not is_same}, "unchanged" if is_same else "OK")
     return DONE
 

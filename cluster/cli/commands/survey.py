@@ -54,7 +54,7 @@ def add_commands(commands: Commands) -> None:
     )
 
     keys = commands.add("keys", list_keys, without_level=EACH_BY_ITSELF)
-    keys.instead = "for keys that are like a pattern: --match 'user:*'"
+    keys.instead = "to list keys that match a pattern: --match 'user:*'"
     keys.add_argument(
         "--prefix",
         type=unquoted,

@@ -349,4 +349,4 @@ class FrameworkStore:
 
     def _give_up(self, key: str) -> None:
         if self._old.pop(key, None) is not None:
-            warn("an old value may be left in the cache, since a write or delete of it has failed")
+            warn("a stale value may remain in the cache because a write or delete failed")

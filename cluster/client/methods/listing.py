@@ -71,8 +71,8 @@ class KeyIterator(AsyncIterator[Any]):
     ) -> None:
         if isinstance(prefix, str) and prefix.endswith("*"):
             raise InvalidKey(
-                "a prefix is no pattern: leave out the * at its end, or give the prefix as bytes "
-                "if keys have a * there"
+                "a prefix is not a pattern: leave out the * at its end, or give the prefix as "
+                "bytes if keys have a * there"
             )
         self._driver, self._timeout_s, self._front = driver, timeout_s, front
         self._as_text = isinstance(prefix, str)

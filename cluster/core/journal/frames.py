@@ -161,7 +161,7 @@ def check_start(segment: Stored) -> bool:
     if START.startswith(start):
         return False
     if not start.startswith(PREFIX):
-        raise NotASegmentError("it does not begin like a file of the journal")
+        raise NotASegmentError("it does not start with a journal header")
     version = int.from_bytes(start[len(PREFIX) : -1], "big")
     if version <= VERSION or start[-1:] != START[-1:]:
         raise NotASegmentError("its first line is damaged")

@@ -178,7 +178,7 @@ class ControlAccess:
         except Exception as error:  # noqa: BLE001 - a bug in one topic costs one answer
             text = f"the control topic {topic:.40} failed"
             self._log.say(f"{topic} {type(error).__name__}", text, error, peer=principal.remote)
-            raise InternalError(f"{text}; the log of the node says why") from None
+            raise InternalError(f"{text}; see the node's log for details") from None
 
     async def answer(
         self,

@@ -117,8 +117,8 @@ def check_start(data: Stored) -> None:
     version = int.from_bytes(start[len(PREFIX) : -1], "big")
     if not is_export(data) or start[-1:] != START[-1:] or version <= VERSION:
         raise NotAnExportError(
-            "it does not begin like a file of hypercache export; if it is compressed other than "
-            "by gzip, unpack it first"
+            "it does not look like a hypercache export file; if it is compressed other than by "
+            "gzip, unpack it first"
         )
     raise NewerFormatError(
         f"it has format {version}, and this release reads formats up to {VERSION}: "

@@ -554,7 +554,7 @@ def _answered(page: Page, timeout_s: float, log: ThrottledLog) -> Page:
             trace_id = ASKED_IN.get()[:TRACE_ID_BYTES].hex()
             with logger.contextualize(operation=request.method, trace_id=trace_id):
                 log.say(f"{page} {type(error).__name__}", "an HTTP page failed", error)
-            return _error(InternalError("this page failed; the log of the node says why"))
+            return _error(InternalError("this page failed; see the node's log for details"))
 
     return answered
 

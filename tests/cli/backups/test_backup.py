@@ -214,8 +214,8 @@ async def test_a_damaged_or_truncated_file_gives_what_is_whole(tmp_path, monkeyp
             "the end of the file is missing, and with it all keys after the first 1000" in ran.err
         )
         for wrong, text in (
-            (b"", "does not begin like"),
-            (b"some text", "does not begin like"),
+            (b"", "does not look like"),
+            (b"some text", "does not look like"),
             (b"hypercache export \0\0\0\3\n", "it has format 3"),
         ):
             ran = await run(cluster, "import", "-", stdin=wrong)
@@ -507,7 +507,7 @@ async def test_a_compressed_file_gives_what_is_readable(tmp_path):
         for wrong in (gzip.compress(b""), gzip.compress(bytes(99)), packed[:2]):
             ran = await run(cluster, "import", "-", stdin=wrong)
             assert (ran.code, ran.out) == (2, b"")
-            assert "does not begin like" in ran.err
+            assert "does not look like" in ran.err
 
 
 @virtual()

@@ -114,7 +114,7 @@ async def test_journals_of_nodes_fill_the_gaps_of_a_running_cluster(tmp_path, mo
         assert (again["written"], again["existing"], again["journals"][0]["node"]) == (0, 4, "n2")
         set_aside(tmp_path / "other", [states(a=value(1, "a"))], cluster="staging")
         ran = await shell.run("restore", tmp_path / "other")
-        assert (ran.code, "of cluster staging" in ran.err, await cache.get("a")) == (2, True, None)
+        assert (ran.code, "cluster staging" in ran.err, await cache.get("a")) == (2, True, None)
     assert {file: file.read_bytes() for file in tmp_path.glob("n*/*")} == before
 
 

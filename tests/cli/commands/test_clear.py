@@ -51,7 +51,7 @@ async def test_a_prefix_then_a_redis_database_then_all():
         (["--all", "--prefix", "a"], "either --prefix TEXT, or --all"),
         (["--prefix", ""], "--prefix is empty"),
         (["--prefix", "$''"], "--prefix is empty"),
-        (["--prefix", "user:*"], "is no pattern"),
+        (["--prefix", "user:*"], "is not a pattern"),
         (["--prefix", "redis-db16:"], "send it FLUSHDB"),
         (["--prefix", r"$'\xffordered:'"], "send it FLUSHDB"),
     ],

@@ -142,7 +142,7 @@ async def test_pairs_come_from_standard_input(text):
     assert world.cache.data == {b"a": ("1", 1060), b"b": ("x=y", 1060), b"\n=": ("3", 1060)}
     world.stdin = b"a=1\nb\n"
     ran = await world.run("mset", "-")
-    assert (ran.code, ran.err) == (2, "hypercache: mset: 'b' is no KEY=VALUE\n")
+    assert (ran.code, ran.err) == (2, "hypercache: mset: 'b' is not in the form KEY=VALUE\n")
 
 
 @pytest.mark.parametrize(("failing", "left"), [(1, 1), (1000, 2500 - 1000)])
@@ -262,7 +262,7 @@ async def test_touch_and_delete():
     assert list(world.cache.data) == [b"c"]
     ran = await world.run("mset", "novalue")
     assert ran.code == 2
-    assert "'novalue' is no KEY=VALUE" in ran.err
+    assert "'novalue' is not in the form KEY=VALUE" in ran.err
 
 
 @pytest.mark.parametrize("ttl", [[], ["--ttl", "1h"]])
@@ -271,7 +271,7 @@ async def test_a_touch_that_changes_nothing_says_so(ttl):
     await world.run("set", "k", "v", *ttl)
     ran = await world.run("touch", "k", "--ttl", "1m")
     assert (ran.code, ran.out) == (0, b"unchanged\n")
-    assert "it already lives at least that long" in ran.err
+    assert "its time to live is already at least that long" in ran.err
     ran = await world.run("touch", "k", "--ttl", "1m", "--json")
     assert json.loads(ran.out) == {"key": "k", "touched": False}
 
@@ -308,7 +308,7 @@ async def test_replace():
     assert world.cache.data == {b"k": (b"\xff", None)}
     ran = await world.run("replace", "k", "2", "--expected", f"{shown[:-1]}0")
     assert ran.code == 1
-    assert "or it has another stamp: k" in ran.err
+    assert "or it has a different stamp: k" in ran.err
     assert (await world.run("replace", "k", "2", "--expected", "newest")).code == 2
 
 
@@ -318,7 +318,7 @@ async def test_replace_a_value():
     assert (await world.run("replace", "k", "2", "--expected-value", "1")).code == 0
     ran = await world.run("replace", "k", "3", "--expected-value", "1")
     assert (ran.code, world.cache.data) == (1, {b"k": ("2", None)})
-    assert "or it has another value: k" in ran.err
+    assert "or it has a different value: k" in ran.err
 
 
 async def test_delete_if_nobody_changed_it():
@@ -326,7 +326,7 @@ async def test_delete_if_nobody_changed_it():
     await world.run("mset", "k=1", "other=1")
     ran = await world.run("del", "k", "--expected", f"{str(STAMP)[:-1]}0")
     assert (ran.code, len(world.cache.data)) == (1, 2)
-    assert "not deleted, no such key, or it has another stamp: k" in ran.err
+    assert "not deleted, no such key, or it has a different stamp: k" in ran.err
     for more, part in ((["other"], "for one key"), (["--consistency", "ONE"], "LINEARIZABLE")):
         ran = await world.run("del", "k", *more, "--expected", str(STAMP))
         assert (ran.code, len(world.cache.data)) == (2, 2)

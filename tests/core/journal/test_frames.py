@@ -98,7 +98,7 @@ def test_a_content_that_looks_like_frames_is_no_frame():
 
 
 def test_other_files_and_later_formats_are_refused():
-    with pytest.raises(NotASegmentError, match="does not begin like"):
+    with pytest.raises(NotASegmentError, match="journal header"):
         list(frames_in(b"PK\x03\x04 some other file"))
     with pytest.raises(NewerFormatError, match="format 2, and this release reads formats up to 1"):
         list(frames_in(START.replace(b"\x01\n", b"\x02\n") + framed(b"", 0)))

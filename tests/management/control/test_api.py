@@ -410,7 +410,7 @@ async def test_a_topic_that_fails_is_answered_and_logged_once():
             node.world.members = None  # the topic raises a TypeError
             principal = await node.control.access_control.principal_of("", (), "10.0.0.9:1")
             for _ in range(5):
-                with pytest.raises(InternalError, match="the log of the node says why"):
+                with pytest.raises(InternalError, match="see the node's log for details"):
                     await node.control.answer_to(principal, "members", {}, 1)
     finally:
         logger.remove(handler)

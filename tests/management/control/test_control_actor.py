@@ -27,7 +27,7 @@ async def test_a_bug_in_a_topic_costs_one_answer():
     async with memory_cluster(1) as cluster, cluster.client() as cache:
         node = cluster["n1"].node
         node.control._topics["status"] = lambda *_: 1 / 0
-        with pytest.raises(ClusterError, match="the log of the node says why"):
+        with pytest.raises(ClusterError, match="see the node's log for details"):
             await cache.control("status")
         assert await cache.control("members")
         assert node.system.cell("control").crashes == 0
