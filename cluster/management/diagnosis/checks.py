@@ -23,6 +23,7 @@ from cluster.management.diagnosis.member_checks import check_members
 from cluster.management.diagnosis.network_checks import check_network
 from cluster.management.diagnosis.node_answers import NodeAnswers
 from cluster.management.diagnosis.outage_checks import check_outage
+from cluster.management.diagnosis.plugin_checks import check_plugins
 from cluster.management.diagnosis.redis_checks import check_redis
 from cluster.management.diagnosis.situation import Situation
 from cluster.management.diagnosis.traffic_checks import check_traffic
@@ -41,6 +42,7 @@ def diagnose(survey: Survey) -> list[Finding]:
 
 
 def _check_all(situation: Situation) -> Iterator[Finding]:
+    yield from check_plugins(situation)
     yield from check_outage(situation)
     if not situation.nodes:
         return

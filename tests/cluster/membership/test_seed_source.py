@@ -1,6 +1,7 @@
 """Nodes that find each other by `--seed-source`, which may fail in any way."""
 
 import itertools
+import json
 import random
 import sys
 import threading
@@ -15,6 +16,7 @@ from cluster.core.membership.peer_directory import MemberEntry, PeerDirectory
 from cluster.environment import RealEnvironment
 from cluster.services.messages.peers import SeedsFound
 from cluster.services.peers import seed_poller
+from tests.cli.kit.simulated_shell import SimulatedShell
 from tests.cluster.kit.memory_cluster import ALL, QUIET, empty_cluster
 from tests.kit.transports import Unprintable
 from tests.services.context import context_of
@@ -79,6 +81,25 @@ async def test_the_last_answer_stays_while_the_source_fails(answer, seeds, said)
         await cluster.serving()
         async with cluster.client() as cache:
             await cache.set("key", 1, consistency=ALL)
+
+
+@virtual()
+async def test_status_and_doctor_give_the_cause_until_the_source_works_again(answer):
+    async with empty_cluster() as cluster:
+        answer(lambda _: 1 / 0)
+        await cluster.start("n1", **OPTIONS)
+        await trio.sleep(0.5)
+        shell = SimulatedShell(cluster)
+        status = await shell.ask(f"n1:{PORT}", "status", {}, 1)
+        [failure] = status["plugin_failures"]
+        assert "ZeroDivisionError" in failure["error"]
+        assert failure["error"] in status["reason"]
+        first, *_ = json.loads((await shell.run("doctor", "--json")).out)["findings"]
+        assert (first["check"], first["ok"]) == ("plug-ins work", False)
+        assert failure["error"] in first["seen"]
+        answer(lambda _: [])
+        await trio.sleep(2)
+        assert (await shell.ask(f"n1:{PORT}", "status", {}, 1))["plugin_failures"] == []
 
 
 def test_an_address_that_is_no_longer_named_is_no_longer_dialled():
