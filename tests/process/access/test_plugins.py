@@ -20,6 +20,7 @@ from cluster.client.control.link import ask_node
 from cluster.errors import InvalidValue, Timeout, Unavailable
 from cluster.gateway.access import token_verifier
 from cluster.launch import launch_cluster
+from docs.examples.plugins.signed_tokens import SignedTokens
 from docs.examples.plugins.unix_sockets import UnixSockets
 from tests.process.kit.breaking import ask_http, states_at, wait_until
 from tests.process.kit.raw import PATIENCE_S, UNHURRIED
@@ -118,6 +119,20 @@ def test_a_scenario_uses_the_transport_on_processes_and_warns_in_a_simulation(ca
     run = run_processes(scenario, seed=1)
     assert run.verdict is Verdict.HELD, run.error
     assert sum(each.is_socket() for each in Path().iterdir()) == 2
+
+
+def test_the_identity_file_of_the_page_accepts_a_signed_token(monkeypatch):
+    monkeypatch.syspath_prepend(EXAMPLES)
+    [rules] = re.findall(r"```toml\n(.*?)```", PAGE, re.DOTALL)
+    Path("auth.toml").write_text(rules)
+    for name in ("peer.secret", "token.key"):
+        Path(name).write_text("0123456789abcdef" * 4 + "\n")
+    token = "Bearer " + SignedTokens("token.key").issue("ada", 3600)
+    with (
+        local.node(auth_file="auth.toml", virtual_nodes=256) as node,
+        blocking.connect(node.address, token=token, timeout=PATIENCE_S) as cache,
+    ):
+        assert cache.incr("ada:visits") == 1
 
 
 class Moody:
