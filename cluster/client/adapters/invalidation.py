@@ -10,7 +10,6 @@ from collections.abc import Sequence
 
 from cluster.client.entry import Consistency
 from cluster.client.methods.cache import Cache
-from cluster.client.methods.calls import one_call
 from cluster.client.methods.error_log import warn
 from cluster.client.values import Key
 from cluster.errors import BatchError, Forbidden, InvalidKey
@@ -36,9 +35,7 @@ async def delete_all_results(cache: Cache, names: Sequence[str]) -> None:
 
     start = os.path.commonprefix(names).encode()  # noqa: RUF071 - these are no paths
     pattern = f"*{glob.escape(names[0].rpartition('.')[2])}[(<]*"
-    with one_call(cache._driver, "clear"):  # noqa: SLF001 - of this package
-        listing = cache._listed(start, pattern, None, with_claims=True)  # noqa: SLF001 - as above
-        await listing.delete(delete_page)
+    await cache._clear(start, pattern, None, delete_page)  # noqa: SLF001 - of this package
 
 
 async def _delete(cache: Cache, keys: Sequence[Key]) -> None:

@@ -267,10 +267,20 @@ class Cache(AtomicCache):
         """
         level, _ = self._level_and_deadline(consistency, timeout)
         delete_many = partial(self.delete_many, consistency=level, timeout=timeout)
+        await self._clear(prefix, "", timeout, delete_many)
+
+    async def _clear(
+        self,
+        prefix: Key,
+        match: Key,
+        timeout: Duration | None,  # noqa: ASYNC109 - as above
+        delete_many: Callable[[list[bytes]], Awaitable[object]],
+    ) -> None:
         with one_call(self._driver, "clear"):
-            await self._listed(prefix, match="", timeout=timeout, with_claims=True).delete(
-                delete_many
-            )
+            listing = self._listed(prefix, match, timeout, with_claims=True)
+            await listing.delete(delete_many)
+        if self._near is not None:
+            self._near.note_clear(listing.full_prefix)
 
     def _listed(
         self, prefix: Key, match: Key, timeout: Duration | None, *, with_claims: bool = False

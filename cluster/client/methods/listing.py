@@ -82,9 +82,8 @@ class KeyIterator(AsyncIterator[Any]):
             glob = escaped_front + glob
         poll = InTurn(partial(_away, driver))
         asking = partial(control, timeout=timeout_s)
-        self._listing = KeyListing(
-            asking, poll, front + encode_prefix(prefix), glob, with_claims=with_claims
-        )
+        self.full_prefix = front + encode_prefix(prefix)
+        self._listing = KeyListing(asking, poll, self.full_prefix, glob, with_claims=with_claims)
         self._cursor: str | None = ""
         """Where the next page begins; empty: at the start; None: the last page was read."""
         self._ahead: dict[bytes, tuple[Place, bool]] = {}

@@ -136,6 +136,10 @@ class BaseNearCache(ABC, Generic[S]):
     async def run(self, operation: BatchOperation, name: str = "") -> None:
         """Replace `Driver.run`, and update the entries of the operation's keys."""
 
+    @abstractmethod
+    def note_clear(self, prefix: bytes, /) -> None:
+        """Stop serving the keys that a `clear` has skipped, since another client deleted them."""
+
     def join(self) -> None:
         """Subscribe to the session's invalidations, if this cache uses them."""
 
@@ -370,6 +374,11 @@ class NearCache(BaseNearCache[NearStore]):
                 await check_time(self._driver, operation.deadline)
         finally:
             self._change(self._rules[kind], operation, asked)
+
+    def note_clear(self, prefix: bytes, /) -> None:
+        """See `BaseNearCache.note_clear`."""
+        keys = [key for key in list(self._store.entries) if key.startswith(prefix)]
+        self._change(NearStore.end, keys)
 
     # ---------------------------------------------------------------- what nodes tell
 

@@ -5,6 +5,8 @@ The others never wait for that poll: they are served from the cache, or ask the 
 """
 
 import logging
+import os
+import weakref
 from collections import deque
 from collections.abc import Callable
 from math import inf
@@ -82,13 +84,16 @@ class SharedCache(BaseNearCache[_Request]):
         """When to check whether a poll is due."""
         self._used: Final = deque[bytes](maxlen=USED_MAX)
         self._polls = self._failed_polls = 0
+        self._cleared = 0, -inf
+        """The id of the last `clear` on this host, and when this client noticed it."""
+        _caches.add(self)
 
     def _open(self) -> SharedStore | None:
         memory, rng = self._near.shared, self._driver.rng
         if isinstance(memory, bool | str):
             try:
                 memory = self._file = SharedFile(self._identity, self._near.bytes)
-            except OSError as error:
+            except (OSError, OverflowError) as error:
                 self._file = None
                 self._warn(f"its file cannot be created ({error})")
                 return None
@@ -105,9 +110,16 @@ class SharedCache(BaseNearCache[_Request]):
         return self._store
 
     def close(self) -> None:
-        """Release the file."""
-        if self._file is not None:
-            self._file.close()
+        """Release the file and its mapping. A client that is still open maps it again on demand."""
+        file, self._file, self._store = self._file, None, None
+        self._file_check_at = -inf
+        if file is not None:
+            file.close()
+
+    def note_clear(self, _prefix: bytes, /) -> None:
+        """See `BaseNearCache.note_clear`. The next poll confirms the entries that remain."""
+        if (store := self._current_store()) is not None:
+            store.note_clear()
 
     def _warn(self, reason: str) -> None:
         if not self._has_warned:
@@ -177,7 +189,11 @@ class SharedCache(BaseNearCache[_Request]):
         store = self._store if now < self._file_check_at else self._current_store()
         found = None
         if store is not None and view is not None and not self._driver.is_closed:
-            found = store.get(key, view, now - self._near.age, now + fresh_s)
+            known_clear, cleared_at = self._cleared
+            if (last_clear := store.last_clear()) != known_clear:
+                cleared_at = self._now()
+                self._cleared = last_clear, cleared_at
+            found = store.get(key, view, max(now - self._near.age, cleared_at), now + fresh_s)
         if found is None:
             self._misses += 1
             return MISSED
@@ -219,9 +235,10 @@ class SharedCache(BaseNearCache[_Request]):
             current = self._current_store()
             if store is not None and current is store:
                 self._rules[type(operation)](_Request(store, tickets), operation, asked)
-            elif current is not None:
-                for key in operation.keys:
-                    current.invalidate(key)
+            else:  # the file was replaced or closed meanwhile
+                for each in filter(None, (store, current)):
+                    for key in operation.keys:
+                        each.invalidate(key)
         await self._wait_until_usable()
 
     async def _wait_until_usable(self) -> None:
@@ -244,3 +261,20 @@ class SharedCache(BaseNearCache[_Request]):
         elif life_s is None:
             life_s = self._life_s(record)
         request.store.note(key, record or b"", request.tickets[key], asked.at, asked.at + life_s)
+
+
+_caches: Final = weakref.WeakSet[SharedCache]()
+
+
+def _close_inherited_files() -> None:
+    """Close the parent's descriptors in a forked child.
+
+    They would keep the locks of a killed parent alive. Closing them later is unsafe, because a
+    daemon may have reused their numbers by then.
+    """
+    for cache in list(_caches):
+        cache.close()
+
+
+if hasattr(os, "register_at_fork"):
+    os.register_at_fork(after_in_child=_close_inherited_files)

@@ -41,8 +41,8 @@ _RUN_BYTES: Final = 8
 _ENTRY: Final = struct.Struct("<ddQQ?HH")  # the fields of `_Entry`; lengths for `runs` and `key`
 _CURSOR: Final = struct.Struct("<Q8sQQQd")  # the hash of a node id, and the fields of `_Cursor`
 _RECORD_SALT: Final = 0x9E3779B97F4A7C15
-_POLLED_AT, _QUEUED, _TAKEN, _QUEUE = range(4)
-"""Positions in the table's hints: the time of the last poll, then a queue of new entries."""
+_POLLED_AT, _CLEARED, _QUEUED, _TAKEN, _QUEUE = range(5)
+"""Positions in the table's hints: the last poll, the last `clear`, then a queue of new entries."""
 _US_PER_S: Final = 1_000_000
 _COUNTER_MASK: Final = (1 << 63) - 1
 
@@ -200,6 +200,14 @@ class SharedStore:
     def invalidate(self, key: bytes) -> None:
         """Remove a key's entry, and keep out the results of requests that are in flight."""
         self._table.invalidate(hash_of(key))
+
+    def note_clear(self) -> None:
+        """Change `last_clear`, which tells all clients to wait for new confirmations."""
+        self._table.hints[_CLEARED] = self._rng.getrandbits(64) | 1
+
+    def last_clear(self) -> int:
+        """Return a random id of the last `clear`, or 0. Damage looks like another `clear`."""
+        return self._table.hints[_CLEARED]
 
     def note(
         self, key: bytes, record: bytes, ticket: Ticket, sent_at: float, expires_at: float

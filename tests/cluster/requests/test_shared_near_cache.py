@@ -238,3 +238,21 @@ async def test_a_token_function_needs_a_named_cache():
 def test_invalid_options_are_refused(options):
     with pytest.raises(InvalidValue):
         Near(**options)
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+@virtual()
+async def test_clear_also_ends_entries_that_another_client_has_just_deleted(is_shared):
+    near = Near(shared=PlainMemory(1 << 20), age=5) if is_shared else Near(5, follow=False)
+    async with (
+        memory_cluster(3, **QUIET) as cluster,
+        cluster.client(near=near, prefix="app:") as reader,
+        cluster.client(near=near, prefix="app:") as local,
+        cluster.client(prefix="app:") as remote,
+    ):
+        await remote.set("page", 1)
+        assert await reader.get("page") == 1
+        await remote.delete("page")
+        assert await reader.get("page") == 1
+        await (local if is_shared else reader).clear("p")
+        assert await reader.get("page") is None

@@ -43,3 +43,33 @@ async def test_a_client_sees_local_and_remote_writes(world, shared_cluster, tmp_
                 assert await reader.get(key) == await newcomer.get(key) == value
         assert len(list(root.iterdir())) == 1
     assert not list(root.iterdir())
+
+
+FORKING = """
+import gc, os, sys
+from pathlib import Path
+from cluster.client import Near
+from cluster.client.blocking import connect
+from cluster.client.near import shared_file
+
+def descriptors():
+    return sum(sys.argv[1] in os.path.realpath(each) for each in Path("/proc/self/fd").iterdir())
+
+gc.disable()
+shared_file.DIRECTORY = Path(sys.argv[1])
+with connect(*sys.argv[2:], timeout=60, near=Near(shared=True, age=600)) as cache:
+    cache.set("forking", 1)
+    assert cache.get("forking") == 1 and descriptors()
+    if not os.fork():
+        inherited = descriptors()
+        cache.set("forking", 2)
+        os._exit(inherited)
+    print(os.wait()[1], cache.get("forking"))
+print(descriptors())
+"""
+
+
+async def test_a_fork_or_a_closed_client_keeps_no_descriptor(shared_cluster, tmp_path):
+    command = [sys.executable, "-c", FORKING, tmp_path, *shared_cluster.addresses]
+    done = await trio.run_process(command, capture_stdout=True)
+    assert done.stdout.split() == [b"0", b"2", b"0"]
