@@ -57,11 +57,11 @@ def _in_thread(name: str) -> Callable[..., Any]:
 
 
 class Cache(BaseCache):
-    """One of the `CACHES` of a project.
+    """A backend for Django's `CACHES` setting.
 
     Args:
-        location: addresses of nodes, as a list or with commas between them; the URL of a cluster;
-            or `cluster.local.shared(directory)`. Empty: the URL in `HYPERCACHE_URL`.
+        location: a list or comma-separated string of addresses, a cluster URL, or
+            `cluster.local.shared(directory)`. Defaults to `HYPERCACHE_URL`.
         params: Django's settings of this cache. Its `OPTIONS` are the arguments of
             `cluster.client.blocking.connect`, a `serializer` (class or dotted path), and
             `ignore_errors`. With the latter, reads find nothing and writes are dropped while the
@@ -129,9 +129,9 @@ class Cache(BaseCache):
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
     ) -> bool | None:
-        """Store a value if the key is absent; returns whether it was.
+        """Store a value if the key is absent, and return whether it was stored.
 
-        Of concurrent callers in the whole cluster one succeeds.
+        Only one of several concurrent callers succeeds, across the cluster.
         """
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
@@ -164,7 +164,7 @@ class Cache(BaseCache):
         return self._call_tolerantly(lambda: self._store.delete(made), instead=False)
 
     def incr(self, key: Any, delta: int = 1, version: int | None = None) -> int | None:
-        """Add to the integer that a key holds, in one atomic step; returns the sum.
+        """Atomically increment an integer and return the result.
 
         Raises:
             ValueError: the key is absent.

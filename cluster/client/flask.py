@@ -29,13 +29,13 @@ Timeout = int | dt.timedelta | None
 
 
 class Cache(BaseCache):
-    """A cache of cachelib; errors of the cluster are raised.
+    """A cachelib backend that raises cluster errors.
 
     Args:
         nodes: addresses of nodes, the URL of a cluster, or `cluster.local.shared(directory)`.
-        default_timeout: seconds until a value expires that is stored without a timeout; 0: never.
-        key_prefix: begins every key; `clear` deletes the keys that begin with it.
-        ignore_delete_many_errors: an argument of cachelib's caches, without effect here.
+        default_timeout: the default TTL in seconds; 0: no expiry.
+        key_prefix: prepended to every key; `clear` deletes only these keys.
+        ignore_delete_many_errors: accepted for cachelib compatibility, and ignored.
         options: further arguments of `cluster.client.blocking.connect`, and a `serializer` instead
             of pickle.
     """
@@ -96,9 +96,9 @@ class Cache(BaseCache):
         return True
 
     def add(self, key: str, value: Any, timeout: Timeout = None) -> bool:
-        """Store a value if the key is absent; returns whether it was.
+        """Store a value if the key is absent, and return whether it was stored.
 
-        Of concurrent callers in the whole cluster one succeeds.
+        Only one of several concurrent callers succeeds, across the cluster.
         """
         stored = self._objects.stored(value)
         ttl = self._ttl(timeout)
@@ -126,7 +126,7 @@ class Cache(BaseCache):
         return True
 
     def inc(self, key: str, delta: int = 1) -> int:
-        """Add to an integer, in one step; an absent one counts as 0."""
+        """Atomically increment an integer, treating a missing key as 0."""
         store = self._store
         return store.client.incr(self._front + key, delta, self._ttl(None), timeout=store.left_s)
 
@@ -143,9 +143,9 @@ def _seconds(timeout: int | dt.timedelta) -> int:
 def caching(
     _app: object, config: dict[str, Any], nodes: list[str | Startable] | str, options: Any
 ) -> Cache:
-    """Make the cache of an application; Flask-Caching calls this.
+    """Create an application's cache; called by Flask-Caching.
 
-    Its `CACHE_ARGS` are the `nodes` of `Cache`, as a list or with commas between them, and its
-    `CACHE_OPTIONS` the other arguments.
+    `CACHE_ARGS` supplies `nodes`, as a list or comma-separated string, and `CACHE_OPTIONS` the
+    other arguments of `Cache`.
     """
     return Cache(*nodes_in(nodes), **{"key_prefix": config["CACHE_KEY_PREFIX"], **options})
