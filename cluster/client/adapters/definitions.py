@@ -9,6 +9,7 @@ connection, has no fingerprint.
 import copyreg
 import hashlib
 import logging
+import sys
 import threading
 import weakref
 from collections.abc import Iterable, Iterator, Mapping
@@ -108,6 +109,8 @@ def _text_of_leaf(value: Any, path: list[int]) -> str:
         return repr(value)
     if kind in _LOCKS or changes_no_result(kind):
         return "-"
+    if kind is object and value is getattr(sys.modules.get("dataclasses"), "_ANY_MARKER", None):
+        return "typing.Any"  # how recent Pythons mark an untyped field of `make_dataclass`
     if issubclass(kind, ModuleType):
         return imported_name(value.__name__)
     if kind is FunctionType:
