@@ -53,7 +53,7 @@ def look_around(browser, data):
     page.get_by_text("This key does not exist.").wait_for()
     page.go_back()
     page.get_by_role("table", name="Slow requests").get_by_role("link").first.click()
-    why = re.compile(r"^This call (carried [\d.]+ MB and )?waited [\d.]+ ms for ")
+    why = re.compile(r"^This call (carried [\d.]+ MB and )?waited [\d.,]+ m?s for ")
     page.get_by_text(why).wait_for()
     page.locator(".sequence svg").get_by_text(re.compile(r"^\w+: ok after")).first.wait_for()
 
@@ -61,7 +61,7 @@ def look_around(browser, data):
     page.get_by_label("Change", exact=True).select_option("leave")
     page.get_by_label("n2", exact=True).check()
     page.get_by_role("button", name="Show the plan").click()
-    page.get_by_text("if that is fine: “accept fewer replicas or too little memory”").wait_for()
+    page.get_by_text("“accept fewer replicas or too little memory”").wait_for()
     page.get_by_label("accept fewer replicas").check()
     page.get_by_role("button", name="Show the plan").click()
     page.get_by_text("Nothing has changed yet").wait_for()
