@@ -74,10 +74,7 @@ class SharedFile:
         self._finalizer: Final = weakref.finalize(self, _leave, root, self._in_use, self._lockers)
         try:
             mapped = self._in_use[0].reopen()  # a mapping would keep the locks of its descriptor
-            # Touching an unallocated page on a full file system would raise SIGBUS.
-            if sys.platform == "linux":
-                os.posix_fallocate(mapped.number, 0, size)
-            self.buffer: Final = mmap.mmap(mapped.number, size)
+            self.buffer: Final = _map(mapped, size)
         except OSError:
             self.close()
             raise
@@ -149,6 +146,15 @@ class _Descriptor:
 
 def _is_supported() -> bool:
     return sys.platform == "linux"
+
+
+def _map(file: _Descriptor, size: int) -> mmap.mmap:
+    flags = mmap.MAP_SHARED
+    if sys.platform == "linux":
+        # Touching an unallocated page on a full file system would raise SIGBUS.
+        os.posix_fallocate(file.number, 0, size)
+        flags |= mmap.MAP_POPULATE  # much cheaper than a fault per page during requests
+    return mmap.mmap(file.number, size, flags)
 
 
 def _private_directory(parent: Path) -> Path:

@@ -80,11 +80,11 @@ class _Entry(NamedTuple):
 
 
 def _unpack(item: bytes) -> _Entry:
-    *numbers, runs_size, key_size = _ENTRY.unpack_from(item)
+    sent_at, expires_at, noted, barrier, is_inline, runs_size, key_size = _ENTRY.unpack_from(item)
     key_at = _ENTRY.size + runs_size
     record_at = key_at + key_size
-    parts = item[_ENTRY.size : key_at], item[key_at:record_at], item[record_at:]
-    return _Entry._make((*numbers, *parts))
+    runs, key, record = item[_ENTRY.size : key_at], item[key_at:record_at], item[record_at:]
+    return _Entry(sent_at, expires_at, noted, barrier, is_inline, runs, key, record)
 
 
 class _Cursor(NamedTuple):
