@@ -1,4 +1,4 @@
-"""The pages that the messages and deployment files of released versions name are still there."""
+"""Links in released messages and deployment files, and in the last README and changelog, work."""
 
 import ast
 import re
@@ -12,6 +12,7 @@ RELEASES = (
     "a095549", "b9e35eb", "35fed48b", "2d5185de", "09a92d19", "d251ea40", "9ba68ede", "68fb1495",
 )  # fmt: skip
 SHIPPED = "actors", "chaos", "cluster", "docs/deploy"
+FRONT_PAGES = "README.md", "CHANGELOG.md"
 ADDRESS = re.compile(r"(docs/[\w/-]+\.md)(?:#([\w-]+)|, ([A-Z][a-z ]*[a-z])[:)])?")
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
 
@@ -42,7 +43,8 @@ def addresses_in(release):
     """Return each page that a release names, with the heading in it or an empty string."""
     skip_without(release)
     found = set()
-    for file in git("grep", "-l", r"docs/.*\.md", release, "--", *SHIPPED).split():
+    paths = SHIPPED + FRONT_PAGES if release == RELEASES[-1] else SHIPPED
+    for file in git("grep", "-l", r"docs/.*\.md", release, "--", *paths).split():
         source = git("show", file)
         for text in messages_in(source) if file.endswith(".py") else [source]:
             found.update((page, anchor or title) for page, anchor, title in ADDRESS.findall(text))
@@ -75,5 +77,6 @@ def test_a_moved_page_stays_only_where_a_release_leads(addresses):
 def test_released_addresses_lead_somewhere(addresses):
     assert ("docs/alerts/HyperCacheNodeDown.md", "") in addresses
     assert ("docs/redis.md", "Transactions") in addresses
+    assert ("docs/design.md", "") in addresses
     missing = sorted(each for each in addresses if not is_there(*each))
     assert missing == [], 'leave a page there that is titled "Moved", and links to the new one'
