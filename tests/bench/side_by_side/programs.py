@@ -20,7 +20,7 @@ from cluster.launch import GUARD_SCRIPT
 
 ROOT = Path(__file__).resolve().parents[3]
 IN_MEMORY = Path("/dev/shm")
-READY_S = 30.0
+READY_S = 90.0
 POLL_S = 0.05
 GRACE_S = 5.0
 MEMBERS = 3
@@ -115,12 +115,12 @@ def start_hypercache(processes, _programs):
 def start_nodes(processes, prefix, ports, advertised_ports):
     """Start a cluster whose nodes may be reached at other ports than their own."""
     addresses = [f"127.0.0.1:{port}" for port in advertised_ports]
-    names = [f"{prefix}{number}" for number in range(1, MEMBERS + 1)]
+    names = [f"{prefix}{number}" for number in range(1, len(ports) + 1)]
     pids = []
     for name, port, address in zip(names, ports, addresses, strict=True):
         command = [sys.executable, "-m", "cluster.node", "--node-id", name, "--http", "off"]
         command += ["--bind", f"127.0.0.1:{port}", "--advertise", address]
-        command += ["--bootstrap-expect", MEMBERS]
+        command += ["--bootstrap-expect", len(ports)]
         command += ["--seed", addresses[0]] if pids else []
         pids.append(processes.start(name, command))
     for name in names:

@@ -1,7 +1,7 @@
 """The load of a web application on HyperCache and on Redis with two replicas, as Markdown.
 
     pip install -e . "redis[hiredis]"  # and the program redis-server
-    python tests/bench/side_by_side/web.py [--programs FOLDER] [--near]
+    python tests/bench/side_by_side/web.py [--programs FOLDER]
 
 The stores take turns in short slices, so that a machine that gets slower affects all alike. A
 second set of servers stands behind `relay.py`. `web_worker.py` has the load.
@@ -15,7 +15,7 @@ import sys
 import tempfile
 import time
 from concurrent.futures import ProcessPoolExecutor
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from pathlib import Path
 
 import attrs
@@ -31,8 +31,6 @@ DELAY_S = 0.0003
 PINGS = 300
 HOLDS_TRIED = 16
 SLICE_S = 1.0
-NEAR_SLICE_S = 15.0
-"""Near caches are measured one after the other, each after as long a time to fill."""
 PATIENCE_S = 300
 AT_ONE = (("read_consistency", "ONE"),)
 
@@ -42,6 +40,14 @@ class Column:
     name: str
     client: Client
     pids: list
+    hosts: int = 0
+    """The number of shared near caches among which the workers are divided."""
+
+    def client_of(self, worker):
+        if not self.hosts:
+            return self.client
+        near = attrs.evolve(dict(self.client.options)["near"], shared=f"host{worker % self.hosts}")
+        return attrs.evolve(self.client, options=(("near", near),))
 
 
 def columns_of(addresses, pids, redis_port, redis_pids):
@@ -101,16 +107,16 @@ def prepare(workers, columns):
         results_of(each.submit(web_worker.warm_up, column.client) for each in workers)
 
 
-def measure(workers, columns, calls_per_s, slices, slice_s=SLICE_S):
+def measure(workers, columns, calls_per_s, slices, write_share=web_worker.WRITE_SHARE):
     """Return the counts of each column. All get the same calls in the slice of the same number."""
     totals = [Counts() for _ in columns]
     for number in slices:
         for column, total in zip(columns, totals, strict=True):
             cpu_s = cpu_seconds(column.pids)
             began = time.monotonic()
-            load = column.client, slice_s, calls_per_s / len(workers)
+            load = SLICE_S, calls_per_s / len(workers), write_share
             for counts in results_of(
-                worker.submit(web_worker.serve, *load, f"{number}/{at}")
+                worker.submit(web_worker.serve, column.client_of(at), *load, f"{number}/{at}")
                 for at, worker in enumerate(workers)
             ):
                 total.add(counts)
@@ -166,22 +172,16 @@ def beside_redis(processes, workers, options):
     return f"{table(columns, rows)}\nRedis {release}; the network added {delay_s * 1000:.2f} ms.\n"
 
 
-def with_near_caches(processes, workers, options):
-    [address, *_], pids = programs.start_hypercache(processes, None)
-    columns = [Column("`QUORUM`", Client(address), pids)]
-    columns.append(Column("`ONE`", Client(address, options=AT_ONE), pids))
-    for lease_s in (1, 60):
-        client = Client(address, options=(("near", lease_s),))
-        columns.append(Column(f"`near={lease_s}`", client, pids))
-    totals = []
-    for column in columns:
-        prepare(workers, [column])
-        if "near" in dict(column.client.options):
-            measure(workers, [column], options.rate, [0], NEAR_SLICE_S)
-        totals += measure(workers, [column], options.rate, [1], NEAR_SLICE_S)
-        results_of(each.submit(web_worker.close, column.client) for each in workers)
-    means = [f"{statistics.mean(each.reads) * 1000:.2f}" for each in totals]
-    return table(columns, {"read, mean latency in ms": means, **cpu_rows(totals)})
+@contextmanager
+def processes_and_workers(count):
+    with ExitStack() as stack:
+        processes = programs.Processes(Path(stack.enter_context(tempfile.TemporaryDirectory())))
+        stack.callback(processes.end)
+        spawning = multiprocessing.get_context("spawn")
+        yield (
+            processes,
+            [stack.enter_context(ProcessPoolExecutor(1, spawning)) for _ in range(count)],
+        )
 
 
 def main():
@@ -191,17 +191,10 @@ def main():
     add("--workers", type=int, choices=range(1, 51), default=8, metavar="N", help="processes")
     add("--rate", type=int, choices=range(50, 10**5), default=400, metavar="N", help="calls/s")
     add("--slices", type=int, choices=range(1, 101), default=12, metavar="N", help="of 1 s each")
-    add("--near", action="store_true", help="compare near caches instead")
     options = parser.parse_args()
-    with ExitStack() as stack:
-        processes = programs.Processes(Path(stack.enter_context(tempfile.TemporaryDirectory())))
-        stack.callback(processes.end)
-        spawning = multiprocessing.get_context("spawn")
-        workers = [
-            stack.enter_context(ProcessPoolExecutor(1, spawning)) for _ in range(options.workers)
-        ]
+    with processes_and_workers(options.workers) as (processes, workers):
         try:
-            text = (with_near_caches if options.near else beside_redis)(processes, workers, options)
+            text = beside_redis(processes, workers, options)
         except programs.NotInstalled:
             parser.error("redis-server is not there: install it, or use --programs")
     sys.stdout.write(text + "\nPython {python}, {cpu_count} cores.\n".format(**machine()))

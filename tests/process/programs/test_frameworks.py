@@ -33,6 +33,18 @@ import os
 os.environ["DJANGO_SETTINGS_MODULE"] = "page"
 """
 
+DJANGO_SHARED = """
+from django.contrib.sessions.backends.cache import SessionStore
+from django.core.cache import cache
+cache.set("page", "old")
+while not cache.statistics().near.hits:
+    cache.get("page")
+session = SessionStore()
+session.create()
+cache.clear()
+print(cache.get("page"), session.exists(session.session_key), session._cache.statistics().near)
+"""
+
 FLASK_CACHING = """
 from page import app, cache
 client = app.test_client()
@@ -86,6 +98,7 @@ CASES = {
         "{'user': 7} {'user': 7}\n{'user': 'kept'} {'user': 8}\n{'user': 7}\n",
     ),
     "flask-session": (FLASK_SESSION, "[1, 2, 1, 3]\n"),
+    "django-shared": (DJANGO_SETUP + DJANGO_SHARED, "None True None\n"),
     "fastapi": (FASTAPI, "{'user': 7} 422\n"),
     "fastapi-limit": (FASTAPI_LIMIT, "{'user': 7} {200}\n429 True\n"),
     "fastapi-session": (FASTAPI_SESSION, "1 2 1 3 1\n"),
