@@ -7,6 +7,8 @@ from pathlib import Path
 
 import pytest
 
+pytestmark = pytest.mark.slow  # it needs ruff, which the fast tests do not install
+
 ROOT = Path(__file__).parents[1]
 FILES = {
     "pyproject.toml": "",
@@ -43,7 +45,9 @@ def script(tmp_path, monkeypatch):
     spec = importlib.util.spec_from_file_location("affected", ROOT / ".ci" / "affected.py")
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
-    module.ROOT = tmp_path
+    module.pytestmark = pytest.mark.slow  # it needs ruff, which the fast tests do not install
+
+ROOT = tmp_path
     return module
 
 

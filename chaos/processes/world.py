@@ -70,7 +70,7 @@ class ProcessWorld(World):
         local: LocalCluster,
         nursery: trio.Nursery,
         trace_dir: Path,
-        streams: StreamTransport | None,
+        streams: StreamTransport | None = None,
     ) -> None:
         """Take over a cluster that is ready.
 

@@ -24,6 +24,10 @@ ALLOWED = {
         "*",
         "Wiring.say Wiring.say_held Wiring.happened EventLog ThrottledLog count.__next__",
     ),
+    "plug-in errors are telemetry like the log, and only reports read them": (
+        "*",
+        "PluginFailures",
+    ),
     "clock and network are the machine's": (
         "*",
         (

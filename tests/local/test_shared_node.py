@@ -225,7 +225,14 @@ def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directo
     session = SimpleNamespace(
         _decide=decide, _encode_value=str.encode, _consistency=2, _read_consistency=2
     )
-    node = with_client(monkeypatch, directory, lambda: None, get=get, _session=session)
+    node = with_client(
+        monkeypatch,
+        directory,
+        lambda: None,
+        get=get,
+        get_entry=lambda key, **options: get(key, None, **options),
+        _session=session,
+    )
     cache = django.Cache(node, {"OPTIONS": {"timeout": 100}})
     assert cache.get_or_set("k", lambda: cache.get("other", "made")) == "made"
     cache.get("k")

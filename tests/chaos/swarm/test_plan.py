@@ -14,6 +14,7 @@ from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
 from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import ALONE, OWN_LIMITS, WITH_ORDERED
 from chaos.swarm.loads.saturation import FLOOD, SATURATION
+from chaos.swarm.loads.shared_cache import SHARED_CACHE
 from chaos.swarm.plan import ENDS_A_NODE, SAFETY_S, PlanSelection
 from chaos.swarm.trials.fresh_clients import FRESH_CLIENTS
 from chaos.swarm.trials.lock_line import LOCK_LINE
@@ -26,7 +27,9 @@ ALL_KINDS = tuple(kind for kind in KINDS if kind != "only_ordered")
 SEEDS = range(300)
 SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
 """Seeds whose plans have all the usual loads; see `test_large` for the others."""
-ORDINARY = tuple(kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY, *OWN_LIMITS))
+ORDINARY = tuple(
+    kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY, SHARED_CACHE, *OWN_LIMITS)
+)
 
 
 def test_a_seed_always_draws_the_same_plan():
@@ -354,3 +357,8 @@ def test_every_plan_has_bursts_and_most_have_one_on_a_key_of_a_node_that_is_away
 def test_bursts_need_no_redis_port_if_that_kind_is_left_out():
     kinds = chosen_kinds("-redis,-ordered,-full_memory")
     assert not any("resp" in draw(seed, kinds).options for seed in range(30))
+
+
+def test_default_plans_have_one_or_two_shared_caches():
+    hosts = {load.options.get("hosts") for seed in range(20) for load in draw(seed).loads}
+    assert hosts == {None, 1, 2}

@@ -75,7 +75,7 @@ try:
             assert os.waitpid(child, 0)[1] == 0
             assert cache.get("job:lock") is not None, "it was released by another process"
 except WrongContext as error:
-    assert "forked off" in str(error)
+    assert "parent process" in str(error)
     os._exit(0 if child == 0 else 1)
 except BaseException:
     traceback.print_exc()

@@ -154,4 +154,4 @@ def test_a_child_that_python_does_not_know_of_leaves_the_session_to_its_parent(l
         command = [sys.executable, "-c", UNSEEN.format(library=library, main=main), *town.addresses]
         done = subprocess.run(command, capture_output=True, text=True, check=False, timeout=GUARD_S)
     # The child prints its error. The parent prints the counter, and how many writes it has resent.
-    assert done.stdout == "this process was forked off\n2 0\n", done.stderr
+    assert done.stdout == "this process was forked\n2 0\n", done.stderr

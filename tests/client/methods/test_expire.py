@@ -34,7 +34,7 @@ def nodes_asked_to_expire(world):
 
 
 def test_the_tags_that_nodes_tell_are_those_of_their_requests():
-    requests = [tag for tag in CLIENT_MESSAGES if tag <= 10 or tag in (16, 18, 19)]
+    requests = [tag for tag in CLIENT_MESSAGES if tag <= 10 or tag in (16, 18, 19, 29)]
     assert max(requests) == REQUEST_TAG_MAX
     assert CLIENT_MESSAGES[ExpireOperation.needs_tag] is Expire
     welcome = Welcome(1, "default", "n1", 1, 256, 1, 1, None)

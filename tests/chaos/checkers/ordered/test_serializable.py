@@ -41,7 +41,7 @@ ANOMALIES = {
         ["0 1 ok x+a", "2 3 unknown x+d", "4 5 ok x=ad", "6 7 ok x=a"],
         "T4 read x without what T2 appended",
     ),
-    "pipeline out of order": (["0 3 ok x+a", "0 3 ok x= piped"], "T1 stands before T2"),
+    "pipeline out of order": (["0 3 ok x+a", "0 3 ok x= piped"], "T1 precedes T2"),
     "WATCH misses a change": (
         ["0 1 ok x+a", "2 3 unknown x= y+b", "4 5 ok y=b"],
         "T2 read x without what T1 appended",
