@@ -45,9 +45,7 @@ def script(tmp_path, monkeypatch):
     spec = importlib.util.spec_from_file_location("affected", ROOT / ".ci" / "affected.py")
     module = importlib.util.module_from_spec(spec)
     spec.loader.exec_module(module)
-    module.pytestmark = pytest.mark.slow  # it needs ruff, which the fast tests do not install
-
-ROOT = tmp_path
+    module.ROOT = tmp_path
     return module
 
 
