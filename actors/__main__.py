@@ -195,7 +195,8 @@ def _show_key(args: argparse.Namespace) -> int:
     if older := ", ".join(sorted({each.node for each in headers if not each.has_keys})):
         warnings.append(f"events may be missing: {older} ran a release that traced few keys")
     source = files_as_source([reader.path for reader in readers], errors, keys=True)
-    events = key_view.key_history(source, os.fsencode(args.key), args.since, args.until, warnings)
+    key = key_view.key_of(args.key)
+    events = key_view.key_history(source, key, args.since, args.until, warnings)
     if events:
         _print(key_view.as_json_lines(events) if args.json else key_view.table(events))
     return _conclude(args, readers, errors, warnings, is_found=bool(events))
@@ -216,7 +217,7 @@ def _conclude(
         _tell(f"warning: {message}")
     if not is_found and _filters(args) and readers:
         nodes = ", ".join(sorted({reader.header.node for reader in readers}))
-        _tell(f"nothing found of {_filters(args)}; these files are of {nodes}")
+        _tell(f"nothing found for {_filters(args)} in the traces of {nodes}")
         return EXIT_BAD_FILE if errors else EXIT_NOTHING_FOUND
     return EXIT_BAD_FILE if errors else 0
 

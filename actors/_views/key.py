@@ -6,6 +6,8 @@ The second pass adds what the records of whole calls know: their outcomes, and t
 
 import heapq
 import json
+import os
+import re
 from collections.abc import Iterable, Iterator, Sequence
 from typing import Final
 
@@ -22,6 +24,8 @@ HEADINGS: Final = ("since", "nodes", "event", "by", "outcome", "chain", "stamp")
 NOTED_KEY_BYTES: Final = 100
 """The note `Key` of a reported call has at most this many bytes of its first key."""
 UNKNOWN: Final = "unknown"
+_ESCAPE: Final = re.compile(rb"\\(x[0-9A-Fa-f]{1,2}|[nrte'\\])")
+_ESCAPED: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"e": b"\x1b", b"'": b"'", b"\\": b"\\"}
 
 
 @attrs.define
@@ -34,6 +38,15 @@ class KeyHistoryRow:
     by: str = ""
     stamp: str = ""
     outcomes: dict[str, str] = attrs.field(factory=dict)
+
+
+def key_of(argument: str) -> bytes:
+    r"""Return the key that an argument names, literally or in the shell's form `$'a\x00'`."""
+    key = os.fsencode(argument)
+    quoted = re.fullmatch(rb"\$'(.*)'", key, re.DOTALL)
+    if quoted is None:
+        return key
+    return _ESCAPE.sub(lambda at: _ESCAPED.get(at[1]) or bytes([int(at[1][1:], 16)]), quoted[1])
 
 
 def key_history(

@@ -121,7 +121,7 @@ def test_a_filter_that_matches_nothing_is_reported_and_exits_1(capsys, files, tm
         assert (status, lines) == (1, [])
         assert error.count("\n") == 1
         assert f"{wanted[0]} {wanted[1]}" in error
-        assert "these files are of n1, n2" in error
+        assert "n1, n2" in error
     assert not out.exists()
 
 

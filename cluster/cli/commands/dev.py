@@ -124,7 +124,7 @@ def add_commands(commands: Commands) -> None:
         "options",
         nargs="*",
         metavar="-- OPTION",
-        help="options for all nodes, such as: -- --memory-max 64MiB",
+        help="options for all nodes, where {node} is the node id: -- --trace {node}.trace",
     )
 
 

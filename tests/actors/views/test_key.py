@@ -13,6 +13,7 @@ import trio
 from actors.__main__ import main
 from actors.testing import virtual
 from actors.tracing import TraceLog, TraceWriter, sampled
+from cluster.cli.terminal.quoting import quoted_key
 from tests.actors.kit.trace_files import run
 
 
@@ -43,6 +44,14 @@ async def test_a_key_matches_only_itself(tmp_path, capsys):
         assert chains_of(capsys, tmp_path, key) == (expected, False)
     assert run(capsys, tmp_path, "--key", "c")[:2] == (1, [])
     assert stat.S_IMODE((tmp_path / "n1.trace").stat().st_mode) == 0o600
+
+
+@virtual()
+async def test_a_key_can_be_named_as_the_commands_print_it(tmp_path, capsys):
+    keys = [bytes(range(256)), b"$'a'", b"a", "-ł\\n".encode()]
+    await write(tmp_path, [[key] for key in keys])
+    for chain, key in enumerate(keys, 1):
+        assert chains_of(capsys, tmp_path, quoted_key(key)) == ([chain], False)
 
 
 @virtual()

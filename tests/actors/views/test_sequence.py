@@ -169,7 +169,7 @@ def test_an_unknown_chain_has_no_diagram(capsys, tmp_path):
     files = batched(tmp_path)
     status, lines, error = run(capsys, *files, "--sequence", "--chain", "123")
     assert (status, lines) == (1, [])
-    assert "nothing found of --chain 123" in error
+    assert "--chain 123" in error
 
 
 NASTY = st.one_of(
