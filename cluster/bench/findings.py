@@ -9,6 +9,8 @@ from typing import Any, Final
 
 import attrs
 
+from cluster.bench.labels import label_of
+
 FAILURE_RATE_MAX: Final = 0.001
 DETECTION_S: Final = 1.5
 """Seconds from a fault until every request is routed around it."""
@@ -29,7 +31,7 @@ class Figure:
     """One figure.
 
     Attributes:
-        name: what was measured.
+        name: its permanent identifier in `--json`; see `labels`.
         value: the value; None: it was left out.
         unit: the unit of value and bound.
         bound: the highest allowed value; None: there is no bound.
@@ -92,8 +94,8 @@ def tables_of(curves: Sequence[Curve]) -> list[list[list[str]]]:
     """Return the rows of each table; the first one is its head."""
     tables: dict[str, list[list[str]]] = {}
     for curve in curves:
-        head = [curve.table, *(f"{nodes} nodes" for nodes in curve.values)]
-        tables.setdefault(curve.table, [head]).append([curve.name, *curve.cells])
+        head = [label_of(curve.table), *(f"{nodes} nodes" for nodes in curve.values)]
+        tables.setdefault(curve.table, [head]).append([label_of(curve.name), *curve.cells])
     return [*tables.values()]
 
 

@@ -7,6 +7,7 @@ from rich.console import Console
 from rich.table import Table
 
 from cluster.bench.findings import Findings, tables_of
+from cluster.bench.labels import label_of
 from cluster.bench.load.counts import Figures
 from cluster.bench.nodes.statistics import Pauses
 from cluster.bench.results import CellResult, Ratio, Results, targets
@@ -42,11 +43,13 @@ def print_findings(results: Findings, console: Console) -> None:
         template = f"{{:,.4g}} {each.unit}".rstrip()
         bound_prefix = "at least " if each.is_least else ""
         amounts = (_number(each.value, template), _number(each.bound, bound_prefix + template))
-        table.add_row(each.name, *amounts, verdict)
+        table.add_row(label_of(each.name), *amounts, verdict)
     console.print(table)
     for each in results.figures:
         if each.note:
-            console.print(f"{each.name}: {each.note}", style="dim", highlight=False, markup=False)
+            console.print(
+                f"{label_of(each.name)}: {each.note}", style="dim", highlight=False, markup=False
+            )
 
 
 def _table(title: str, first: str, columns: Iterable[str]) -> Table:

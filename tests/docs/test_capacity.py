@@ -1,11 +1,9 @@
-"""The pages and the doctor advise the rates that follow from the benchmark of capacity."""
+"""The pages advise the rates that follow from the benchmark of capacity."""
 
 import re
 from pathlib import Path
 
 import pytest
-
-from cluster.management.diagnosis.advice import RATES_OF_A_LEADER
 
 ROOT = Path(__file__).parents[2]
 LOAD = "[a-z ]*?(Celery|Sidekiq|changed sessions|read sessions)[a-z ]*?"
@@ -44,7 +42,3 @@ def test_the_rates_to_plan_for_are_half_of_the_measured_ones():
 
 def test_the_readme_quotes_the_rates_to_plan_for():
     check_quoted_rates((ROOT / "README.md").read_text())
-
-
-def test_the_doctor_quotes_the_rates_to_plan_for():
-    check_quoted_rates(RATES_OF_A_LEADER)

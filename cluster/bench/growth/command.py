@@ -24,10 +24,10 @@ def add_growth(add: Callable[..., object]) -> None:
         nargs="?",
         choices=[REAL, SIMULATED],
         const=REAL,
-        help=f"measure what a key costs with {_listed(real.SIZES)} node processes, in about 4 "
-        f"minutes, nothing else; or simulate {_listed(simulated.SIZES)} nodes, in about 17",
+        help=f"only measure the cost per key with {_listed(real.SIZES)} real nodes (about 4 "
+        f"minutes), or with {_listed(simulated.SIZES)} simulated nodes (about 20 minutes)",
     )
-    add("--nodes", type=sizes, metavar="N,N", help="with --growth: these sizes instead")
+    add("--nodes", type=sizes, metavar="N,N", help="with --growth: cluster sizes to measure")
     add(
         "--redis-server",
         type=program,
@@ -39,7 +39,7 @@ def add_growth(add: Callable[..., object]) -> None:
         "--page",
         type=_path,
         metavar="FILE.md",
-        help="with --growth: replace the tables in this page of the manual",
+        help="with --growth: replace the tables in this Markdown file",
     )
 
 
@@ -77,7 +77,7 @@ def growth_job_of(options: argparse.Namespace) -> tuple[Callable[..., Awaitable[
     )
     if sum(plan.sizes) > real.PROCESSES_MAX:
         raise ValueError(
-            f"--nodes: all clusters run at once, with at most {real.PROCESSES_MAX} nodes together; "
+            f"--nodes: all clusters run at once, with at most {real.PROCESSES_MAX} nodes in total; "
             f"use --growth {SIMULATED} for more"
         )
     if options.picture and len(plan.sizes) == 1:

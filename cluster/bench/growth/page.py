@@ -29,7 +29,7 @@ def write_page(path: Path, findings: Findings) -> None:
     """Replace what stands between the marks."""
     first, last = marks_of(findings.title)
     setup = findings.setup
-    redis = f", beside Redis {setup['redis']}" if "redis" in setup else ""
+    redis = f" and Redis {setup['redis']}" if "redis" in setup else ""
     blocks = [
         first,
         f"Measured on {setup['cpu_count']} cores with Python {setup['python']}{redis}.",

@@ -99,8 +99,8 @@ def _legend(base: int, *, has_redis: bool) -> list[str]:
     line_end = left + 26
     label_x = left + 36
     parts = [
-        svg_text(left, TOP - 16, "CPU of all nodes for a key,", TEXT),
-        svg_text(left, TOP, "or of one idle node,", TEXT),
+        svg_text(left, TOP - 16, "Total node CPU per key,", TEXT),
+        svg_text(left, TOP, "or CPU of one idle node,", TEXT),
         svg_text(left, TOP + 16, f"relative to {base} nodes", TEXT),
     ]
     y = TOP + 44

@@ -1,7 +1,7 @@
 """The cost of operations at level LINEARIZABLE, next to those at QUORUM, on real processes.
 
 `python -m cluster.bench --atomic` runs a private cluster of three nodes. One client writes and
-reads one key after the other, at both levels in alternating slices, so that a change in the
+reads sequential calls at both levels in alternating slices, so that a change in the
 machine's load affects both alike. Each key is written several times in a row: the first write at
 LINEARIZABLE takes two rounds of messages, the following ones take one. Then there are many writes
 in flight (`throughput`). A node coordinates at both levels, so that nothing else differs; the
@@ -86,7 +86,7 @@ async def run_atomic(plan: AtomicPlan, begin: Begin) -> Findings:
         connect(*cluster.addresses, timeout=TIMEOUT_S, direct=False) as cache,
         connect(*cluster.addresses, timeout=TIMEOUT_S, direct=True) as direct,
     ):
-        begin("one key after the other, at QUORUM and at LINEARIZABLE")
+        begin("sequential calls at QUORUM and at LINEARIZABLE")
         findings.figures.extend(await _compare(cache, plan.seconds))
         nodes = [node.id for node in cluster.nodes]
         findings.figures.extend(
@@ -144,7 +144,7 @@ def _factor(what: str, quorum: list[float], linearizable: list[float], bound: fl
         value=linearizable_ms / quorum_ms,
         unit="times",
         bound=bound,
-        note=f"{linearizable_ms:.3f} ms by {quorum_ms:.3f} ms, {len(linearizable):,} operations",
+        note=f"{linearizable_ms:.3f} ms vs {quorum_ms:.3f} ms, {len(linearizable):,} operations",
     )
 
 
@@ -182,7 +182,7 @@ async def _count(addresses: Sequence[str], plan: AtomicPlan) -> list[Figure]:
             value=took_s * MS_PER_S / len(sums),
             unit="ms",
             bound=INCREMENT_MS_MAX,
-            note=f"{len(sums) / took_s:,.0f} a second; {unknown} ended as unknown",
+            note=f"{len(sums) / took_s:,.0f} per second; {unknown} with an unknown outcome",
         ),
         Figure(name="increments lost or counted twice", value=wrong, bound=0),
     ]

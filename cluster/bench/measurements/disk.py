@@ -82,7 +82,7 @@ async def run_disk(plan: DiskPlan, begin: Begin) -> Findings:
             found.figures.append(await _size(cluster, Path(directory)))
             begin("a restart with its disk")
             found.figures.extend(await _restart(cluster, "with its disk"))
-            begin("a restart without it")
+            begin("a restart with an empty disk")
             await cluster.nodes[-1].kill()
             shutil.rmtree(Path(directory) / cluster.nodes[-1].id)
             found.figures.extend(await _restart(cluster, "without it"))
@@ -96,7 +96,7 @@ async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin
         await fill(side.cache, data)
     _, disk_side = sides
     before = await _all_metrics(disk_side)
-    begin("writes, without disks and with them")
+    begin("concurrent writes, with and without disks")
     in_memory, on_disk = await alternate(sides, data, PARALLEL, plan.seconds, SLICES)
     figures = [
         Figure(
@@ -104,17 +104,17 @@ async def _writes(plan: DiskPlan, sides: tuple[PairSide, PairSide], begin: Begin
             value=on_disk.operations_per_s / in_memory.operations_per_s,
             bound=THROUGHPUT_RATIO_MIN,
             is_least=True,
-            note=f"{on_disk.operations_per_s:,.0f} by {in_memory.operations_per_s:,.0f} a second",
+            note=f"{on_disk.operations_per_s:,.0f} vs {in_memory.operations_per_s:,.0f} per second",
         )
     ]
-    begin("one write after the other")
+    begin("sequential writes")
     in_memory, on_disk = await alternate(sides, data, SEQUENTIAL, plan.seconds, SLICES)
     figures.append(
         Figure(
             name=f"{SEQUENTIAL.title}: p50 with disks by without",
             value=on_disk.p50_ms / in_memory.p50_ms,
             bound=P50_RATIO_MAX,
-            note=f"{on_disk.p50_ms:.2f} by {in_memory.p50_ms:.2f} ms",
+            note=f"{on_disk.p50_ms:.2f} vs {in_memory.p50_ms:.2f} ms",
         )
     )
     after = await _all_metrics(disk_side)
@@ -144,7 +144,7 @@ async def _size(cluster: LocalCluster, directory: Path) -> Figure:
         name="bytes on the disk by bytes of keys and records",
         value=on_disk / status["bytes"],
         bound=DISK_RATIO_MAX,
-        note=f"{on_disk / 1e6:,.0f} by {status['bytes'] / 1e6:,.0f} MB",
+        note=f"{on_disk / 1e6:,.0f} vs {status['bytes'] / 1e6:,.0f} MB",
     )
 
 

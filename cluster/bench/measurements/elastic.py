@@ -96,8 +96,8 @@ async def run_elastic(plan: ElasticPlan, begin: Begin) -> Findings:
         ClusterError: the records could not be written, or a change was refused.
     """
     setup = {"records": plan.records, "rate": plan.rate, "node_options": [*plan.node_options]}
-    found = Findings("A ring that changes", setup | machine(), [])
-    begin("tables of large rings")
+    found = Findings("Ring changes", setup | machine(), [])
+    begin("placement for large rings")
     for members, partitions, bound_ms in TABLES:
         found.figures.extend(measure_table(members, partitions, bound_ms))
     found.figures.extend(await _change(plan, CHANGES, begin))
@@ -116,7 +116,7 @@ async def _change(
         records = Records(stage, plan.records)
         await records.write()
         for kind, node in changes:
-            begin(f"{node} is to {kind}")
+            begin(f"{node} {kind}s")
             if kind == "join":
                 await stage.cluster.add(node)
             figures.extend(await measure_change(plan, stage, records, kind, node))
@@ -266,7 +266,7 @@ async def measure_change(
             bound=None if is_throttled else RATE_MIN,
             is_least=True,
             note=f"{moved_keys:,.0f} in {took_s:.2f} s, from the request to the end of the "
-            f"change, in which all nodes took {cpu_s:.2f} s of CPU time",
+            f"change, during which the nodes used {cpu_s:.2f} s of CPU time",
         ),
         step,
         stale(stage),

@@ -102,7 +102,7 @@ async def run_kpi(plan: KpiPlan, begin: Begin) -> Findings:
 async def measure_drain(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
     """Measure how soon a node that was paused has the writes that it missed."""
     name = f"hints of {OUTAGE_S / 60:g} minutes are drained after"
-    begin(f"a node is away, and misses {plan.writes:,} writes")
+    begin(f"a node is paused and misses {plan.writes:,} writes")
     async with stage.load.running():
         await trio.sleep(CALM_S)
         away_s = trio.current_time()
@@ -114,7 +114,7 @@ async def measure_drain(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
         written = await stage.write(items, WRITE_BATCH)
         await trio.sleep_until(away_s + plan.outage_s)
         hints = await stage.hints()
-        begin("it is back")
+        begin("the node resumes")
         back_s = trio.current_time()
         stage.victim.resume()
         is_drained = bool(hints) and await stage.wait_drained(PATIENCE_S)
@@ -125,8 +125,8 @@ async def measure_drain(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
     stride = max(1, len(written) // SAMPLE)
     missing = await stage.missing_at_victim(written[::stride])
     note = (
-        f"{hints:,} hints, of {plan.writes:,} writes ({OUTAGE_WRITES_PER_S:,} a second make as "
-        f"many in {OUTAGE_S:g} s); the node was away for {back_s - away_s:.0f} s"
+        f"{hints:,} hints for {plan.writes:,} writes ({OUTAGE_S:g} s at {OUTAGE_WRITES_PER_S:,} "
+        f"per second); the node was paused for {back_s - away_s:.0f} s"
     )
     note += failed_writes(items, written)
     if missing or not is_drained:
@@ -149,7 +149,7 @@ async def measure_down(plan: KpiPlan, stage: Stage, begin: Begin) -> Figure:
 
 async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
     """Measure how soon comparisons make replicas equal again that nothing else repairs."""
-    begin(f"a node is cut off, and misses {DIVERGENT:,} writes")
+    begin(f"a node is partitioned and misses {DIVERGENT:,} writes")
     interval_s = await stage.option("sync_interval_s")
     name = "diverged copies are equal again after"
     if interval_s is None:
@@ -164,7 +164,7 @@ async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
         written = await attrs.evolve(stage, cache=coordinated).write(items, WRITE_BATCH)
     sample = written[:: max(1, len(written) // SAMPLE)]
     diverged = await stage.missing_at_victim(sample)
-    begin("it is reached again")
+    begin("the partition heals")
     await stage.fault("clear")
     healed_s = trio.current_time()
     await stage.wait_states(("alive",), STATES_S)
@@ -177,9 +177,9 @@ async def measure_divergence(stage: Stage, begin: Begin) -> Figure:
         value=end_s - alive_s,
         unit="s",
         bound=interval_s,
-        note=f"the bound is --sync-interval; {diverged} of {len(sample)} records that were "
-        f"looked at had diverged; the node was alive to the others {alive_s - healed_s:.1f} s after"
-        f" it could be reached{failed_writes(items, written)}",
+        note=f"the bound is --sync-interval; {diverged} of {len(sample)} sampled records "
+        f"had diverged; the node was seen as alive {alive_s - healed_s:.1f} s after the partition "
+        f"healed{failed_writes(items, written)}",
     )
 
 

@@ -49,9 +49,9 @@ async def measure_latencies(
             await side.fill(SHAPE)
         figures = []
         for cell in CELLS:
-            begin(f"{cell.title}, and the same in one process")
+            begin(f"{cell.title}, over TCP and in-process")
             figures.append(_factor(cell, *await _alternate(cell, seconds, (product, baseline))))
-        begin("clients that ask owners themselves, and through a coordinator")
+        begin("direct and coordinated calls")
         async with (
             open_generator(cluster.addresses, cluster.pids, SideName.DIRECT) as direct,
             open_generator(cluster.addresses, cluster.pids, SideName.COORDINATED) as coordinated,
@@ -82,7 +82,7 @@ def _factor(cell: Measurement, product: SliceCounts, baseline: SliceCounts) -> F
         value=measured.p95_ms / base.p95_ms,
         unit="times",
         bound=FACTOR_MAX[cell.kind],
-        note=f"{measured.p95_ms:.2f} ms by {base.p95_ms:.2f} ms; p50 {measured.p50_ms:.2f} by "
+        note=f"{measured.p95_ms:.2f} ms vs {base.p95_ms:.2f} ms; p50 {measured.p50_ms:.2f} vs "
         f"{base.p50_ms:.2f} ms",
     )
 
@@ -97,6 +97,6 @@ def _saved(name: str, direct: SliceCounts, coordinated: SliceCounts) -> Figure:
         unit="%",
         bound=DIRECT_MIN if name == DIRECT else None,
         is_least=True,
-        note=f"{DIRECT_CELLS[name].title}: {measured.p95_ms:.2f} ms by {base.p95_ms:.2f} ms; "
-        f"p50 {measured.p50_ms:.2f} by {base.p50_ms:.2f} ms",
+        note=f"{DIRECT_CELLS[name].title}: {measured.p95_ms:.2f} ms vs {base.p95_ms:.2f} ms; "
+        f"p50 {measured.p50_ms:.2f} vs {base.p50_ms:.2f} ms",
     )

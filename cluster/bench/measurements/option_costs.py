@@ -105,7 +105,7 @@ async def run_tls(plan: TlsPlan, begin: Begin) -> Findings:
             data = Data.make(KEYS, plan.value_bytes, plan.value_bytes, SEED)
             await _fill(sides, data)
             for step, cell in enumerate(TLS_CELLS):
-                begin(f"{cell.title}, without TLS and with it")
+                begin(f"{cell.title}, with and without TLS")
                 name = f"{cell.title}: CPU time of the nodes, with TLS by without"
                 figure = await _compare(sides, data, cell, plan.seconds, name)
                 bound = TLS_CPU_FACTOR_MAX if step == 0 else None
@@ -132,7 +132,7 @@ async def run_compression(plan: CompressionPlan, begin: Begin) -> Findings:
     )
     async with open_pair(plan, ("--compression", "zstd")) as sides:
         for kind, data in {"text": text_data, "random": random_data}.items():
-            begin(f"{kind} values, without compression and with it")
+            begin(f"{kind} values, with and without compression")
             await _fill(sides, data)
             name = f"{kind} values: CPU time of the nodes"
             figure = await _compare(sides, data, PACKED_CELL, plan.seconds, name)
@@ -206,13 +206,13 @@ async def _compare(
         name=name,
         value=value,
         unit="times",
-        note=f"{_figures_text(with_option)} by {_figures_text(without)}",
+        note=f"{_figures_text(with_option)} vs {_figures_text(without)}",
     )
 
 
 def _figures_text(figures: Figures) -> str:
     cpu = f"{figures.node_cpu_us or 0:.0f} + {figures.client_cpu_us:.0f} us"
-    return f"{figures.operations_per_s:,.0f} a second, p50 {figures.p50_ms:.2f} ms, {cpu}"
+    return f"{figures.operations_per_s:,.0f} per second, p50 {figures.p50_ms:.2f} ms, {cpu}"
 
 
 # ---------------------------------------------------------------------- one of them

@@ -54,8 +54,8 @@ DRAIN_TAIL_S: Final = 1.0
 HINT_BATCH: Final = 500
 SAMPLE: Final = 200
 IDLE_SETTLE_S: Final = 15.0
-NO_HINTS: Final = "no hints: --no-hints, or not built"
-NO_DETECTOR: Final = "no failure detector: --membership static, or not built"
+NO_HINTS: Final = "no hints were stored; see --no-hints"
+NO_DETECTOR: Final = "no failure detector: --membership static"
 
 
 @attrs.frozen(kw_only=True)
@@ -108,7 +108,7 @@ async def run_resilience(plan: ResiliencePlan, begin: Begin) -> Findings:
         LoadError: an operation failed before the first fault.
         ClusterError: a cluster could not be filled or asked.
     """
-    results = Findings("Broken on purpose", _setup(plan), [])
+    results = Findings("Injected faults", _setup(plan), [])
     for part in plan.parts:
         results.figures.extend(await PARTS[part](plan, begin))
     return results
@@ -154,7 +154,7 @@ async def measure_kill(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
         value=max(trouble, default=0.0),
         unit="s",
         bound=DETECTION_S,
-        note=f"the last of {len(trouble)} operations that failed or took {SLOW_S} s began then",
+        note=f"start of the last of {len(trouble)} operations that failed or took over {SLOW_S} s",
     )
     name = f"QUORUM failures with 1 of 3 down, from {DETECTION_S} s on"
     return [routed, *_dead(dead_s, has_detector), failure_rate(name, late), steps, stale(stage)]
@@ -162,7 +162,7 @@ async def measure_kill(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
 
 async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
     """Measure a node that is suspended, misses writes, and gets them afterwards."""
-    begin("one of three nodes stands still")
+    begin("one of three nodes is paused")
     async with open_stage((*plan.node_options, WATCHED), plan.log_dir, rate=plan.rate) as stage:
         before = await stage.metrics(stage.cluster.nodes)
         missed = {f"missed-{number}": b"%0100d" % number for number in range(plan.hinted_writes)}
@@ -172,10 +172,10 @@ async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
             stage.victim.pause()
             await trio.sleep(DETECTION_S + plan.paused_s)
             writes_began_s = trio.current_time()
-            begin(f"it misses {plan.hinted_writes:,} writes")
+            begin(f"the node misses {plan.hinted_writes:,} writes")
             written = await stage.write(missed, HINT_BATCH)
             hints = await stage.hints()
-            begin("it goes on")
+            begin("the node resumes")
             resumed_s = trio.current_time()
             stage.victim.resume()
             drained = bool(hints) and await stage.wait_drained(DRAIN_PATIENCE_S)
@@ -206,7 +206,7 @@ async def measure_pause(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
         *figures,
         factor(replay_name, during_replay, calm_ms),
         Figure(name=drain_name, value=took_s, unit="s", bound=DRAIN_S_MAX, note=note),
-        Figure(name=missing_name, value=missing, bound=0, note=f"of {SAMPLE} that were looked at"),
+        Figure(name=missing_name, value=missing, bound=0, note=f"of {SAMPLE} sampled records"),
         steps,
         stale(stage),
     ]
@@ -217,7 +217,7 @@ async def measure_busy(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
 
     Frames between the nodes are lost meanwhile.
     """
-    begin(f"{BUSY_LOSS:.0%} of all frames lost, one node with hardly any processor time")
+    begin(f"{BUSY_LOSS:.0%} of all frames lost, one node starved of CPU")
     name = f"members called dead in {plan.busy_s:g} s of it"
     async with open_stage((*plan.node_options, "--chaos"), plan.log_dir, rate=plan.rate) as stage:
         if await stage.option("membership") != DETECTOR:
@@ -237,7 +237,7 @@ async def measure_busy(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
 
     dead = transitions_to("dead")
     suspect = transitions_to("suspect")
-    note = f"suspected {suspect} times; {NEIGHBOURS} processes that never rest shared its processor"
+    note = f"suspected {suspect} times; {NEIGHBOURS} busy processes shared its core"
     return [Figure(name=name, value=dead, bound=0, note=note), stale(stage)]
 
 
@@ -260,7 +260,7 @@ async def measure_restart(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
         return left_out(f"it was not ready within {READY_S:g} s", name)
     if status["records"] < plan.restart_records:
         held = f"{status['records']:,} of {plan.restart_records:,}"
-        return left_out(f"no recovery: it says that it is ready with {held} records", name)
+        return left_out(f"no recovery: the node reported ready with {held} records", name)
     return [Figure(name=name, value=took_s, unit="s"), steps, stale(stage)]
 
 
@@ -269,7 +269,7 @@ async def measure_idle(plan: ResiliencePlan, begin: Begin) -> list[Figure]:
     begin(f"writing {plan.idle_records:,} records")
     async with open_stage(plan.node_options, plan.log_dir, rate=plan.rate) as stage:
         await stage.fill(plan.idle_records)
-        begin("a full cluster is left alone")
+        begin("a full cluster is idle")
         await trio.sleep(IDLE_SETTLE_S)
         before = await _repairs(stage)
         share = await cpu_share(stage.cluster.pids, plan.idle_s)
@@ -320,7 +320,7 @@ def _dead(dead_s: float | None, has_detector: bool) -> list[Figure]:
     name = "a killed node is called dead after"
     if not has_detector:
         return left_out(NO_DETECTOR, name)
-    late = "" if dead_s is not None else "it was not, for as long as was looked"
+    late = "" if dead_s is not None else "not declared dead before the measurement ended"
     value = WATCH_S if dead_s is None else dead_s
     return [Figure(name=name, value=value, unit="s", bound=DEAD_S_MAX, note=late)]
 

@@ -75,7 +75,7 @@ class _Side:
         traffic = NodeCounters.add(self.sent).traffic(whole.operations + whole.warm_operations)
         frames = "" if traffic is None else f", {traffic.frames_per_operation:.2f} frames"
         cpu = f"{figures.node_cpu_us or 0:.0f} + {figures.client_cpu_us:.0f} us"
-        return f"{figures.operations_per_s:,.0f} a second (nodes + client: {cpu}{frames} each)"
+        return f"{figures.operations_per_s:,.0f} per second (nodes + client: {cpu}{frames} each)"
 
 
 async def compare_throughput(
@@ -128,12 +128,12 @@ def _compared(title: str, quorum: _Side, linearizable: _Side, direct: _Side) -> 
             unit="times",
             bound=THROUGHPUT_MIN,
             is_least=True,
-            note=f"{linearizable.description()} by {quorum.description()}",
+            note=f"{linearizable.description()} vs {quorum.description()}",
         ),
         Figure(
             name=f"{title}: the same by QUORUM where the client asks the owners",
             value=linearizable.per_s / direct.per_s,
             unit="times",
-            note=f"by {direct.description()}",
+            note=f"vs {direct.description()}",
         ),
     ]

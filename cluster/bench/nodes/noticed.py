@@ -61,4 +61,4 @@ def check_calm(stage: Stage, begin_s: float, end_s: float) -> None:
     whole = [each for each in stage.load.between(begin_s, end_s) if each.ended_s < end_s]
     failed = failures(whole)
     if failed:
-        raise LoadError(f"an operation failed before anything was broken: {failed[0].failure}")
+        raise LoadError(f"an operation failed before any fault was injected: {failed[0].failure}")

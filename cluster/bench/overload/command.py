@@ -32,22 +32,22 @@ def add_overload(add: Callable[..., object]) -> None:
         action="extend",
         choices=[*loads, *troubles],
         metavar="PART",
-        help="measure private clusters beyond their capacity and with a node in trouble, nothing "
-        f"else; about 10 minutes. Name loads ({', '.join(loads)}) or events ({', '.join(usual)}) "
-        "to measure only those. The events stalled and idle, clients that read or say nothing, "
-        "run only if named. --tls and --compression turn those on",
+        help="only measure private clusters under overload and node failures; about 10 minutes. "
+        f"Optionally select loads ({', '.join(loads)}) or events ({', '.join(usual)}). "
+        "The events stalled and idle test unresponsive and idle clients, and run only if named. "
+        "Can be combined with --tls and --compression",
     )
     add(
         "--slowdown",
         type=partial(whole, 1, SLOWDOWN_MAX),
         metavar="N",
-        help="with --overload: a node gets one part in N of a processor, so that one process can "
-        f"overload three; without it {SLOWDOWN}",
+        help="with --overload: limit each node to 1/N of a core, so that one process can "
+        f"overload three nodes; {SLOWDOWN} if omitted",
     )
     add(
         "--isolation",
         action="store_true",
-        help="like --overload cache flood stalled idle, with one and four clients that flood",
+        help="like --overload cache flood stalled idle, with one and four flooding clients",
     )
 
 
@@ -105,7 +105,7 @@ async def run_isolation(plan: OverloadPlan, begin: Begin) -> Findings:
         attrs.evolve(each, name=each.name.partition(": ")[2])
         for each in (await run_overload(plan, begin)).figures
     ]
-    figures += left_out("see --overload burst for what a busy node achieves", _BUSY)
+    figures += left_out("see --overload burst for the throughput of a busy node", _BUSY)
     return Findings("isolation", {"nodes": 1, "seconds": plan.seconds, **machine()}, figures)
 
 

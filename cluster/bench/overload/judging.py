@@ -111,7 +111,7 @@ def goodput(name: str, calls: Sequence[TimedCall], period: LoadPeriod, capacity:
         unit="times",
         bound=GOODPUT_MIN,
         is_least=True,
-        note=f"{rate:,.0f} of {period.rate:,.0f} a second; {_outcomes(period.due(calls))}",
+        note=f"{rate:,.0f} of {period.rate:,.0f} per second; {_outcomes(period.due(calls))}",
     )
 
 
@@ -132,7 +132,7 @@ def recovery(name: str, calls: Sequence[TimedCall], period: LoadPeriod) -> Figur
     for at in range(len(normal) - NORMAL_S + 1):
         if all(normal[at : at + NORMAL_S]):
             return Figure(name=name, value=at, unit="s", bound=RECOVERY_S_MAX, note=_outcomes(due))
-    note = f"or more, since the load ended then; {_outcomes(due)}"
+    note = f"had not recovered when the load ended; {_outcomes(due)}"
     return Figure(name=name, value=period.seconds, unit="s", bound=RECOVERY_S_MAX, note=note)
 
 
@@ -150,7 +150,7 @@ def wait_factor(name: str, calm: Sequence[TimedCall], crowded: Sequence[TimedCal
         value=now_ms / before_ms,
         unit="times",
         bound=WAIT_FACTOR_MAX,
-        note=f"{now_ms:.2f} ms by {before_ms:.2f} ms; {_outcomes(crowded)}",
+        note=f"{now_ms:.2f} ms vs {before_ms:.2f} ms; {_outcomes(crowded)}",
     )
 
 
@@ -161,9 +161,9 @@ def if_punctual(figure: Figure, calls: Sequence[TimedCall], *periods: LoadPeriod
         punctual = sum(each.is_punctual for each in due)
         if punctual < PUNCTUAL_SHARE_MIN * len(due):
             note = (
-                f"the load generator did not reach {period.rate:,.0f} calls a second: it began "
-                f"only {punctual / len(due):.0%} in time. Use a quieter machine; slowed nodes "
-                "also need fewer calls with a higher --slowdown"
+                f"the load generator did not reach {period.rate:,.0f} calls per second: it began "
+                f"only {punctual / len(due):.0%} on time. Use a quieter machine, or raise "
+                "--slowdown so that fewer calls are needed"
             )
             return attrs.evolve(figure, value=None, note=note)
     return figure

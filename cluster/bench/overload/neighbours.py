@@ -101,7 +101,7 @@ async def _beside(
         grown = resident_bytes(node.pid) - before
     factor = wait_factor(f"{words}: p95 of another client, by that before", calm_calls, calls)
     if rate:
-        note = f"{factor.note}; the others sent {rate:,.0f} requests a second"
+        note = f"{factor.note}; the others sent {rate:,.0f} requests per second"
         factor = attrs.evolve(factor, note=note)
     return [
         if_punctual(if_punctual(factor, calm_calls, calm), calls, crowded),

@@ -21,11 +21,7 @@ RESTARTING_FOR_OPTIONS: Final = (
     "restart only the misconfigured node, and only to change an option, since nodes reload "
     "certificates and secrets"
 )
-RATES_OF_A_LEADER: Final = (
-    "with many workers, plan for about 55 Celery tasks, 250 Sidekiq jobs or 210 changed sessions "
-    "per second, which is half of what a two-core test machine sustained "
-    "(docs/queues.md#how-many-jobs-a-second)"
-)
+RATES_OF_A_LEADER: Final = "see the rates to plan for (docs/queues.md#how-many-jobs-a-second)"
 
 
 def joined(*parts: str) -> str:

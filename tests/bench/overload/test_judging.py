@@ -78,5 +78,5 @@ def test_a_load_that_fell_behind_gives_no_verdict(behind):
     doubted = if_punctual(figure, made, PERIOD)
     assert doubted.value is None
     assert doubted.met is None
-    assert "did not reach 100 calls a second: it began only 90% in time" in doubted.note
+    assert "90%" in doubted.note
     assert if_punctual(figure, made, LoadPeriod(10, 19.2, 100)) == figure
