@@ -14,6 +14,7 @@ from cluster.client.caching import cached
 from cluster.client.results.codec import ResultCodec
 from cluster.client.values import ValueCodec, record_of
 from cluster.launch import launch_cluster
+from tests.measure.markdown import print_head, print_row
 
 OTHER_KEYS = 100_000
 RESULTS = 300
@@ -58,11 +59,13 @@ async def measure():
                 for kind, item in (("plain", number), ("grouped", float(number))):
                     await timed(f"miss, {kind}", function(item))
                     await timed(f"hit, {kind}", function(item))
-            await timed(f"invalidate_all, name={name!r}", function.invalidate_all())
+            await timed(f"`invalidate_all`, `name={name!r}`", function.invalidate_all())
     return {label: statistics.median(each) for label, each in times.items()}
 
 
 if __name__ == "__main__":
-    lines = [f"{label}: {1000 * taken:.2f} ms" for label, taken in trio.run(measure).items()]
-    lines.append(f"decoding with the type check: {cost_of_type_check():.2f} times that without")
-    print(*lines, sep="\n")  # noqa: T201 - the result
+    print_head("call", "median, ms")
+    for label, seconds in trio.run(measure).items():
+        print_row(label, 1000 * seconds)
+    print_head("repeated hit with 1,000 rows", "relative to decoding alone")
+    print_row("decoding and checking the return annotation", cost_of_type_check())

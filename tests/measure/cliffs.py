@@ -37,6 +37,7 @@ from cluster.client.blocking import connect
 from cluster.launch import launch_cluster
 from cluster.local import node, shared
 from cluster.net.addresses import parse_address
+from tests.measure.markdown import print_head, print_row
 from tests.redis.differential import real_redis
 
 OPTIONS = (
@@ -242,7 +243,7 @@ def hot_key(ours, _):
 
     runs = partial(crowd, "INCR", "count"), partial(crowd, "EVALSHA", script, 1, "limit")
     found = costs(*((ours.cpu_s, run) for run in runs), slice_s=0.1)
-    yield ratio("a limiter in Lua / INCR, one key at all nodes", 6, *found)
+    yield ratio("Lua rate limiter / INCR, one key through all nodes", 6, *found)
 
 
 def waiting(ours, _):
@@ -254,7 +255,7 @@ def waiting(ours, _):
         link.send(("BRPOP", *(f"queue{at % 10}:{priority}" for priority in range(4)), 0))
     time.sleep(3)
     ours.rest()
-    yield ratio("1,000 clients wait in BRPOP / none", 5, *before, *idle())
+    yield ratio("1,000 clients waiting in BRPOP / none", 5, *before, *idle())
     for link in links:
         link.socket.close()
 
@@ -274,7 +275,7 @@ def prefixes(ours, redis):
     runs = {"SCAN MATCH": partial(scan, link, 10), "KEYS": partial(link, "KEYS", "few:*")}
     for title, run in runs.items():
         found = costs((redis.cpu_s, partial(scan, real, 1000)), (ours.cpu_s, run))
-        yield ratio(f"{title}, 100 keys of 200,000 / SCAN of Redis", 6, *found)
+        yield ratio(f"{title}, 100 keys of 200,000 / SCAN on Redis", 6, *found)
 
 
 def grown(title, most, small, large, real_small, real_large):
@@ -376,10 +377,10 @@ def million(ours, _, cache):
     yield timed("DBSIZE", link, "DBSIZE")
     yield timed("FLUSHDB of 10,000 keys", ours.link(1), "FLUSHDB")
     yield timed("clear of 10,000 keys", cache.clear, "few:")
-    yield timed("FLUSHDB of all", link, "FLUSHDB")
+    yield timed("FLUSHDB of all keys", link, "FLUSHDB")
     assert link("DBSIZE") == 0
     write("", 1_000_000)
-    yield timed("clear of all", cache.clear, "")
+    yield timed("clear of all keys", cache.clear, "")
     assert link("DBSIZE") == 0
 
 
@@ -414,10 +415,11 @@ def measure(part, cluster, program):
         redis = Servers(stack, [stack.enter_context(real_redis(program))], [])
         redis.pids.append(int(redis.link()("INFO").partition(b"process_id:")[2].split()[0]))
         cache = stack.enter_context(connect(*cluster.addresses, timeout=60))
+        print_head("measurement", "result", "target", "details")
         for title, found, most, note in part(ours, redis, cache):
             missed += found > most
-            verdict = "" if most == inf else f"{'MISSES' if found > most else 'within'} {most}"
-            print(f"{title:<50}{found:7.2f}  {verdict:<12}{note}", flush=True)  # noqa: T201
+            verdict = "" if most == inf else f"{'**misses**' if found > most else 'within'} {most}"
+            print_row(title, found, verdict, note)
     return missed
 
 

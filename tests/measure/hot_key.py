@@ -21,6 +21,7 @@ import trio
 from cluster.client import connect
 from cluster.errors import ClusterError
 from cluster.launch import launch_cluster
+from tests.measure.markdown import print_head, print_row
 from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out, python_with
 
 COMMANDS = {
@@ -76,19 +77,19 @@ async def measure(asked, folder):
         for number, kind in enumerate(["set"] * asked.writers + ["get"] * asked.readers):
             nursery.start_soon(caller, kind, cluster.nodes[number % 2])
         await trio.sleep(1)
-        for phase in ("all nodes", "n3 killed", "n3 away"):
+        for phase in ("all nodes up", "just after the kill", "one node down"):
             calls.phase = phase
-            if phase == "n3 killed":
+            if phase == "just after the kill":
                 await cluster.nodes[2].kill()
             await trio.sleep(asked.seconds)
         nursery.cancel_scope.cancel()
+    client = "Python client" if asked.python else "Redis clients"
+    print_head(client, "calls", "failed", "median, ms", "p99, ms", "slowest, ms")
     for (phase, kind), took in calls.took.items():
         if phase:
             cuts = quantiles(took * 2, n=100, method="inclusive")
-            sys.stdout.write(
-                f"{phase:10} {kind} {len(took):7,} calls {calls.failed[phase, kind]:4} failed   "
-                f"p50 {cuts[49]:.2f} ms  p99 {cuts[98]:.1f} ms  slowest {max(took):.0f} ms\n"
-            )
+            failed = calls.failed[phase, kind]
+            print_row(f"`{kind}`, {phase}", len(took), failed, cuts[49], cuts[98], max(took))
 
 
 if __name__ == "__main__":

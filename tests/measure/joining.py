@@ -7,6 +7,7 @@ import trio
 from cluster.bench.load.steady import failures, p95_ms
 from cluster.bench.measurements.elastic import begin_change, until_stable
 from cluster.bench.nodes.stage import open_stage
+from tests.measure.markdown import print_head, print_row
 
 CALM_S = 3
 
@@ -23,11 +24,8 @@ async def measure(keys, rate, rebalance_rate):
             await until_stable(stage, change["epoch"])
             ended = trio.current_time()
     before, during = load.between(began - CALM_S, began), load.between(began, ended)
-    print(  # noqa: T201 - the result
-        f"{rate:g} requests/s, --rebalance-rate {rebalance_rate}: {ended - began:.1f} s, "
-        f"p95 from {p95_ms(before):.1f} to {p95_ms(during):.1f} ms, {len(failures(during))} failed",
-        flush=True,
-    )
+    latency = f"{p95_ms(during):.1f} ({p95_ms(before):.1f})"
+    print_row(f"`{rebalance_rate}`", f"{rate:g}", ended - began, latency, len(failures(during)))
 
 
 if __name__ == "__main__":
@@ -36,6 +34,7 @@ if __name__ == "__main__":
     parser.add_argument("--rates", type=float, nargs="+", default=[20], help="requests per second")
     parser.add_argument("--rebalance-rates", nargs="+", default=["0B", "max"])
     options = parser.parse_args()
+    print_head("`--rebalance-rate`", "requests per second", "join, s", "p95 (before), ms", "failed")
     for rate in options.rates:
         for rebalance_rate in options.rebalance_rates:
             trio.run(measure, options.keys, rate, rebalance_rate)

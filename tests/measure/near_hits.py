@@ -20,14 +20,15 @@ from cluster.client import asyncio as on_asyncio  # noqa: E402
 from cluster.client import blocking  # noqa: E402
 from cluster.client import trio as on_trio  # noqa: E402
 from tests.client.kit.threaded_nodes import nodes_beside  # noqa: E402
+from tests.measure.markdown import print_head, print_row  # noqa: E402
 
 HIT_US_MAX = 10.0
 HITS, READS = 50_000, 300
-VALUES = {"a text of 100 bytes": "x" * 100, "a small dict": {"name": "Ada", "age": 36}}
+VALUES = {"a 100-byte string": "x" * 100, "a small dict": {"name": "Ada", "age": 36}}
 
 
 def shown(program, value, hit_us, read_us):
-    print(f"{program:10} {value:20} {hit_us:5.1f} us; asked of a node {read_us:5.0f} us")  # noqa: T201
+    print_row(f"{program}, {value}", hit_us, read_us)
     return hit_us <= HIT_US_MAX
 
 
@@ -68,6 +69,7 @@ def main():
             "asyncio": asyncio.run(in_tasks(on_asyncio.connect, town.addresses)),
             "trio": trio.run(in_tasks, on_trio.connect, town.addresses),
         }
+    print_head("client and value", "hit, µs", "read from a fake node, µs")
     slow = [row for program in rows for row in rows[program] if not shown(program, *row)]
     return not slow
 

@@ -6,7 +6,6 @@ Every write changes a different key that the host has not cached.
 """
 
 import random
-import sys
 import time
 
 from cluster.client.near.options import AGE_S, BYTES
@@ -17,6 +16,7 @@ from cluster.client.near.shared_table import SharedTable
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.record import make
 from tests.client.near.test_shared_model import PARTITIONS, Node, members
+from tests.measure.markdown import print_head, print_row
 
 POLLS = 20
 
@@ -44,10 +44,7 @@ def measure(size, writes_per_s):
 
 
 if __name__ == "__main__":
-    sys.stdout.write(
-        "| nodes | writes per second | ms per node | ms at the host |\n|--:|--:|--:|--:|\n"
-    )
+    print_head("nodes", "writes per second", "ms per node", "ms on the host")
     for size in (3, 12):
         for rate in (1000, 10_000, 20_000):
-            node_ms, host_ms = measure(size, rate)
-            sys.stdout.write(f"| {size} | {rate:,} | {node_ms:.2f} | {host_ms:.1f} |\n")
+            print_row(size, rate, *measure(size, rate))

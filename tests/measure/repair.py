@@ -23,6 +23,7 @@ from cluster.core.storage import record as rec
 from cluster.core.storage.clock import stamp
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.core.anti_entropy.digests import fold
+from tests.measure.markdown import print_head, print_row
 
 VALUE = b"\x01" + b"v" * 100
 INTERVAL_S = 10.0
@@ -32,10 +33,6 @@ OPTIONS = {
     "sync_interval_s": INTERVAL_S,
     "membership": "static",  # so that no probes are among the frames
 }
-
-
-def say(text):
-    sys.stdout.write(text + "\n")
 
 
 def table_of(cluster, name):
@@ -94,17 +91,18 @@ async def measure(records, divergent):
         await compared(cluster)
         for _ in range(6):
             spent_s, size = await compared(cluster)
-        say(f"clean comparison: {spent_s * 1000:.1f} ms of CPU with the wait, {size:.0f} bytes")
+        print_head("measurement", "result")
+        print_row("bytes sent to compare identical replicas", round(size))
+        print_row("CPU time per interval with identical replicas, ms", spent_s * 1000)
         different, before = diverge(tables, divergent, records), frame_bytes(cluster)
         began, cpu_s = trio.current_time(), time.process_time()
         while not are_equal(tables):  # noqa: ASYNC110 - virtual time
             await trio.sleep(0.1)
         took_s, cpu_s = trio.current_time() - began, time.process_time() - cpu_s
         moved = frame_bytes(cluster) - before
-        times = moved / different
-        say(f"{divergent} of {records} keys differed: equal after {took_s:.1f} s (virtual)")
-        say(f"CPU of both nodes {cpu_s:.2f} s, watching included")
-        say(f"frames {moved:.0f} bytes, {times:.2f} times the {different} that differed")
+        print_row(f"simulated seconds to repair {divergent:,} of {records:,} keys", took_s)
+        print_row("CPU time of the repair, including the benchmark's checks, s", cpu_s)
+        print_row("bytes sent, relative to the size of the repaired records", moved / different)
 
 
 if __name__ == "__main__":

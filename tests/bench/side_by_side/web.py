@@ -131,10 +131,10 @@ def ms(latencies, share=0.5):
 
 def cpu_rows(totals):
     return {
-        "CPU of the servers for a call, in µs": [
+        "server CPU per call, in µs": [
             f"{each.server_cpu_s / each.calls * 1e6:,.0f}" for each in totals
         ],
-        "CPU of the worker for a call, in µs": [
+        "worker CPU per call, in µs": [
             f"{each.worker_cpu_s / each.calls * 1e6:,.0f}" for each in totals
         ],
     }
@@ -163,13 +163,12 @@ def beside_redis(processes, workers, options):
         "write, median latency in ms": [ms(each.writes) for each in near],
         "read over a network, median latency in ms": [ms(each.reads) for each in far],
         "write over a network, median latency in ms": [ms(each.writes) for each in far],
+        "round trip added by the network, in ms": [f"{delay_s * 1000:.2f}"] * len(far),
         **cpu_rows(near),
-        "calls a second, as fast as the workers can": [
-            f"{e.calls / e.elapsed_s:,.0f}" for e in busy
-        ],
+        "calls per second, saturated": [f"{e.calls / e.elapsed_s:,.0f}" for e in busy],
     }
     release = web_worker.store_of(columns[-1].client).info("server")["redis_version"]
-    return f"{table(columns, rows)}\nRedis {release}; the network added {delay_s * 1000:.2f} ms.\n"
+    return f"{table(columns, rows)}\nRedis {release}.\n"
 
 
 @contextmanager

@@ -1,19 +1,18 @@
 """Measures near caches under the load of `web.py`.
 
-    python tests/bench/side_by_side/web_near.py caches [--only ROW ...] [--save]
-    python tests/bench/side_by_side/web_near.py polls [--save]
+    python tests/bench/side_by_side/web_near.py caches [--only ROW ...]
+    python tests/bench/side_by_side/web_near.py polls
 
 `caches` compares each configuration with Redis 7.4 or later, in alternating slices. `polls` shows
 what writes by other programs cost the users of a shared cache in a cluster of twelve nodes.
-docs/benchmarks.md describes the method.
+Both print JSON. docs/benchmarks.md describes the method.
 """
 
 import argparse
+import json
 import math
 import random
-import re
 import statistics
-import subprocess
 import sys
 from contextlib import contextmanager
 from importlib.metadata import version
@@ -22,13 +21,12 @@ from pathlib import Path
 import attrs
 import programs
 import web
-import web_results
 import web_worker
 from web import Column, results_of
 from web_worker import Client
 
-from cluster.bench.accounting import machine
 from cluster.client.blocking import Near
+from tests.measure.published.tables import cache_cells
 
 WORKERS = 8
 PACED_CALLS_PER_S = 400
@@ -169,7 +167,7 @@ def measure_caches(processes, workers, options):
             second = start_redis(processes, workers, options)
             servers = second.client.address, second.pids
         rows.append(compare(workers, row, row.column(*servers), redis, options.slices))
-        sys.stderr.write(" | ".join(web_results.cache_cells(rows[-1]).values()) + "\n")
+        sys.stderr.write(" | ".join(cache_cells(rows[-1]).values()) + "\n")
     release = web_worker.store_of(redis.client).info("server")["redis_version"]
     return {"redis": release, "redis_py": version("redis"), "rows": rows}
 
@@ -193,16 +191,6 @@ def measure_polls(processes, workers, options):
     return {"rows": rows}
 
 
-def setup():
-    def git(*arguments):
-        command = ["git", *arguments, "--", "actors", "cluster"]
-        return subprocess.check_output(command, cwd=programs.ROOT, text=True).strip()
-
-    commit = git("log", "-1", "--format=%h") + ("-dirty" if git("status", "--short") else "")
-    model = re.search(r"model name\s*: (.*)", Path("/proc/cpuinfo").read_text())
-    return {"commit": commit, "cpu": model[1] if model else "unknown model", **machine()}
-
-
 def main():
     parts = {"caches": measure_caches, "polls": measure_polls}
     parser = argparse.ArgumentParser(description=__doc__.partition("\n")[0])
@@ -210,20 +198,14 @@ def main():
     add("part", choices=parts)
     add("--programs", type=Path, metavar="FOLDER", help="has redis-server, if PATH does not")
     add("--slices", type=int, choices=range(1, 21), default=5, metavar="N", help="of 1 s each")
-    either = parser.add_mutually_exclusive_group().add_argument
-    either("--only", nargs="+", choices=ROWS, help="rows of `caches`")
-    either("--save", action="store_true", help="store the results and update the manual")
+    add("--only", nargs="+", choices=ROWS, help="rows of `caches`")
     options = parser.parse_args()
-    script = Path(__file__).resolve().relative_to(programs.ROOT)
-    results = {"command": f"python {script} {options.part} --slices {options.slices}", **setup()}
     with web.processes_and_workers(WORKERS + 1) as (processes, workers):
         try:
-            results |= parts[options.part](processes, workers, options)
+            results = parts[options.part](processes, workers, options)
         except programs.NotInstalled:
             parser.error("redis-server was not found: install it, or use --programs")
-    sys.stdout.write(web_results.section(options.part, results))
-    if options.save:
-        web_results.save(options.part, results)
+    sys.stdout.write(json.dumps(results) + "\n")
 
 
 if __name__ == "__main__":

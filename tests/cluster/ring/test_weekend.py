@@ -21,6 +21,7 @@ from cluster.services.ring_tenders import absence_tender
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.ring.test_absence import ring_becomes
 from tests.cluster.storage.test_memory import metric
+from tests.measure.markdown import print_head, print_row
 
 HOUR_S = 3600
 SPAN_S = 6 * HOUR_S
@@ -116,8 +117,9 @@ async def test_memory_and_hit_rate_stay_flat_while_a_node_is_away(monkeypatch, m
         cluster.kill("n3")
         await trio.sleep(VISIT_S)
         rates, sizes = zip(*[await site.run_span() for _ in range(SPANS)], strict=True)
-        print("hit rates:", *(f"{each:.2f}" for each in rates))  # noqa: T201
-        print("kB:", *(each // 1000 for each in sizes))  # noqa: T201
+        print_head("hours", *((span + 1) * SPAN_S // HOUR_S for span in range(SPANS)))
+        print_row("hit rate", *rates)
+        print_row("peak size of a node's records, kB", *(each // 1000 for each in sizes))
         # The last day is compared with the first one after the span that warms the cache.
         assert mean(rates[-4:]) == pytest.approx(mean(rates[1:5]), abs=0.03), rates
         assert max(sizes[-4:]) < 1.1 * max(sizes[1:5]), sizes

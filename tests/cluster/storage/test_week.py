@@ -19,6 +19,7 @@ from cluster.services.replicator.messaging import timers
 from cluster.services.ring_tenders import absence_tender
 from tests.cluster.kit.memory_cluster import generator, memory_cluster
 from tests.cluster.storage.test_memory import metric
+from tests.measure.markdown import print_head, print_row
 
 DAY_S = 24 * 3600
 DAYS = 7
@@ -104,6 +105,7 @@ async def test_the_hit_rate_stays_flat_for_a_week(monkeypatch):
     async with memory_cluster(3, **OPTIONS) as cluster:
         site = Site(generator(1))
         rates = []
+        print_head("day", "hit rate", "sessions evicted so far")
         for day in range(DAYS):
             for visit in range(DAY_S // VISIT_S):
                 async with cluster.client() as cache:
@@ -111,7 +113,7 @@ async def test_the_hit_rate_stays_flat_for_a_week(monkeypatch):
                 await trio.sleep(VISIT_S)
             rates.append(site.take_hit_rate())
             tombstone_bytes = max(await metric(cluster, "tombstone_bytes"))
-            print(f"day {day + 1}: hit rate {rates[-1]:.3f}, {site.lost_sessions} lost sessions")  # noqa: T201
+            print_row(day + 1, rates[-1], site.lost_sessions)
             assert site.lost_sessions < LOST_PER_DAY_MAX * (day + 1)
             assert tombstone_bytes < LIMIT // 3
         warm = rates[1:]

@@ -163,8 +163,8 @@ class Load(NamedTuple):
 
 
 LOADS = {
-    "celery": Load("tasks of Celery", celery_tasks, 1, 8, calls_per_worker=8),
-    "sidekiq": Load("jobs of Sidekiq", sidekiq_jobs, 1, 4, calls_per_worker=20),
+    "celery": Load("Celery tasks", celery_tasks, 1, 8, calls_per_worker=8),
+    "sidekiq": Load("Sidekiq jobs", sidekiq_jobs, 1, 4, calls_per_worker=20),
     "php": Load("changed sessions", partial(sessions, php_request), 2, 32, calls_per_worker=1),
     "django": Load("read sessions", partial(sessions, django_request), 2, 32, calls_per_worker=1),
 }

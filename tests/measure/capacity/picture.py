@@ -59,7 +59,7 @@ def _chart(title, curves, colours, powers_of_ten):
         yield svg_text(LEFT - 6, y + 4, f"{10**power:g} ms", FAINT, 'text-anchor="end"')
     for rate in rates:
         yield svg_text(x_of(rate), TOP + HEIGHT + 16, f"{rate:.0f}", FAINT, CENTRED)
-    yield svg_text(LEFT + WIDTH / 2, TOP + HEIGHT + 31, "a second", FAINT, CENTRED)
+    yield svg_text(LEFT + WIDTH / 2, TOP + HEIGHT + 31, "per second", FAINT, CENTRED)
     for name, curve in curves.items():
         medians = [(x_of(rate), y_of(each.median_ms)) for rate, each in curve.items()]
         slowest = [(x_of(rate), y_of(each.p99_ms)) for rate, each in curve.items()]

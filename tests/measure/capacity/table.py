@@ -25,7 +25,8 @@ from tests.kit.ports import free_port
 from tests.measure.capacity.loads import LOADS
 from tests.measure.capacity.picture import draw
 from tests.measure.capacity.rounds import ROUNDS, Round, at_full_speed, at_rate
-from tests.measure.ordered.comparing import alternating, print_head, print_row, rounded
+from tests.measure.markdown import print_head, print_row, rounded
+from tests.measure.ordered.comparing import alternating
 from tests.measure.ordered.servers import open_nodes
 from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out
 from tests.redis.applications.application import JOB_S
@@ -38,8 +39,8 @@ TABLE_SHARE = 0.5
 PICTURE_SHARES = 0.25, TABLE_SHARE, 0.75, 1.0
 """Latencies are measured at these shares of the highest rate of three nodes."""
 COLUMNS = (
-    *("workers", "servers", "highest rate, a second", "CPU of the busiest, ms", "of all, ms"),
-    *("latency at a rate of", "median, ms", "99th percentile, ms"),
+    *("workers", "servers", "peak rate per second", "busiest server's CPU, ms", "total CPU, ms"),
+    *("paced rate", "median latency, ms", "p99 latency, ms"),
 )
 
 

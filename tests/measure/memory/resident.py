@@ -19,6 +19,7 @@ from cluster.client.blocking import connect
 from cluster.errors import StoreFull, Timeout
 from cluster.launch import launch_cluster
 from cluster.net.addresses import parse_address
+from tests.measure.markdown import print_head, print_row
 
 MIB = 1 << 20
 LIMIT_MIB = int(os.environ.get("MEMORY_MIB", "64"))
@@ -44,8 +45,7 @@ def report(what, node):
     rows = map(str.split, Path(f"/proc/{node.pid}/status").read_text().splitlines())
     mib = {row[0]: int(row[1]) >> 10 for row in rows if row[0] in ("VmHWM:", "VmRSS:")}
     planned = LIMIT_MIB * 3 // 2 + 200
-    sys.stdout.write(f"peak {mib['VmHWM:']:4} now {mib['VmRSS:']:4} of {planned} MiB  {what}\n")
-    sys.stdout.flush()
+    print_row(what, mib["VmHWM:"], mib["VmRSS:"], planned)
 
 
 def write(node, prefix, value_bytes, total_bytes):
@@ -73,7 +73,7 @@ def stalled_clients(node):
         for each in connected(node, stack, 200):
             each.sendall(b"GET large\r\n" * 50)
         time.sleep(3)
-        report("then 200 clients that read no answers", node)
+        report("then 200 clients that read no replies", node)
         for each in connected(node, stack, 8):
             with suppress(OSError):
                 each.sendall(b"MULTI\r\n")
@@ -120,7 +120,7 @@ def growing_values(node):
     for value_bytes in (300, 5_000, 20_000, 100_000, 500_000):
         write(node, value_bytes, value_bytes, LIMIT_MIB * MIB)
         held_mib = client_of(node).info("memory")["used_memory"] // MIB
-        report(f"values grow to {value_bytes} bytes; records take {held_mib} MiB", node)
+        report(f"values grow to {value_bytes:,} bytes; records take {held_mib} MiB", node)
 
 
 def in_thread(load):
@@ -140,14 +140,14 @@ async def journal():
                 await cluster.nodes[0].terminate()
             async with launch_cluster(1, options=(*options, *LIMITED)) as cluster:
                 await trio.sleep(5)
-                report(f"a restart with 300 MiB of {value_bytes} bytes each", cluster.nodes[0])
+                report(f"a restart with 300 MiB of {value_bytes:,}-byte values", cluster.nodes[0])
 
 
 async def hints():
     async with launch_cluster(3, options=(*RESP, *LIMITED)) as cluster:
         await cluster.nodes[2].kill()
         await trio.to_thread.run_sync(write, cluster.nodes[0], "k" * 500, 100, 260 * 250_000)
-        report("250,000 writes with keys of 500 bytes while a node is away", cluster.nodes[0])
+        report("250,000 writes with keys of 500 bytes while a node is down", cluster.nodes[0])
 
 
 def fill_until_refused(cluster):
@@ -172,7 +172,7 @@ async def no_limit():
         async with launch_cluster(3, command=(sys.executable, "-c", limited)) as cluster:
             await trio.to_thread.run_sync(fill_until_refused, cluster)
             running = sum(node.running for node in cluster.nodes)
-            sys.stdout.write(f"{running} of 3 nodes run under {kind} of {limit_mib} MiB\n")
+            sys.stderr.write(f"{running} of 3 nodes run under {kind} of {limit_mib} MiB\n")
 
 
 def large_transaction(node):
@@ -187,5 +187,6 @@ CASES = {each.__name__: in_thread(each) for each in LOADS}
 CASES |= {each.__name__: each for each in (journal, hints, no_limit)}
 
 if __name__ == "__main__":
+    print_head("load", "peak, MiB", "afterwards, MiB", "planned, MiB")
     for name in sys.argv[1:] or CASES:
         trio.run(CASES[name])

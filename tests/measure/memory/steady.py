@@ -9,7 +9,6 @@ Each minute has a row with the MiB of each node. It needs redis-py.
 import argparse
 import itertools
 import random
-import sys
 import tempfile
 from collections import Counter
 
@@ -21,6 +20,7 @@ from cluster.client import connect
 from cluster.errors import ClusterError
 from cluster.launch import launch_cluster
 from cluster.net.addresses import parse_address
+from tests.measure.markdown import print_head, print_row
 
 MIB = 1 << 20
 TIMEOUT_S = 20
@@ -119,15 +119,11 @@ async def repeat(visit, numbers, period_s, outcomes):
         await trio.sleep_until(next_at)
 
 
-async def print_row(minute, cluster, cache, outcomes):
+async def print_minute(minute, cluster, cache, outcomes):
     all_metrics = [await read_metrics(cache, node.id) for node in cluster.nodes]
-    cells = [f"minute {minute:3}"]
-    for title, name in GAUGES.items():
-        sizes = [f"{total_of(metrics, name) / MIB:5.1f}" for metrics in all_metrics]
-        cells.append(" ".join([title, *sizes]))
-    cells += [f"{count} {outcome}" for outcome, count in outcomes.most_common()]
-    sys.stdout.write(" | ".join(cells) + "\n")
-    sys.stdout.flush()
+    sizes = [total_of(metrics, name) / MIB for name in GAUGES.values() for metrics in all_metrics]
+    counts = ", ".join(f"{count} {outcome}" for outcome, count in outcomes.most_common())
+    print_row(minute, *sizes, counts)
 
 
 async def measure(arguments, folder):
@@ -141,7 +137,9 @@ async def measure(arguments, folder):
         connect(*cluster.addresses, timeout=TIMEOUT_S) as cache,
         trio.open_nursery() as nursery,
     ):
-        await print_row(0, cluster, cache, outcomes)
+        columns = [f"{title} {node.id}" for title in GAUGES for node in cluster.nodes]
+        print_head("minute", *columns, "outcomes")
+        await print_minute(0, cluster, cache, outcomes)
         await fill(cache, 2 * arguments.memory_mib * MIB)
         began_at = trio.current_time()
         for visit, rate in Site(cluster, cache, arguments.ttl).rates().items():
@@ -150,7 +148,7 @@ async def measure(arguments, folder):
                 nursery.start_soon(repeat, visit, numbers, CALLERS / rate, outcomes)
         for minute in range(1, arguments.minutes + 1):
             await trio.sleep_until(began_at + 60 * minute)
-            await print_row(minute, cluster, cache, outcomes)
+            await print_minute(minute, cluster, cache, outcomes)
             outcomes.clear()
             if minute in RESTARTS:
                 await restart(cluster.nodes[RESTARTS[minute]])

@@ -27,6 +27,7 @@ from cluster.bench.nodes.statistics import read_metrics
 from cluster.client import connect
 from cluster.launch import launch_cluster
 from cluster.redis.core.ordered.runtime.limits import OrderedLimits
+from tests.measure.markdown import print_head, print_row
 from tests.measure.ordered.comparing import Callers, add_slice_options, alternating, say
 from tests.measure.ordered.servers import TAKEOVERS
 from tests.redis.differential import real_redis
@@ -104,34 +105,33 @@ class Bench:
             count = await loads[name](self.given.seconds)
             took = count, time.perf_counter() - began_s, cpu_seconds(self.cluster.pids) - cpu_s
             totals[name] = [*map(sum, zip(totals[name], took, strict=True))]
-        say(f"\n{title:<44}a second   wall µs          CPU µs")
+        print_head(title, "per second", "relative time", "node CPU, µs", "relative CPU")
         each_us = {name: (1e6 * wall / n, 1e6 * cpu / n) for name, (n, wall, cpu) in totals.items()}
         first_wall, first_cpu = next(iter(each_us.values()))
         for name, (wall, cpu) in each_us.items():
-            times = f"{wall:8,.0f} {wall / first_wall:5.2f}x {cpu:8,.0f}"
-            share = "" if title.startswith("Celery") else f" {cpu / first_cpu:5.2f}x"
-            say(f"  {name:<42}{1e6 / wall:8,.0f}  {times}{share}")
+            relative_cpu = "" if title.startswith("Celery") else cpu / first_cpu
+            print_row(name, 1e6 / wall, wall / first_wall, cpu, relative_cpu)
 
 
 async def write(bench):
-    for where, node in zip(("the leader's", "another"), bench.nodes, strict=False):
+    for where, node in zip(("the leader", "another node"), bench.nodes, strict=False):
         loads = {
             "INCR, ordinary": await bench.load([node], 0, [("INCR", node.id)]),
             "SET, ordered": await bench.sequential(node, 16, [("SET", "key", VALUE)]),
             "LPUSH and RPOP, ordered": await bench.sequential(node, 16, QUEUE),
         }
-        await bench.compare(f"one connection at {where} node", loads)
+        await bench.compare(f"one connection to {where}", loads)
 
 
 async def crowd(bench):
-    for where, nodes in (("the leader", bench.nodes[:1]), ("all", bench.nodes)):
+    for where, nodes in (("the leader", bench.nodes[:1]), ("all nodes", bench.nodes)):
         spread = [*itertools.islice(itertools.cycle(nodes), CONNECTIONS)]
         loads = {
             "INCR of one counter, ordinary": await bench.load(spread, 0, INCR),
             "LPUSH and RPOP, ordered": await bench.load(spread, 16, QUEUE),
             "LPUSH and BRPOP, ordered": await bench.load(spread, 16, BLOCKING_QUEUE),
         }
-        await bench.compare(f"{CONNECTIONS} connections at {where}", loads)
+        await bench.compare(f"{CONNECTIONS} connections to {where}", loads)
 
 
 def field(number):
@@ -232,7 +232,7 @@ async def main(given):
         folder = stack.enter_context(tempfile.TemporaryDirectory(prefix="hypercache-"))
         options = (*OPTIONS, *(("--data-dir", f"{folder}/{{node}}") if given.disk else ()))
         cluster = await stack.enter_async_context(launch_cluster(given.nodes, options=options))
-        say(f"{given.nodes} nodes, {'with' if given.disk else 'without'} disks: {cluster.pids}")
+        say(f"{given.nodes} nodes, {'with' if given.disk else 'without'} disks")
         bench = Bench(cluster, stack, given)
         await bench.settle()
         for part in given.parts or PARTS:

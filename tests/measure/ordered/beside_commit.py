@@ -25,15 +25,9 @@ import trio
 from cluster.redis.core.ordered.leading.space import SWEEP_SOON_S
 from tests.measure.capacity.loads import LOADS
 from tests.measure.capacity.rounds import ROUNDS, at_rate
+from tests.measure.markdown import print_head, print_row
 from tests.measure.ordered import bullmq_worker, script_runs
-from tests.measure.ordered.comparing import (
-    Callers,
-    add_slice_options,
-    alternating,
-    compare,
-    print_head,
-    print_row,
-)
+from tests.measure.ordered.comparing import Callers, add_slice_options, alternating, compare
 from tests.measure.ordered.servers import file_at, open_nodes
 from tests.measure.ordered.sessions import CONNECTIONS, fill, gets, session_keys, sets
 from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out, python_with

@@ -11,7 +11,8 @@ import shutil
 
 import trio
 
-from tests.measure.ordered.comparing import add_slice_options, compare, print_head, print_row
+from tests.measure.markdown import print_head, print_row
+from tests.measure.ordered.comparing import add_slice_options, compare
 from tests.measure.ordered.servers import open_nodes, open_redis
 from tests.measure.ordered.sessions import CONNECTIONS, fill, gets, session_keys, sets
 
@@ -30,16 +31,16 @@ async def bytes_of_each(count, before):
 async def print_speed(title, loads, given):
     """Compare the loads, and print what a command takes; returns their costs."""
     costs = await compare(loads, given.slices, given.seconds)
-    print_row(f"{title}: CPU of the servers, µs", *[cost.cpu_us for cost in costs])
+    print_row(f"{title}: server CPU, µs", *[cost.cpu_us for cost in costs])
     print_row("median latency, ms", *[load.median_ms() for load in loads.values()])
-    print_row("commands a second", *[1e6 / cost.wall_us for cost in costs])
+    print_row("commands per second", *[1e6 / cost.wall_us for cost in costs])
     return costs
 
 
 async def print_commands(all_servers, keys, given):
     loads = {servers: await gets(servers, keys) for servers in all_servers}
     at_nodes, *_ = await print_speed("**sequential `GET`**", loads, given)
-    print_row("rounds between nodes", at_nodes.rounds, "", "")
+    print_row("round trips between nodes", at_nodes.rounds, "", "")
     titles = {1: "**sequential `SET`**", CONNECTIONS: f"**`SET` from {CONNECTIONS} connections**"}
     for connections, title in titles.items():
         loads = {servers: await sets(servers, keys, connections) for servers in all_servers}
@@ -63,7 +64,7 @@ async def growing_keys(given):
             filled = count
             print_head(f"{count:,} keys", "HyperCache", "Redis", "Redis, `appendfsync always`")
             key_bytes = await bytes_of_each(count, empty_bytes)
-            print_row("**memory** for a key at one server, bytes", *key_bytes)
+            print_row("**memory** per key on one server, bytes", *key_bytes)
             resident_mb = [servers.resident_bytes() / 1e6 for servers in all_servers]
             print_row("resident memory of the largest process, MB", *resident_mb)
             await print_commands(all_servers, keys, given)
@@ -105,7 +106,7 @@ async def send_all(servers, database, commands):
 
 async def small_collections(given):
     async with open_nodes(has_disks=False) as nodes, open_redis(given.redis, syncs=False) as redis:
-        title = f"bytes at one server, with {MEMBERS} members"
+        title = f"bytes on one server, with {MEMBERS} members"
         print_head(title, "HyperCache", "Redis", "ratio")
         both = nodes, redis
         for database, kind in enumerate(COLLECTIONS):

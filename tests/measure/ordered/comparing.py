@@ -1,4 +1,4 @@
-"""Runs loads in alternating slices, so that a busy machine slows them alike, and prints tables.
+"""Runs loads in alternating slices, so that a busy machine slows them alike.
 
 A load is an async function. It gets the seconds of a slice, and returns how many calls it has made.
 """
@@ -118,23 +118,3 @@ def say(line):
 
 def warn(line):
     print(line, file=sys.stderr, flush=True)  # noqa: T201 - its output
-
-
-def rounded(figure):
-    """Return a figure as text, with about three digits that count."""
-    if figure >= 100:
-        return f"{float(f'{figure:.3g}'):,.0f}"
-    return f"{figure:.1f}" if figure >= 10 else f"{figure:.2f}"
-
-
-def print_head(title, *columns):
-    """Begin a table in Markdown."""
-    say("")
-    print_row(title, *columns)
-    say("|---|" + "--:|" * len(columns))
-
-
-def print_row(*cells):
-    """Print texts and figures as a row of a table."""
-    texts = [cell if isinstance(cell, str) else rounded(cell) for cell in cells]
-    say(f"| {' | '.join(texts)} |")

@@ -21,6 +21,7 @@ import trio
 from cluster.client.near.options import AGE_S
 from cluster.launch import launch_cluster
 from tests.kit.waiting import block_until, until
+from tests.measure.markdown import print_head, print_row
 from tests.process.kit.raw import PATIENCE_S
 
 pytestmark = [
@@ -257,11 +258,11 @@ async def test_staleness_is_bounded_while_nodes_and_workers_are_killed_and_stopp
                     traffic.is_over.set()
                     nursery.cancel_scope.cancel()
     local_s, remote_s = traffic.staleness_s(same_host=True), traffic.staleness_s(same_host=False)
-    sys.stdout.write(
-        f"{len(traffic.reads)} reads, {traffic.hit_rate():.0%} hits, {len(traffic.writes)} writes, "
-        f"{len(traffic.failures)} failed requests, {len({e.pid for e in traffic.reads})} workers; "
-        f"staleness {local_s:.3f} s on the same host, {remote_s:.3f} s across hosts\n"
+    print_head(
+        "reads", "writes", "failed", "hit rate", "staleness on a host, ms", "across hosts, ms"
     )
+    counts = map(len, (traffic.reads, traffic.writes, traffic.failures))
+    print_row(*counts, traffic.hit_rate(), 1000 * local_s, 1000 * remote_s)
     assert local_s == 0
     assert 0 < remote_s <= AGE_S
     assert traffic.hit_rate() > 0.1

@@ -31,6 +31,7 @@ import trio
 
 from cluster.launch import launch_cluster
 from tests.kit.ports import free_port
+from tests.measure.markdown import print_head, print_row
 from tests.redis.applications.application import BUILD, JobFailed
 from tests.redis.applications.balancer import frozen, haproxy, killed, wait_for_nodes
 from tests.redis.applications.with_gitea import Gitea
@@ -103,17 +104,17 @@ def seconds_of_job(application):
 
 
 def compare(ours, theirs, jobs):
-    """Let both work in turn; returns the median seconds at the nodes."""
+    """Let both work in turn; returns the median seconds with the nodes and with Redis."""
     _cold, *pairs = [(seconds_of_job(ours), seconds_of_job(theirs)) for _ in range(jobs + 1)]
     our_s, their_s = map(statistics.median, zip(*pairs, strict=True))
     say(
         ours.name, f"a job: nodes {our_s:.2f} s, Redis {their_s:.2f} s, {our_s / their_s:.1f} times"
     )
-    return our_s
+    return our_s, their_s
 
 
 def go_on(application):
-    """Do jobs until they succeed again; returns a report."""
+    """Do jobs until they succeed again; returns the successful jobs' times and the failures."""
     began = time.monotonic()
     seconds = []
     failures = 0
@@ -130,16 +131,22 @@ def go_on(application):
             failures += 1
             in_a_row = 0
             time.sleep(1)
-    return f"{len(seconds)} jobs done, {failures} failed; the slowest took {max(seconds):.1f} s"
+    return seconds, failures
 
 
 def strike(application, node, trouble, job_s):
-    """Take a node away in the middle of a job, and bring it back when the application works."""
+    """Take a node away in the middle of a job, and bring it back when the application works.
+
+    Returns the numbers of successful and failed jobs.
+    """
     with ThreadPoolExecutor(1) as thread:
         report = thread.submit(go_on, application)
         time.sleep(min(job_s, TROUBLE_S) / 2)
         with trouble(node):
-            say(application.name, f"{node.id} {trouble.__name__}: {report.result()}")
+            seconds, failures = report.result()
+    outcome = f"{len(seconds)} jobs done, {failures} failed; the slowest took {max(seconds):.1f} s"
+    say(application.name, f"{node.id} {trouble.__name__}: {outcome}")
+    return len(seconds), failures
 
 
 def play(kind, given, origin, nodes):
@@ -159,15 +166,20 @@ def play(kind, given, origin, nodes):
             started("at-redis", port) as theirs,
         ):
             ours = stack.enter_context(started("at-nodes", balancer))
-            job_s = compare(ours, theirs, given.jobs)
+            job_s, redis_s = compare(ours, theirs, given.jobs)
             theirs.check_without_outages()
             ours.check_without_outages()
+        outages = []
         for trouble, node in itertools.product((killed, frozen), nodes):
-            strike(ours, node, trouble, job_s)
+            outages.append(strike(ours, node, trouble, job_s))
             wait_for_nodes(haproxy_folder, len(nodes))
             seconds_of_job(ours)
             if report := ours.check_after_outage():
                 say("", report)
+    done, failed = zip(*outages, strict=True)
+    failures = f"{sum(failed)} of {sum(done) + sum(failed)}"
+    print_head("application", "Redis, s", "HyperCache, s", "ratio", "failed jobs in outages")
+    print_row(kind.__name__, redis_s, job_s, job_s / redis_s, failures)
 
 
 async def at_nodes(kind, given, origin):
