@@ -63,7 +63,7 @@ jobs:
       - uses: actions/setup-python@v6
         with:
           python-version: |
-            3.14
+            3.15
             3.11
       - name: Install Redis 7.2
         if: matrix.part == 'redis' || matrix.part == 'applications'
