@@ -108,7 +108,9 @@ def connect(
         )
         if access.tls is not None and environment is not None:
             raise ConfigError("tls: the network of the given environment has its own")
-        identity = near_identity(settings.near, addresses, access)
+        identity = near_identity(
+            settings.near, addresses, access, has_transport=transport is not None
+        )
         network = environment
         transport_name = ""
         if transport is not None:

@@ -164,18 +164,25 @@ def check_arguments(
     return CacheSettings(level, timeout_s, serializer, near_options, encoded_prefix, read_level)
 
 
-def near_identity(near: Near | None, seeds: tuple[str, ...], access: "ClientAccess") -> bytes:
+def near_identity(
+    near: Near | None,
+    seeds: tuple[str, ...],
+    access: "ClientAccess",
+    *,
+    has_transport: bool = False,
+) -> bytes:
     """Return what the clients of one shared near cache have in common; empty without sharing.
 
     Raises:
-        ConfigError: the credentials cannot be compared, and the cache has no name.
+        ConfigError: the credentials or transports cannot be compared, and the cache has no name.
     """
     if near is None or not near.shared:
         return b""
-    if access.is_opaque and near.shared is True:
+    is_opaque = access.is_opaque or has_transport  # a transport decides what an address means
+    if is_opaque and near.shared is True:
         raise ConfigError(
-            'near: with a token function or a TLS context, use Near(shared="name"), and give '
-            "the same name only to clients with the same permissions"
+            'near: with a token function, a TLS context or a transport, use Near(shared="name"), '
+            "and give the same name only to clients of one cluster with the same permissions"
         )
     token = None if callable(access.token) else access.token
     return repr((near.shared, sorted(set(seeds)), access.is_opaque, token)).encode()

@@ -377,8 +377,7 @@ class NearCache(BaseNearCache[NearStore]):
 
     def note_clear(self, prefix: bytes, /) -> None:
         """See `BaseNearCache.note_clear`."""
-        keys = [key for key in list(self._store.entries) if key.startswith(prefix)]
-        self._change(NearStore.end, keys)
+        self._change(NearStore.cleared, prefix, self._now())
 
     # ---------------------------------------------------------------- what nodes tell
 

@@ -74,6 +74,7 @@ class SharedCache(BaseNearCache[_Request]):
     ) -> None:
         super().__init__(near, driver, decode, now, rest_every)
         self._identity: Final = b"%d %b" % (FORMAT, identity)
+        self._absent_s: Final = inf if near.absent is None else near.absent
         self._has_warned = False
         self._file: SharedFile | None = None
         self._file_check_at = self._usable_at = -inf
@@ -193,7 +194,8 @@ class SharedCache(BaseNearCache[_Request]):
             if (last_clear := store.last_clear()) != known_clear:
                 cleared_at = self._now()
                 self._cleared = last_clear, cleared_at
-            found = store.get(key, view, max(now - self._near.age, cleared_at), now + fresh_s)
+            since = max(now - self._near.age, cleared_at)
+            found = store.get(key, view, since, now + fresh_s, now - self._absent_s)
         if found is None:
             self._misses += 1
             return MISSED
@@ -254,9 +256,7 @@ class SharedCache(BaseNearCache[_Request]):
         life_s: float | None = None,
         /,
     ) -> None:
-        if not has_value(record):
-            life_s = inf if self._near.absent is None else self._near.absent
-        elif is_lease(record):  # readers of a lock need its current holder
+        if has_value(record) and is_lease(record):  # readers of a lock need its current holder
             life_s = -inf
         elif life_s is None:
             life_s = self._life_s(record)

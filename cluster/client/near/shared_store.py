@@ -28,10 +28,10 @@ from cluster.core.messages.operations import Poll, PollReply
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.change_log import NO_LOG, REPORT, fingerprint
 from cluster.core.storage.clock import STAMP_BYTES, is_ballot
-from cluster.core.storage.record import head_of
+from cluster.core.storage.record import has_value, head_of
 from cluster.core.values import NodeId, hash_of, quorum
 
-FORMAT: Final = 1
+FORMAT: Final = 2
 """Part of the file's identity. Increase it when the layouts or rules in this module change."""
 
 INLINE_BYTES_MAX: Final = 256
@@ -152,7 +152,7 @@ class SharedStore:
     # ---------------------------------------------------------------- reads
 
     def get(
-        self, key: bytes, view: RingView, since: float, until: float
+        self, key: bytes, view: RingView, since: float, until: float, absent_since: float = -inf
     ) -> tuple[bytes, float] | None:
         """Return a key's record and the time at which it was current; None for a miss.
 
@@ -161,6 +161,7 @@ class SharedStore:
             view: the ring that the client knows.
             since: the record must have been current after this time.
             until: it must expire after this time.
+            absent_since: a result without a value must have been requested after this time.
         """
         # Cursors are read before the entry, because a poll writes them in the opposite order.
         cursors = self._cursors or self.reload(view)
@@ -173,10 +174,14 @@ class SharedStore:
         record_at = key_at + key_size
         if expires_at <= until or item[key_at:record_at] != key:
             return None
+        if sent_at <= absent_since and not has_value(item[record_at:] or None):
+            return None
         if sent_at <= since:
             sent_at = cursors.confirmed_at(hashed, item[_ENTRY.size : key_at])
             if sent_at <= since:
-                return None if self.reload(view) is cursors else self.get(key, view, since, until)
+                if self.reload(view) is cursors:
+                    return None
+                return self.get(key, view, since, until, absent_since)
         if is_inline:
             return item[record_at:], sent_at
         whole = self._table.get(hashed ^ _RECORD_SALT)

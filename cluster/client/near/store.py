@@ -243,6 +243,11 @@ class NearStore:
         self._distrusted_until[hash_of(key) >> _SLOT_SHIFT] = now
         self.end((key,))
 
+    def cleared(self, prefix: bytes, now: float) -> None:
+        """Remove the entries with a prefix, and cache no answer to a request sent until now."""
+        self._distrusted_until = [max(now, each) for each in self._distrusted_until]
+        self.end(key for key in list(self.entries) if key.startswith(prefix))
+
     def changed(self, changes: bytes, now: float) -> int:
         """Handle invalidations; returns for how many of them the key was cached.
 

@@ -7,7 +7,7 @@ import trio
 
 from actors.testing import virtual
 from cluster.client import Consistency, Near
-from cluster.client.near import shared_file
+from cluster.client.near import near_cache, shared_cache, shared_file
 from cluster.client.near.shared_store import SharedStore
 from cluster.client.near.shared_table import PlainMemory
 from cluster.core.identity.proofs import digest_of
@@ -256,3 +256,53 @@ async def test_clear_also_ends_entries_that_another_client_has_just_deleted(is_s
         assert await reader.get("page") == 1
         await (local if is_shared else reader).clear("p")
         assert await reader.get("page") is None
+
+
+@pytest.mark.parametrize("is_shared", [True, False])
+@virtual()
+async def test_a_read_in_flight_during_clear_is_not_served_later(is_shared, monkeypatch):
+    near = Near(shared=PlainMemory(1 << 20), age=5) if is_shared else Near(5, follow=False)
+    answered, cleared = trio.Event(), trio.Event()
+
+    async def delay_result(*_):
+        answered.set()
+        await cleared.wait()
+
+    monkeypatch.setattr(shared_cache if is_shared else near_cache, "check_time", delay_result)
+    async with (
+        memory_cluster(1) as cluster,
+        cluster.client(near=near) as reader,
+        cluster.client() as remote,
+    ):
+        await remote.set("page", 1)
+        async with trio.open_nursery() as nursery:
+            nursery.start_soon(reader.get, "page")
+            await answered.wait()
+            await remote.delete("page")
+            await reader.clear("p")
+            cleared.set()
+        assert await reader.get("page") is None
+
+
+@pytest.mark.parametrize("call", ["get", "delete"])
+@pytest.mark.parametrize(("absent", "expected"), [(0, [0, 0, 0]), (0.5, [1, 0, 1])])
+@virtual()
+async def test_each_client_applies_its_own_limit_to_absent_keys(call, absent, expected):
+    async def hits(cache):
+        before = cache.statistics().near.hits
+        assert await cache.get_many(["present", "missing"]) == {"present": 1}
+        return cache.statistics().near.hits - before - 1
+
+    near = shared()
+    async with (
+        memory_cluster(1) as cluster,
+        cluster.client(near=near) as lenient,
+        cluster.client(near=Near(shared=near.shared, absent=absent)) as strict,
+    ):
+        await lenient.set("present", 1)
+        await getattr(lenient, call)("missing")
+        found = [await hits(strict)]
+        await trio.sleep(1)
+        assert await hits(lenient) == 1
+        found += [await hits(strict), await hits(strict)]
+        assert found == expected
