@@ -405,6 +405,8 @@ async def _mget(shell: Shell, arguments: argparse.Namespace) -> int:
 
 def _cell(value: Any) -> Any:
     """Return a value for one line; text is quoted like a key, so that no two values look alike."""
+    if value is None:  # a table would show it as a missing value
+        return json_text(value)
     return quoted(value.encode()) if type(value) is str else value
 
 

@@ -405,3 +405,12 @@ async def test_errors_become_one_line_and_an_exit_code(error, code):
     shown = json.loads((await world.run("get", "k", "--json")).err)
     assert (shown["error"], shown["message"]) == (type(error).__name__, str(error))
     assert ("keys" in shown) == isinstance(error, BatchError)
+
+
+async def test_mget_prints_none_like_get():
+    world = World()
+    world.cache.data = {b"none": (None, None)}
+    assert (await world.run("get", "none")).out == b"null\n"
+    ran = await world.run("mget", "none")
+    assert (ran.code, ran.out) == (0, b"key\tvalue\nnone\tnull\n")
+    assert json.loads((await world.run("mget", "none", "--json")).out) == {"none": None}
