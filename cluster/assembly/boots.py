@@ -377,6 +377,12 @@ def _environment(
     plugged = None
     if plugins is not None and plugins.transport is not None:
         plugged = PluggedStreams(plugins.transport, plugins.failures, also_tcp=config.also_tcp)
+        if not config.also_tcp:
+            logger.info(
+                "--bind accepts connections only through {}; add --also-tcp to serve TCP clients "
+                "(the blocking and asyncio clients, Django and Flask)",
+                plugged.name,
+            )
     transport = LinkTransport(
         limits, trust=certificates, certificates=certificates, streams=plugged
     )

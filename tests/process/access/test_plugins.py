@@ -15,9 +15,10 @@ from chaos.history.result import Verdict
 from chaos.runner.on_processes import run_processes
 from chaos.runner.scenario import TRANSPORT_IGNORED, Scenario, run_simulated
 from cluster import local
-from cluster.client import blocking, connect
+from cluster.client import Near, blocking, connect
 from cluster.client.control.link import ask_node
-from cluster.errors import InvalidValue, Timeout, Unavailable
+from cluster.client.near import shared_file
+from cluster.errors import ConfigError, InvalidValue, Timeout, Unavailable
 from cluster.gateway.access import token_verifier
 from cluster.launch import launch_cluster
 from docs.examples.plugins.signed_tokens import SignedTokens
@@ -96,11 +97,17 @@ async def test_injected_faults_act_on_a_transport():
                 await cache.set("key", 2, timeout=0.3)
 
 
-def test_a_tcp_client_reaches_all_nodes_only_with_also_tcp():
-    options = {"transport": WRAPPED, "virtual_nodes": 256, "membership": "static"}
+def test_a_tcp_client_reaches_all_nodes_only_with_also_tcp(request):
+    log = []
+    handler = logger.add(log.append, level="INFO")
+    request.addfinalizer(lambda: logger.remove(handler))
+    options = {"transport": WRAPPED, "virtual_nodes": 256, "membership": "static", "log": True}
     with local.node(**options) as node, pytest.raises(Unavailable):
         blocking.connect(node.address, timeout=0.2)
+    assert "--also-tcp" in "".join(log)
+    log.clear()
     with local.nodes(2, also_tcp=True, **options) as cluster:
+        assert "--also-tcp" not in "".join(log)
         for count, address in enumerate(cluster.addresses, 1):
             assert Path(address).is_socket()
             with blocking.connect(address, timeout=PATIENCE_S) as cache:
@@ -183,3 +190,14 @@ async def test_a_failing_verifier_or_serializer_fails_one_call(monkeypatch, requ
             await cache.set("key", ["good"])
             with pytest.raises(InvalidValue, match="by the serializer: JSONDecodeError: Expecting"):
                 await cache.get("key")
+
+
+async def test_a_transport_needs_a_named_shared_cache(tmp_path, monkeypatch):
+    """One address can mean different clusters, whose clients must not share their entries."""
+    monkeypatch.setattr(shared_file, "DIRECTORY", tmp_path)
+    options = {"transport": UnixSockets("."), "required": False, "timeout": 0.05}
+    with pytest.raises(ConfigError):
+        async with connect("127.0.0.1:1", near=Near(shared=True), **options):
+            pass
+    async with connect("127.0.0.1:1", near=Near(shared="shop"), **options) as cache:
+        assert cache.statistics().near is not None
