@@ -194,9 +194,10 @@ def _show_key(args: argparse.Namespace) -> int:
         warnings.append(f"events may be missing: {sampled} ran with --trace-sample below 1")
     if older := ", ".join(sorted({each.node for each in headers if not each.has_keys})):
         warnings.append(f"events may be missing: {older} ran a release that traced few keys")
-    source = files_as_source([reader.path for reader in readers], errors, keys=True)
+    source = files_as_source([reader.path for reader in readers], errors, hops=True, keys=True)
     key = key_view.key_of(args.key)
-    events = key_view.key_history(source, key, args.since, args.until, warnings)
+    nodes = {each.node for each in headers}
+    events = key_view.key_history(source, nodes, key, args.since, args.until, warnings)
     if events:
         _print(key_view.as_json_lines(events) if args.json else key_view.table(events))
     return _conclude(args, readers, errors, warnings, is_found=bool(events))

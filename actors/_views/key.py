@@ -50,10 +50,13 @@ def key_of(argument: str) -> bytes:
 
 
 def key_history(
-    source: Source, key: bytes, since_s: float, until_s: float, warnings: list[str]
+    source: Source, nodes: set[str], key: bytes, since_s: float, until_s: float, warnings: list[str]
 ) -> list[KeyHistoryRow]:
-    """Return the latest events of a key in order of time, and add a warning for each gap."""
-    naming = _naming(source(), key, warnings)
+    """Return the latest events of a key in order of time, and add a warning for each gap.
+
+    The source has the files of `nodes`, and must include hops.
+    """
+    naming = _naming(source(), nodes, key, warnings)
     entries = heapq.nlargest(
         RECORDS_MAX + 1, (each for each in naming if since_s <= span_of(each)[0] <= until_s)
     )
@@ -66,11 +69,14 @@ def key_history(
     return sorted(events, key=lambda each: each.at_s)
 
 
-def _naming(entries: Iterable[Entry], key: bytes, warnings: list[str]) -> Iterator[Entry]:
+def _naming(
+    entries: Iterable[Entry], loaded: set[str], key: bytes, warnings: list[str]
+) -> Iterator[Entry]:
     """Yield the records that name a key. A note that may be truncated names none."""
     text = key_text(key)
     noted = key.decode(errors="backslashreplace") if len(key) < NOTED_KEY_BYTES else None
     incomplete = set()
+    peers = set()
     for entry in entries:
         _, node, record = entry
         if record[KIND] == KEY_KIND:
@@ -80,6 +86,10 @@ def _naming(entries: Iterable[Entry], key: bytes, warnings: list[str]) -> Iterat
             yield entry
         elif record[TYPE] == DROPPED:
             incomplete.add(node)
+        elif record[KIND] in {"read", "carry"} and record[OUTCOME]:
+            peers.add(record[OUTCOME])  # any peer may have coordinated a call for this key
+    if nodes := ", ".join(sorted(peers - loaded)):
+        warnings.append(f"events may be missing: no trace file was loaded for {nodes}")
     if nodes := ", ".join(sorted(incomplete)):
         warnings.append(f"events may be missing: {nodes} could not write all records")
 

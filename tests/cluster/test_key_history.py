@@ -1,6 +1,7 @@
 """`python -m actors --key` lists the calls, hints and repairs of a key on simulated nodes."""
 
 import json
+import re
 
 import pytest
 import trio
@@ -127,3 +128,21 @@ async def test_latency_histograms_estimate_the_direct_calls_of_each_operation():
     for op, requests in {"set": 300, "get": 200, "delete": 300}.items():
         counted = sum(sum(body[op]["counts"]) for body in bodies if op in body)
         assert requests / 2 < counted < requests * 2
+
+
+@virtual()
+async def test_nodes_whose_files_were_left_out_are_named(traces):
+    async with (
+        memory_cluster(**QUIET) as cluster,
+        cluster.client(direct=False) as cache,
+        traces.of(cluster),
+    ):
+        await cache.set("key", 1, consistency="ALL")
+
+    def named(files):
+        _, _, errors = run(traces.capsys, *files, "--key", "key")
+        return re.findall(r"\bn\d\b", "".join(re.findall(r"warning: .*", errors)))
+
+    files = sorted(traces.folder.iterdir())
+    assert named(files) == []
+    assert [named(set(files) - {each}) for each in files] == [["n1"], ["n2"], ["n3"]]
