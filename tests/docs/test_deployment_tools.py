@@ -204,6 +204,13 @@ async def test_connections_that_open_at_once_stay_away_from_a_node_that_is_back(
 
 @needs("haproxy")
 async def test_a_connection_from_before_a_reload_does_not_wait_at_a_frozen_node(tmp_path):
+    def has_reloaded(master):
+        if "stopped (cumulated conns" in (tmp_path / "output").read_text():
+            return True
+        # HAProxy ignores this signal while its master process is still starting.
+        os.kill(master, signal.SIGUSR2)
+        return False
+
     def play(nodes):
         text = CONFIGURATION.read_text().replace(
             "global\n", "global\n    master-worker\n    pidfile pid\n", 1
@@ -212,8 +219,8 @@ async def test_a_connection_from_before_a_reload_does_not_wait_at_a_frozen_node(
             waiting = redis.Connection("127.0.0.1", port, socket_timeout=PATIENCE_S)
             stack.callback(waiting.disconnect)
             waiting.send_command("BLPOP", "jobs", 0)
-            os.kill(int((tmp_path / "pid").read_text()), signal.SIGUSR2)
-            wait_for(lambda: "stopped (cumulated conns" in (tmp_path / "output").read_text())
+            master = int((tmp_path / "pid").read_text())
+            wait_for(lambda: has_reloaded(master), pause_s=1)
             with frozen(nodes[0]), pytest.raises(redis.ConnectionError):
                 waiting.read_response()
 
