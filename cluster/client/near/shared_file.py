@@ -40,6 +40,7 @@ OPEN_ATTEMPTS: Final = 200
 
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _CLOCK_OFFSETS: Final = Path("/proc/self/timens_offsets")
+_NETWORK: Final = Path("/proc/self/ns/net")
 _IN_USE_AT: Final = 0
 _FLOCK: Final = struct.Struct("hhqqi4x")  # type, whence, start, length, pid
 # Python omits these constants if it was built with old kernel headers.
@@ -52,7 +53,8 @@ class SharedFile:
 
     Args:
         identity: processes share a file if they pass the same identity and size, and have the same
-            user, boot and clock. It may contain secrets, since only its digest is stored.
+            user, boot, clock and network namespace. It may contain secrets, since only its digest
+            is stored.
         size: bytes of the file; see `memory_size`.
         directory: a file system in memory; None: `DIRECTORY`.
 
@@ -167,9 +169,10 @@ def _private_directory(parent: Path) -> Path:
 
 
 def _digest(identity: bytes, size: int) -> str:
-    """Return the name of a cache. Its entries contain times, so its users need the same clock."""
+    """Return the name of a cache, whose users must agree on times and node addresses."""
     offsets = _CLOCK_OFFSETS.read_bytes() if _CLOCK_OFFSETS.exists() else b""
-    parts = LAYOUT, size, _BOOT_ID.read_bytes(), offsets, identity
+    network = _NETWORK.stat().st_ino if _NETWORK.exists() else 0
+    parts = LAYOUT, size, _BOOT_ID.read_bytes(), offsets, network, identity
     return hashlib.sha256(repr(parts).encode()).hexdigest()
 
 

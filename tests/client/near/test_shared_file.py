@@ -52,8 +52,8 @@ def forked(function, *arguments):
         child.join()
 
 
-@pytest.mark.parametrize("source", ["_BOOT_ID", "_CLOCK_OFFSETS"])
-def test_sharing_requires_the_same_identity_size_boot_and_clock(source, tmp_path, monkeypatch):
+@pytest.mark.parametrize("source", ["_BOOT_ID", "_CLOCK_OFFSETS", "_NETWORK"])
+def test_sharing_requires_the_same_identity_size_and_host(source, tmp_path, monkeypatch):
     file = opened()
     assert are_shared(file, opened())
     assert not are_shared(file, opened(b"other"))
