@@ -158,7 +158,7 @@ def _show(args: argparse.Namespace) -> int:
                 break
     if (args.failed or args.slow or args.chains) and any(it.header.is_sampled for it in readers):
         warnings.append(
-            "with --trace-sample below 1, quick calls and quick parts of calls are missing"
+            "with --trace-sample below 1, fast calls and fast parts of calls are missing"
         )
     return _conclude(args, readers, errors, warnings, is_found=bool(non_empty))
 

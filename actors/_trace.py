@@ -178,7 +178,7 @@ class TraceLog:
         if not 0 <= prefix <= PREFIX_MAX:
             raise ValueError(f"a trace prefix must be 0 to {PREFIX_MAX}, not {prefix}")
         if capacity < 1:
-            raise ValueError(f"a trace ring holds at least one record, not {capacity}")
+            raise ValueError(f"a trace ring must hold at least one record, not {capacity}")
         self.node = node
         self.boot_id = boot_id
         self.anchor_s = anchor_s

@@ -311,7 +311,7 @@ _ABOUT_THE_CLUSTER = frozenset((
 """The errors whose messages are only about nodes, levels, sizes and times."""
 _FIXED_REASONS: dict[type[BaseException], str] = {
     Forbidden: "the caller's identity lacks the permission for this operation or key",
-    InternalError: "a node failed while it worked on the request",
+    InternalError: "a node failed while handling the request",
     InvalidKey: "a key is not valid",
     InvalidValue: "a value or an argument is not valid",
     WrongValue: "the value of the key does not allow this operation",

@@ -131,7 +131,7 @@ def _listed(when: str, flush: Iterable[Portion]) -> Iterator[str]:
     """Yield a line for each state in a flush. `when` begins it: a time, or "not used"."""
     for portion in flush:
         for partition in portion.dropped:
-            yield f"{when} partition {partition} begins anew"
+            yield f"{when} partition {partition} is reset"
         for key, record in zip(portion.keys, portion.records, strict=True):
             yield f"{when} {_name(key)} {_record_text(record)}"
 

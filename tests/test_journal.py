@@ -26,7 +26,7 @@ def test_it_lists_keys_without_their_values(capsys):
     assert main([FIRST, "--keys"]) == 0
     lines = [line.split(" ", 1)[1] for line in capsys.readouterr().out.splitlines()[1:-1]]
     assert lines == [
-        "partition 0 begins anew",
+        "partition 0 is reset",
         "'a' 0000000000000005018bcfe568000001 5 bytes",
         "'b' 0000000000000005018bcfe568000001 5 bytes, expires 1000",
         "'a' 0000000000000006018bcfe568000001 5 bytes",

@@ -12,7 +12,7 @@ ALL: Final = 0.9  # the rest is left for clocks that differ
 DELAYS: Final = {
     "disk": "its disk took up to {}",
     "journal": "its journal took up to {}",
-    "stall": "it stood still for {} or more",
+    "stall": "it stalled for {} or more",
     "busy": "it was busy for {} or more",
     "fault": "injected faults took up to {}",
     "request": "requests took up to {} there",

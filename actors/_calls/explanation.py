@@ -35,7 +35,7 @@ INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
 NOT_SENT: Final = "nothing was sent yet"
 MISSING: Final = "its records are missing"
-OUTAGES: Final = ("it stood still for", "its own program", "no answer", "the connection")
+OUTAGES: Final = ("it stalled for", "its own program", "no answer", "the connection")
 WAITS: Final = {
     "disk": "the disk of {}",
     "journal": "the journal of {} (not its disk)",
@@ -108,7 +108,7 @@ def _where_time_went(call: CallStructure) -> str:
         texts.append(_part_text(part, seconds[part], frames[part]))
     if rest_s > SHARE_MIN * total_s:
         texts.append(f"{milliseconds(rest_s)} in shorter steps")
-    line = f"waited {'; '.join(texts)}" if texts else "ended at once"
+    line = f"waited {'; '.join(texts)}" if texts else "ended immediately"
     size = f"carried {call.size_bytes / 1e6:.1f} MB and " if call.size_bytes else ""
     return size + line
 
@@ -142,7 +142,7 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
     for stall in sorted(stalls, key=lambda each: -each.record.took):
         if stall.record.took < max(WAY_MIN_S, end.record.took / 2) or f"{stall.place}: it " in line:
             continue
-        text = f"{stall.place} stood still for {milliseconds(stall.record.took)} or more"
+        text = f"{stall.place} stalled for {milliseconds(stall.record.took)} or more"
         if (
             is_at_node
             and stall.place == end.place
@@ -359,7 +359,7 @@ class _CriticalPath:
             return _Blame(peer, _why_unknown(exchange))
         is_clear = all(self._conditions.has_run(each, *span) for each in (first.place, peer))
         if is_clear and not delay and leg.end_s - leg.begin_s >= WAY_MIN_S:
-            return _Blame(f"the way between {first.place} and {peer}")
+            return _Blame(f"the network between {first.place} and {peer}")
         return _Blame(peer, f"{ROUND_TRIP} {first.place}")
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
@@ -399,7 +399,7 @@ class _CriticalPath:
                 stalls = [
                     self._conditions.stalled(each) for each in last if each.record.type == "Stall"
                 ]
-                return stalls[0] if stalls else "it stood still, or nothing reached it"
+                return stalls[0] if stalls else "it stalled, or nothing reached it"
         return ""
 
 
@@ -415,7 +415,7 @@ def _why_no_request(work: PlaceWork, at_s: float) -> str:
     if is_client:
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):
             return NOT_SENT
-        return "no request was under way"
+        return "no request was in flight"
     has_begin = any(
         event.record.kind == "call" or event.record.type in REQUESTS for event in work.events
     )

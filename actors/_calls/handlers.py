@@ -95,7 +95,7 @@ def handlers_of(source: Source, chain: int) -> HandlerSteps:
         if subjects.count == known:
             break
     if subjects.count != known or max(subjects.count, len(search.steps)) >= RECORDS_MAX:
-        search.gaps.add("this chain leads to too much work: only a part of it is shown")
+        search.gaps.add("this chain is too large: only part of it is shown")
     shifts = search.crossings.shifts()
     for step in search.steps:
         step.at_s += shifts.get(step.node, 0.0)

@@ -29,7 +29,7 @@ class Compression:
 
     def refusal(self, name: str) -> TraceFormatError:
         """Return the error for such a file where it cannot be unpacked."""
-        return TraceFormatError(f"{name}: compressed by {self.program}; unpack it first")
+        return TraceFormatError(f"{name}: compressed with {self.program}; unpack it first")
 
 
 _COMPRESSIONS: Final = (
@@ -76,8 +76,8 @@ class Content:
             return self._stream.read1(bytes_max)  # `read` would drop good bytes before the damage
         except Exception as error:  # the errors of the modules have no other common class
             raise TraceFormatError(
-                f"{self._name}: compressed by {self._compression.program}, and damaged or cut "
-                f"off: {error}"
+                f"{self._name}: compressed with {self._compression.program}, and damaged or "
+                f"truncated: {error}"
             ) from error
 
 

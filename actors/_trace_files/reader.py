@@ -127,7 +127,7 @@ class Decoder:
         """
         if not self.whole:
             raise TraceFormatError(
-                f"{self.name}: cut off in the middle of the record at byte {self.end} of "
+                f"{self.name}: truncated in the middle of the record at byte {self.end} of "
                 f"{self._fed}"
             )
 
@@ -197,8 +197,8 @@ def _header_of(name: str, raw: Any) -> TraceHeader:
         raise TraceFormatError(f"{name}: not a trace file")
     if raw.get("version") != VERSION:
         raise TraceFormatError(
-            f"{name}: version {raw.get('version')!r:.20} of the format; this reads {VERSION}: "
-            "use the release that wrote it"
+            f"{name}: format version {raw.get('version')!r:.20}, but this release reads "
+            f"{VERSION}: use the release that wrote it"
         )
     node = raw.get("node")
     boot_id = raw.get("boot_id")

@@ -199,7 +199,7 @@ class TraceWriter:
     def _fail(self, error: OSError | RuntimeError) -> None:
         self.failed = True
         reason = getattr(error, "strerror", None) or error
-        _LOG.error("tracing to %s ends: %s", self.path, reason)
+        _LOG.error("tracing to %s stopped: %s", self.path, reason)
 
     def _finish(self) -> None:
         with self._writing:
@@ -270,7 +270,7 @@ class TraceWriter:
         """Keep the full file as an older one, and begin the next; the oldest one is dropped."""
         path = self.path.resolve()
         if not _is_trace_or_free(path):
-            raise FileExistsError(errno.EEXIST, "another file has taken its place")
+            raise FileExistsError(errno.EEXIST, "another file has replaced it")
         names = (path.with_stem(f"{path.stem}.older{age}") for age in itertools.count(1))
         older = list(itertools.islice(filter(_is_trace_or_free, names), self._older_files))
         for target, source in itertools.pairwise([*reversed(older), path]):

@@ -64,7 +64,7 @@ class FollowedFile:
             return [] if self._broken else self._read_on()
         except FileNotFoundError:
             if not self._missing:
-                self._complain(f"{self.name}: not there yet; waiting for it")
+                self._complain(f"{self.name}: does not exist yet; waiting for it")
             self._missing = True
         except OSError as error:
             if not self._broken:

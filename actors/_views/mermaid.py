@@ -84,4 +84,4 @@ class Diagram:
                 yield "    end"
         yield from (f"    {step}" for step in self._steps)
         if self.left_out and self._names:
-            yield f"    Note over p1: ... and {self.left_out} more steps that found no room here"
+            yield f"    Note over p1: ... and {self.left_out} more steps that do not fit"

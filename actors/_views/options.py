@@ -43,10 +43,10 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
     """Refuse options that do not fit the view."""
     for shape in ("tree", "sequence"):
         if getattr(args, shape) and args.chain is None:
-            parser.error(f"--{shape} shows one request: say which with --chain ID")
+            parser.error(f"--{shape} shows one request: select it with --chain ID")
     for shape in ("sequence", "perfetto"):
         if getattr(args, shape) and args.json:
-            parser.error(f"--{shape} has a format of its own: leave --json out")
+            parser.error(f"--{shape} has its own format: omit --json")
     has_period = math.isfinite(args.since) or math.isfinite(args.until)
     if has_period and not args.story and args.key is None:
         parser.error("--since and --until choose a period: add --story or --key")
@@ -55,7 +55,7 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
     if args.story and args.chain is not None:
         parser.error("--story is about nodes: for one request, use --tree")
     if args.handlers and (args.actor or args.type or args.node):
-        parser.error("--handlers shows all nodes and actors: leave --actor, --type and --node out")
+        parser.error("--handlers shows all nodes and actors: omit --actor, --type and --node")
     if args.key is not None and (args.chain or args.actor or args.type or args.node):
         parser.error("--key takes no filters other than --since and --until")
 
@@ -69,8 +69,12 @@ def _parser(name: str) -> argparse.ArgumentParser:
     parser = argparse.ArgumentParser(prog=name, description="Show trace files of actor systems.")
     add = parser.add_argument
     add("files", nargs="+", metavar="TRACE", help="trace files, patterns, or folders of traces")
-    add("--chain", metavar="ID", help="only this request, in any form that is shown")
-    add("--actor", metavar="PATH", help="only this actor and those below it; a name: at all nodes")
+    add("--chain", metavar="ID", help="only this request, given by any form of its id")
+    add(
+        "--actor",
+        metavar="PATH",
+        help="only this actor and its descendants; a bare name matches on all nodes",
+    )
     add("--type", metavar="T", help="only messages of this type")
     add("--node", metavar="N", help="only this node")
     add(
@@ -78,7 +82,7 @@ def _parser(name: str) -> argparse.ArgumentParser:
         help="start of --story or --key, as in 2026-05-17T03:10; without a zone it is UTC",
     )  # fmt: skip
     add("--until", type=_wall_s, default=math.inf, metavar="TIME", help="end of --story or --key")
-    add("--json", action="store_true", help="one JSON object a line")
+    add("--json", action="store_true", help="one JSON object per line")
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")
     view("--sequence", action="store_true", help="one request in Mermaid; needs --chain")
@@ -98,10 +102,14 @@ def _parser(name: str) -> argparse.ArgumentParser:
     )  # fmt: skip
     view(
         "--story", type=_count, nargs="?", const=LINES, metavar="N",
-        help=f"what the actors have decided, in the last N lines ({LINES})",
+        help=f"a timeline of the actors' decisions, limited to the last N lines ({LINES})",
     )  # fmt: skip
     view("--perfetto", metavar="OUT.json", help="write a file for ui.perfetto.dev")
-    view("--follow", action="store_true", help="the last records, and new ones until Ctrl-C")
+    view(
+        "--follow",
+        action="store_true",
+        help="print the last records, then follow new ones until Ctrl-C",
+    )
     return parser
 
 

@@ -14,8 +14,8 @@ COUNT: Final = 20
 COUNT_MAX: Final = 100_000
 TITLES: Final = {
     "wait": "longest waits in a mailbox",
-    "handling": "longest handlings",
-    "note": "longest times noted by the application",
+    "handling": "longest handler runs",
+    "note": "longest durations recorded by the application",
 }
 HEADINGS: Final = ("ms", "since", "node", "actor", "type", "id", "cause", "chain", "outcome")
 LEFT: Final = frozenset(range(1, len(HEADINGS)))

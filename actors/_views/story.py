@@ -188,10 +188,10 @@ def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
 def table(story: Story) -> Iterator[str]:
     """Yield the story of trace files for people."""
     if not story.episodes:
-        yield "no decisions: nothing happened, or the files are of a release before 0.4.0"
+        yield "no decisions: nothing happened, or the files are from a release before 0.4.0"
         return
     if story.is_cut:
-        yield "... earlier lines are left out: see --story N and --until TIME"
+        yield "... earlier lines are omitted: see --story N and --until TIME"
     yield from episode_lines(story.episodes)
 
 

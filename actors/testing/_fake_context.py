@@ -116,7 +116,7 @@ class FakeRef(Ref[Any]):
         chain: int = 0,  # noqa: ARG002
     ) -> None:
         """Raise, as a real system does inside a handler."""
-        raise HarnessError("a handler may not offer; use tell")
+        raise HarnessError("a handler must not offer; use tell")
 
 
 class World:

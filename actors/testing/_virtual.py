@@ -253,7 +253,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         if self.failure is None:
             self.failure = failure
             if self._scope is not None:
-                self._scope.cancel(f"virtual run given up: {type(failure).__name__}")
+                self._scope.cancel(f"virtual run aborted: {type(failure).__name__}")
 
     def _count_idle_pass(self) -> None:
         """Report a deadlock if there is no timer and no deadline for several passes.

@@ -88,10 +88,10 @@ def _wrongly_heard(
     for at_s, text in subscription.heard:
         publication = published.get(text)
         if publication is None:
-            yield at_s, f"heard {text!r}, which nobody has published"
+            yield at_s, f"heard {text!r}, which nobody published"
             continue
         if publication.outcome is OperationOutcome.FAILED:
-            yield at_s, f"heard {text!r}, whose command was answered as not executed"
+            yield at_s, f"heard {text!r}, whose command was reported as not executed"
         before = last_by_connection.get(publication.connection)
         if before == text:
             yield at_s, f"heard {text!r} twice"

@@ -266,7 +266,7 @@ def histories(
     last_s = -math.inf
     for operation in operations:
         if operation.invoke_s < last_s:
-            raise ValueError(f"operation {operation.number} stands after a later one")
+            raise ValueError(f"operation {operation.number} is listed after a later one")
         last_s = operation.invoke_s
         by_key.setdefault(operation.key, []).append(operation)
     return [KeyHistory(key, of_key, clock_error_s, restarts_s) for key, of_key in by_key.items()]

@@ -63,7 +63,7 @@ def check(
         earlier, later = sorted((first, second), key=lambda hold: hold.token)
         is_too_early = earlier.left_s - later.entered_s > allowed_s
         if first.left_s > second.entered_s and is_too_early and not is_in_doubt:
-            text = f"two clients had one lock: {first}, and {second}."
+            text = f"two clients held the same lock: {first}, and {second}."
             found.setdefault(EXCLUSION, Violation(EXCLUSION, text, name, second.entered_s))
         # Where blocks may overlap, the answer that grants the earlier lease may arrive last.
         is_later = first.entered_s < second.asked_s or not (allowed_s or is_in_doubt)
@@ -93,7 +93,7 @@ def check_turns(name: str, holds: Sequence[Hold]) -> list[Violation]:
         ]
         if len(overtaking) > OVERTAKEN_MAX:
             text = (
-                f"a waiter did not get its turn: {waiter.client} asked for a lock at "
+                f"a waiter was starved: {waiter.client} asked for a lock at "
                 f"{moment(waiter.asked_s)}, and got it at {moment(waiter.entered_s)}, after "
                 f"{len(overtaking)} callers that had asked later."
             )

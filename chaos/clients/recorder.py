@@ -110,7 +110,7 @@ class RecordingClient:
         """
         level = level or self._level
         if level not in Consistency.__members__:
-            raise ScenarioError(f"there is no level {level!r:.80}; there are {LEVELS}")
+            raise ScenarioError(f"unknown level {level!r:.80}; choose from {LEVELS}")
         if not all(isinstance(value, str) for value in values):
             raise ScenarioError(
                 "values must be strings, so that they can be told apart in the history"

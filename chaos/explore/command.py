@@ -72,7 +72,7 @@ def add_explore_parser(subparsers: Any) -> None:
         metavar="N",
         help="number to run (default: %(default)s)",
     )
-    seeds = f"the first seed (%(default)s); each plays {SCHEDULES_PER_SEED} schedules"
+    seeds = f"the first seed (%(default)s); each runs {SCHEDULES_PER_SEED} schedules"
     add("--from", dest="first", type=int, default=0, metavar="SEED", help=seeds)
     add(
         "--jobs",
@@ -102,7 +102,7 @@ def _check_arguments(world: World, step: Step) -> None:
     """Refuse a mistyped step, which would otherwise look like a finding."""
     for name, word in inspect.signature(world.action(step[0])).bind(*step[1:]).arguments.items():
         if name in _FORMS and not re.fullmatch(_FORMS[name], word):
-            raise ScheduleError(f"in `{' '.join(step)}`, {word!r} has to match {_FORMS[name]}")
+            raise ScheduleError(f"in `{' '.join(step)}`, {word!r} must match {_FORMS[name]}")
 
 
 def _replay(text: str) -> int:

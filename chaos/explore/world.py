@@ -103,7 +103,7 @@ class World:
         self.network: Final = Network(setup.order, batches=bool(setup.batches))
         self.names: Final = [f"n{number + 1}" for number in range(setup.nodes)]
         if not {"n" + each for each in setup.ring}.issubset(self.names):
-            raise ScheduleError("the ring names a node that is not there: raise `nodes`")
+            raise ScheduleError("the ring names an unknown node: raise `nodes`")
         self.view = _first_view(
             setup.ring, setup.copies, setup.options.get("partitions", PARTITIONS)
         )
@@ -179,7 +179,7 @@ class World:
             method: Callable[..., object] | None = getattr(each, "do_" + name, None)
             if method is not None:
                 return method
-        raise ScheduleError(f"there is no step {name!r}: see docs/internals/explorer.md")
+        raise ScheduleError(f"unknown step {name!r}: see docs/internals/explorer.md")
 
     def owners_of(self, key: str) -> list[str]:
         """Return the owners of a key in either table of the last ring, without placeholders."""

@@ -250,13 +250,13 @@ class History:
         """
         begun = self._open.get(number)
         if begun is None:
-            raise ValueError(f"operation {number} is not under way")
+            raise ValueError(f"operation {number} is not in progress")
         if value is not None:
             if begun["action"] not in (Action.GET, Action.INCR):
-                raise ValueError(f"operation {number} is no get: it reads no value")
+                raise ValueError(f"operation {number} is not a get: it reads no value")
             begun["value"] = value
         if found is not None and begun["action"] not in LIFE:
-            raise ValueError(f"operation {number} is no touch: it does not say what it found")
+            raise ValueError(f"operation {number} is not a touch: it does not say what it found")
         del self._open[number]
         operation = Operation(
             **begun,
@@ -277,7 +277,7 @@ class History:
         """End the run: operations still under way get an unknown outcome."""
         for number in list(self._open):
             self.end(
-                number, at_s, OperationOutcome.UNKNOWN, error="still under way when the run ended"
+                number, at_s, OperationOutcome.UNKNOWN, error="still in progress when the run ended"
             )
 
     def closed_copy(self, at_s: float) -> "History":

@@ -120,7 +120,7 @@ class ProcessWorld(World):
         pid = process.pid
         code = await process.wait()
         if pid not in self._ended_on_purpose:
-            self.node_failed(process.id, f"its process ended with exit code {code}")
+            self.node_failed(process.id, f"its process exited with code {code}")
 
     # ------------------------------------------------------------------ time and questions
 

@@ -126,7 +126,7 @@ function chainCommand(chain) {
 /** What to do about a run without traces; nothing if it has them. */
 function tracesMissing() {
   return data.head.has_traces ? null : el("p", { class: "note" },
-    "This run kept no trace files; repeat it with traces and put their folder for TRACES.");
+    "This run kept no trace files; rerun it with traces and replace TRACES with their folder.");
 }
 
 /** The method of a call of the application, or the action of a recorded operation. */

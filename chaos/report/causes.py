@@ -84,7 +84,7 @@ def _cause_of(call: ListedCall, faults: Sequence[str]) -> str:
         return _ADVICE.sub("", _OPERATION.sub("a call", call["reason"]))
     longest: str = call["why"].partition("; ")[0]
     if named := _faults_in(longest, faults):
-        return f"held up by a fault: {named[0]}"
+        return f"delayed by a fault: {named[0]}"
     return "the traces show no cause of delay" if has_no_cause(longest) else longest
 
 

@@ -119,7 +119,7 @@ function drawSequence() {
   const count = `${plural(chosen.length, "frame")} of ${inWindow.length} in this window`
     + (chosen.length > shown.length ? `; the first ${shown.length} are drawn, a shorter or `
       + "later window shows others" : "");
-  box.replaceChildren(el("p", { class: "note" }, `${count}. The time is that of arrival or loss.`));
+  box.replaceChildren(el("p", { class: "note" }, `${count}. Times show when a frame arrived or was lost.`));
   if (shown.length) box.append(sequence(shown));
 }
 

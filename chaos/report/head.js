@@ -5,7 +5,7 @@ const VERDICTS = {
   "held": ["well", ""],
   "violated": ["bad", "The scenario then ended with an error"],
   "not live": ["bad", "The run did not end"],
-  "crashed": ["bad", "The run ended with an error of HyperCache"],
+  "crashed": ["bad", "The run ended with a HyperCache error"],
   "failed": ["bad", "An assertion of the scenario did not hold, or its code raised an error"],
   "usage": ["warn", "The scenario cannot be run as it is"],
 };
@@ -67,7 +67,7 @@ function operationTable() {
     [row.name, row.count, row.ok, row.failed, row.unknown, ...row.latency_ms.map(latency)]);
   return table(
     ["Operation", "Count", "Ok", "Failed", "Unknown", "p50 ms", "p90 ms", "p99 ms", "Max ms"], rows,
-    "Latencies are those of operations that were answered, in "
+    "Latencies cover only answered operations, in "
       + `${data.head.simulated ? "virtual" : "real"} milliseconds.`);
 }
 

@@ -152,7 +152,7 @@ def _play_apart(arguments: argparse.Namespace) -> Run | str:
         try:
             run: Run | str = reader.recv()
         except EOFError:
-            run = f"the process of seed {arguments.seed} has ended without a result"
+            run = f"the process of seed {arguments.seed} exited without a result"
     child.join()
     return run
 
@@ -309,7 +309,7 @@ def _show_faults(run: Run) -> None:
     if len(run.faults) > FAULTS_SHOWN:
         _say(f"    ... and {len(run.faults) - FAULTS_SHOWN} more")
     for each in [each for each in run.faults if each.frames == 0][:FAULTS_SHOWN]:
-        _say(f"  warning: no frame was hit by {each.text}, begun at {each.at_s:.3f} s")
+        _say(f"  warning: no frame was affected by {each.text}, started at {each.at_s:.3f} s")
     for text in skipped_checks(run):
         _say(f"  {NOT_LOOKED_AT}{text}")
 

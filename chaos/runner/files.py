@@ -20,7 +20,7 @@ from chaos.world import World
 def why_no_folder(path: Path) -> str:
     """Return why files cannot be written to a folder, which may not exist yet; empty: they can."""
     if path.exists() and not path.is_dir():
-        return f"{path} is a file; name a folder, for the traces of all nodes"
+        return f"{path} is a file; specify a folder for the traces of all nodes"
     there = next(each for each in (path, *path.absolute().parents) if each.exists())
     if not there.is_dir():
         return f"{there} is a file, not a directory"

@@ -120,7 +120,7 @@ class _ProcessStage(ScenarioStage):
     async def _run(self, flags: list[str], folder: Path, horizon_s: float) -> None:
         """Start the nodes, play the scenario, and end the nodes."""
         if not 1 <= self._nodes <= NODES_MAX:
-            raise ScenarioError(f"a run on processes has 1 to {NODES_MAX} nodes: {self._nodes}")
+            raise ScenarioError(f"a run on processes needs 1 to {NODES_MAX} nodes: {self._nodes}")
         values = checked_options(self._nodes, by_field(self._options))
         streams = plugin_of(StreamTransport, "--transport", values.get("transport"))
         partitions = (
@@ -139,7 +139,7 @@ class _ProcessStage(ScenarioStage):
                 with trio.move_on_after(horizon_s) as scope:
                     await self._play(world)
                 if scope.cancelled_caught:
-                    failure = Stuck(f"the run has not ended within {horizon_s:g} s")
+                    failure = Stuck(f"the run did not finish within {horizon_s:g} s")
             except BaseException as error:  # noqa: BLE001 - raised below, without the nursery's group
                 failure = error
             world.close()

@@ -104,7 +104,7 @@ def load(path: str | Path) -> Scenario:
     try:
         spec.loader.exec_module(module)
     except (Exception, SystemExit) as error:
-        text = f"{file} does not load: {_error_line(error, str(file))}{_traceback_of(error)}"
+        text = f"{file} failed to load: {_error_line(error, str(file))}{_traceback_of(error)}"
         raise BadScenario(text) from error
     play = getattr(module, "scenario", None)
     if not callable(play):
@@ -372,7 +372,7 @@ class _SimulatedStage(ScenarioStage):
 
     def _node_ended(self, node: str, error: Exception) -> None:
         if self.world is None:
-            self._failed_early(node, f"node {node} ended by itself: {error}")
+            self._failed_early(node, f"node {node} exited unexpectedly: {error}")
         else:
             self.world.node_ended(node, error)
 

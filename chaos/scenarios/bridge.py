@@ -1,4 +1,4 @@
-"""Two halves of the cluster reach each other only through one node, which reaches all.
+"""Two halves of the cluster can communicate only through one bridge node.
 
 Every majority that forms contains the bridge or lies on one side of it. No node may conclude that
 the other half is reachable because the bridge reaches it.

@@ -1,4 +1,4 @@
-"""The cluster splits into two parts while clients compare and set.
+"""The cluster is partitioned in two while clients run compare-and-set operations.
 
 Only the side with a majority of a key's replicas can continue with the key. On the other side no
 operation is answered, reads included, unless it fits into the one order of all operations.

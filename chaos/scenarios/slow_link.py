@@ -1,4 +1,4 @@
-"""One link carries only a few kilobytes a second, far less than its normal traffic.
+"""One link carries only a few kilobytes per second, far less than its normal traffic.
 
 Messages that wait for it have a limit, and are dropped beyond it; other links are not delayed. When
 the link is fast again, the node behind it serves as before.

@@ -77,9 +77,7 @@ class StuckWatch:
             # Searching all tasks is slow, so it begins only after half of the time.
             self._since_s = now_s
         elif quiet_s > STUCK_S:
-            raise Stuck(
-                f"nothing has happened for {STUCK_S:g} virtual seconds:\n{describe_tasks()}"
-            )
+            raise Stuck(f"nothing happened for {STUCK_S:g} virtual seconds:\n{describe_tasks()}")
 
 
 def _sleeper_in(task: trio.lowlevel.Task) -> str | None:

@@ -127,7 +127,7 @@ def _order(arguments: argparse.Namespace) -> BatchOrder:
         first = (random.SystemRandom().randrange(SEED_MAX) ^ time.time_ns()) % SEED_MAX
     kinds = _playable(chosen_kinds(arguments.faults) if arguments.faults else DEFAULT_KINDS)
     if arguments.report and arguments.seeds != 1:
-        raise ValueError("--report is for one run: add --seeds 1")
+        raise ValueError("--report needs a single run: add --seeds 1")
     if arguments.report and (why := why_no_file(Path(arguments.report))):
         raise ValueError(f"--report: {why}")
     if arguments.minutes is not None and not arguments.minutes > 0:
@@ -160,10 +160,10 @@ def _playable(kinds: tuple[str, ...]) -> tuple[str, ...]:
     others = tuple(kind for kind in kinds if kind not in {"redis", *WITH_ORDERED})
     if others == kinds or all(map(find_spec, ("hiredis", "lupa"))):
         return kinds
-    why = "the kind redis needs pip install hiredis lupa, and so do ordered databases"
+    why = "the kind redis and ordered databases need extra packages: pip install hiredis lupa"
     if not others or ONLY_ORDERED in kinds:
         raise ValueError(why)
-    sys.stderr.write(f"no Redis clients take part: {why}\n")
+    sys.stderr.write(f"Redis clients are disabled: {why}\n")
     return others
 
 

@@ -551,5 +551,5 @@ def chosen_kinds(text: str) -> tuple[str, ...]:
         else:
             chosen.add(name)
     if not chosen:
-        raise ValueError(f"{text!r} leaves no kind of fault at all")
+        raise ValueError(f"{text!r} disables all fault kinds")
     return tuple(name for name in KINDS if name in chosen)

@@ -343,7 +343,7 @@ class _Steps:
         try:
             await self._world.change(*subjects, patience_s=CHANGE_TRIED_S, **options)
         except (ClusterError, UnknownName) as error:
-            self._world.event("phase", f"step {step.number} is left out: {error}")
+            self._world.event("phase", f"step {step.number} is skipped: {error}")
 
     async def _begin(self, step: PlanStep) -> None:
         if step.method == CHANGE:
@@ -358,7 +358,9 @@ class _Steps:
         elif step.method == OUTAGE:
             self._start_beside(self._outage, step)
         elif step.method in ENDS_A_NODE and not await self._may_forget(step):
-            self._world.event("phase", f"step {step.number} is left out: too few would remember")
+            self._world.event(
+                "phase", f"step {step.number} is skipped: too few nodes would keep their data"
+            )
         elif step.method == "stop_node" and self._world.has_disks:
             self._start_beside(self._stop, step)
         else:
@@ -390,9 +392,9 @@ class _Steps:
         except UnknownName as error:
             if not self._newcomers.intersection(step.subjects):
                 raise
-            self._world.event("phase", f"step {step.number} is left out: {error}")
+            self._world.event("phase", f"step {step.number} is skipped: {error}")
         except (NotPossible, ClusterError) as error:
-            self._world.event("phase", f"step {step.number} is left out: {error}")
+            self._world.event("phase", f"step {step.number} is skipped: {error}")
 
     async def _undo(self, step: PlanStep) -> None:
         """End the fault of a step, and restart the node that it has ended, if any."""

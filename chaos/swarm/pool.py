@@ -155,7 +155,7 @@ class Pool(Generic[TaskT, DoneT]):
     def _result(self, worker: _Worker[TaskT]) -> DoneT | Lost:
         if not worker.pipe.poll():
             _end(worker)
-            return Lost("it hung and was ended")
+            return Lost("it hung and was killed")
         try:
             done: DoneT | Lost = worker.pipe.recv()
         except EOFError:
@@ -163,7 +163,7 @@ class Pool(Generic[TaskT, DoneT]):
             code = worker.process.exitcode
             if code == -signal.SIGXCPU:
                 return Lost("it ran too long and was terminated")
-            return Lost(f"its process ended with {code}")
+            return Lost(f"its process exited with code {code}")
         return done
 
 

@@ -68,7 +68,7 @@ def lost_lines(task: Task, reason: str) -> list[str]:
 def race_lines(race: Race, kinds: tuple[str, ...], nodes: int = 0) -> list[str]:
     """Describe a seed whose two runs differed."""
     return [
-        f"seed {race.seed} did not do the same twice: {race.first:.16} and {race.second:.16}",
+        f"seed {race.seed} is not deterministic: {race.first:.16} and {race.second:.16}",
         f"  repeat it: {command(race.seed, kinds, nodes=nodes)} --twice 1",
     ]
 
@@ -97,8 +97,8 @@ def summary_lines(
         f"{len(quiet)} too quiet to count, {len(tally.lost)} without a result"
     )
     lines.append(
-        f"{tally.simulated_s:.0f} simulated seconds in {tally.took_s:.0f} s; {busy_s / runs:.2f} s "
-        f"a run; {speed:.1f} simulated seconds per second and process"
+        f"{tally.simulated_s:.0f} simulated seconds in {tally.took_s:.0f} s; {busy_s / runs:.2f} "
+        f"s per run; {speed:.1f} simulated seconds per second and process"
     )
     if tally.checked_twice:
         twice = counted(tally.checked_twice, "seed")
@@ -108,7 +108,7 @@ def summary_lines(
         lines.append(f"too quiet ({text}): {_seeds([each.seed for each in quiet])}")
     if tally.is_idle:
         counting = runs - len(quiet)
-        lines.append(f"too few runs count, {counting} of {runs}: this batch shows nothing")
+        lines.append(f"too few runs count, {counting} of {runs}: this batch is inconclusive")
     lines += [f"never taken: {path}" for path in never_taken(tally.counters)]
     return lines + _to_repeat(tally, kinds, selection, nodes)
 
@@ -118,7 +118,7 @@ def _to_repeat(
 ) -> list[str]:
     """List the commands that repeat failures, last, where a reader of a long output sees them."""
     bad = [(each.seed, ", ".join(sorted(each.signature))) for each in tally.failed]
-    bad += [*tally.lost, *((race.seed, "did not do the same twice") for race in tally.races)]
+    bad += [*tally.lost, *((race.seed, "not deterministic") for race in tally.races)]
     shown = [f"{why}: {command(seed, kinds, selection, nodes)}" for seed, why in bad[:SEEDS_SHOWN]]
     more = len(bad) - SEEDS_SHOWN
     return shown if more <= 0 else [*shown, f"and {counted(more, 'seed')} more"]

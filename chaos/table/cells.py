@@ -29,8 +29,8 @@ OPTIONS: Final[dict[str, Any]] = {
 """Only sizes differ from the defaults."""
 
 TWO_HAVE_LOST_WRITES: Final = (
-    "the sick node has lost writes, and the dead one may have their last replica; "
-    "so the keys of both wait for the dead one"
+    "the failed node has lost writes, and the dead one may have their last replica, so the keys "
+    "of both wait for the dead one"
 )
 """Why a cell cannot hold: no cluster could serve these keys without the risk of a wrong result."""
 
@@ -102,9 +102,9 @@ def cells_named(name: str, seed: int) -> list[TableCell]:
         UnknownName: there is no such illness or event.
     """
     illness, _, event = ("" if name == "all" else name).partition(":")
-    for kind, given, known in (("illness", illness, ILLNESSES), ("event", event, SECOND_EVENTS)):
+    for kind, given, known in (("failure", illness, ILLNESSES), ("event", event, SECOND_EVENTS)):
         if given and given not in known:
-            raise UnknownName(f"there is no {kind} {given!r:.80}; there are {', '.join(known)}")
+            raise UnknownName(f"unknown {kind} {given!r:.80}; choose from {', '.join(known)}")
     rows = [illness] if illness else ILLNESSES
     columns = [event] if event else SECOND_EVENTS
     return [cell_of(row, column, seed) for row in rows for column in columns]

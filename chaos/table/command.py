@@ -69,7 +69,7 @@ def _act(arguments: argparse.Namespace) -> int:
         why = bad_paths(arguments)
         return _refuse(why) if why else _play_one(cells[0], arguments.trace, arguments.report)
     if arguments.trace or arguments.report:
-        return _refuse("--trace and --report are for one cell: name it as FAILURE:EVENT")
+        return _refuse("--trace and --report need a single cell: specify it as FAILURE:EVENT")
     return _play_many(cells, arguments.jobs or os.cpu_count() or 1)
 
 

@@ -159,7 +159,7 @@ async def _demand_purges(case: Case, load: ThinLoad) -> None:
     if holders:
         text = (
             f"{', '.join(holders)} did not purge keys in {PURGED_S:g} s, which were deleted at "
-            f"{moment(since_s)}. Markers take "
+            f"{moment(since_s)}. Tombstones take "
             f"{memory_of(world.cluster, holders[0]).marker_bytes:.0f} bytes at {holders[0]}."
         )
         world.found([Violation(LEVEL_MEMORY, text, at_s=world.now_s(), nodes=tuple(holders))])

@@ -148,7 +148,7 @@ class World(OpenLoads, Changes, Settling):
     async def outage(self, *, down_s: float = 0.5) -> None:
         """Cut power to all nodes, and restart them from their disks after `down_s`."""
         if not self.has_disks:
-            raise NotPossible("these nodes keep nothing on a disk")
+            raise NotPossible("these nodes have no disks")
         ended = await self.power_cut()
         await self.sleep(down_s)
         for node in ended:
@@ -179,7 +179,7 @@ class World(OpenLoads, Changes, Settling):
             node: its name; empty: `n` and the next number.
         """
         if node in self.states:
-            raise NotPossible(f"there is a node {node} already")
+            raise NotPossible(f"node {node} already exists")
         if not node:
             node = next(n for number in count(1) if (n := f"n{number}") not in self.states)
         await self.confirmed()
@@ -306,4 +306,4 @@ class World(OpenLoads, Changes, Settling):
         ]
         if unseen and self.samples and not self._has_reported_unseen:
             self._has_reported_unseen = True
-            self.event("phase", f"{NOT_LOOKED_AT}{', '.join(unseen)}: no node told")
+            self.event("phase", f"{NOT_LOOKED_AT}{', '.join(unseen)}: not reported by any node")

@@ -68,7 +68,7 @@ async def _fault_at(node: str, link: RedisLink, key: str) -> str:
             await link.open(node)
             (answer,) = await link.ask([command], ANSWER_S)
         except ClusterError as error:
-            return f"{command[0]} has failed: {error}"
+            return f"{command[0]} failed: {error}"
         if isinstance(answer, ErrorReply):
-            return f"{command[0]} has answered {answer.text}"
+            return f"{command[0]} returned {answer.text}"
     return ""

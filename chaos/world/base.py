@@ -210,7 +210,7 @@ class WorldBase(abc.ABC):
             NotPossible: it is in another state.
         """
         if name not in self.states:
-            raise UnknownName(f"there is no node {name!r:.80}; there are {', '.join(self.states)}")
+            raise UnknownName(f"unknown node {name!r:.80}; choose from {', '.join(self.states)}")
         if states and self.states[name] not in states:
             raise NotPossible(f"node {name} is {self.states[name]}, not {' or '.join(states)}")
         return name
@@ -256,7 +256,7 @@ class WorldBase(abc.ABC):
         """Report that a node has ended without a fault."""
         self._to_state(node, FAILED)
         self.event("node", f"{node} failed: {reason}", node)
-        self.product_failed(node, f"node {node} ended by itself: {reason}")
+        self.product_failed(node, f"node {node} exited unexpectedly: {reason}")
 
     def product_failed(self, node: str, text: str) -> None:
         """Report that a part of the product crashed without a fault."""
@@ -392,7 +392,7 @@ class WorldBase(abc.ABC):
         Raises:
             NotPossible: the nodes have no disks.
         """
-        raise NotPossible("these nodes keep nothing on a disk")
+        raise NotPossible("these nodes have no disks")
 
     def _break_disk(self, node: str, fault: DiskFault) -> Stop:
         """Break the disk of a node.
@@ -543,4 +543,4 @@ def level_of(text: str) -> Consistency:
         return Consistency[text]
     except KeyError:
         known = ", ".join(each.name for each in Consistency)
-        raise ScenarioError(f"there is no level {text!r:.80}; there are {known}") from None
+        raise ScenarioError(f"unknown level {text!r:.80}; choose from {known}") from None

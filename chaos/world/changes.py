@@ -181,7 +181,7 @@ class Changes(WorldBase):
 def _arguments(kind: str, nodes: list[str], more: Mapping[str, Any]) -> dict[str, Any]:
     """Build the arguments of the control topic: texts and numbers, since it takes no lists."""
     if kind not in CHANGES:
-        raise ScenarioError(f"there is no change {kind!r:.80}; there are {', '.join(CHANGES)}")
+        raise ScenarioError(f"unknown change {kind!r:.80}; choose from {', '.join(CHANGES)}")
     if not nodes:
         raise UnknownName(f"change: name a node to {kind}")
     arguments = dict(more)

@@ -64,7 +64,7 @@ def select(names: Names, known: Sequence[str]) -> Selection:
     for pattern in patterns:
         if pattern not in _OPEN_PATTERNS and not any(fnmatchcase(each, pattern) for each in known):
             there = ", ".join(known)
-            raise UnknownName(f"there is no node or client {pattern!r}; there are {there}")
+            raise UnknownName(f"unknown node or client {pattern!r}; choose from {there}")
     return Selection(patterns)
 
 

@@ -119,7 +119,7 @@ class Transacting(Faults):
         except TypeError as error:
             raise ScenarioError(f"transactions: {error}") from None
         if not self.has_redis:
-            raise ScenarioError("transactions: they need simulated nodes with the option resp")
+            raise ScenarioError("transactions: requires simulated nodes with the option resp")
         used = self._use(plan.database)
         stopping = trio.Event()
         start = partial(self._start_client, used.keys, plan.timeout_s)

@@ -132,7 +132,7 @@ class Settling(Transacting):
         if not faults or not (is_liveness or violation.property in AT_REST):
             return violation
         found = violation.text.removesuffix(".")
-        text = f"{found}. These faults have not ended: {'; '.join(faults)}."
+        text = f"{found}. These faults are still active: {'; '.join(faults)}."
         return attrs.evolve(violation, property=LIVENESS, text=text)
 
     @property
@@ -152,7 +152,7 @@ class Settling(Transacting):
         if reasons:
             shown = "; ".join(reasons[:NAMED_MAX])
             more = f"; and {len(reasons) - NAMED_MAX} more" if len(reasons) > NAMED_MAX else ""
-            self._not_live(f"the cluster did not come back: {shown}{more}")
+            self._not_live(f"the cluster did not recover: {shown}{more}")
         return not reasons
 
     async def why_unwell(self) -> list[str]:
@@ -234,7 +234,7 @@ class Settling(Transacting):
                 probes[key] = ", ".join(owners)
         if wanted:
             sets = "; ".join(", ".join(owners) for owners in wanted)
-            self._not_looked_at(f"operations on the owners {sets}: no key of theirs was found")
+            self._not_looked_at(f"operations on the owners {sets}: none of their keys was found")
         return probes
 
     async def _owners(self, key: str) -> tuple[str, ...]:
@@ -490,9 +490,9 @@ class Settling(Transacting):
             self._not_live(f"the counters of an idle node cannot be read: {error}")
             return
         if self.calls_so_far() != calls:
-            self._not_looked_at("idle silence: clients went on with their calls")
+            self._not_looked_at("idle silence: clients were still making calls")
         elif moved and (faults := self._disturbances(self.everyone())):
-            self._not_looked_at(f"idle silence: faults have not ended: {'; '.join(faults)}")
+            self._not_looked_at(f"idle silence: faults are still active: {'; '.join(faults)}")
         else:
             self.found(moved)
             await self.take_samples(quiet=True)
@@ -519,7 +519,7 @@ class Settling(Transacting):
         """Wait for the purges that end these differences, and report those that stay."""
         ring = SeenRing.of(await self.ask(self.someone(), RING))
         if not set(ring.members) <= set(self.living()):
-            self._not_looked_at("silence after the purge of markers: an owner is away")
+            self._not_looked_at("silence after tombstones are purged: an owner is absent")
             return []
         deadline_s = self.now_s() + PURGED_S + self._clocks_s
         while leaves and self.now_s() < deadline_s:

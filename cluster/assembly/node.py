@@ -464,7 +464,7 @@ class Node:
 
     def _on_slow(self, slow: SlowHandler) -> None:
         text = f"{slow.path} took {slow.took_s * 1000:.0f} ms for {slow.type}"
-        self._wiring.say("warning", text, about=f"{slow.path} takes long for {slow.type}")
+        self._wiring.say("warning", text, about=f"{slow.path} is slow to handle {slow.type}")
 
 
 def _why(error: StartFailed | RestartLimit) -> str:

@@ -27,7 +27,7 @@ from cluster.errors import (
 )
 from cluster.management.diagnosis.answers import Answer, SurveyedMember
 
-EACH_BY_ITSELF: Final = "it asks every node for what that node knows"
+EACH_BY_ITSELF: Final = "it queries each node for its own state"
 """Why these commands take no consistency level."""
 PATIENCE_S: Final = 0.5
 """How long a node holds up a question that another node can answer, too."""

@@ -162,7 +162,7 @@ def _shared_parser() -> LineParser:
     made = LineParser(prog="hypercache", usage=argparse.SUPPRESS, add_help=False)
     made.add_argument("-h", "--help", action="store_true", help="show this help and exit")
     made.add_argument("--version", action="store_true", help="show the version and exit")
-    group = made.add_argument_group("options of the commands that ask a cluster")
+    group = made.add_argument_group("options for commands that connect to a cluster")
     add_options(group, options_of(ClientOptions))
     return made
 
@@ -202,7 +202,7 @@ def _module_of(command: str) -> str:
     known = [*PROGRAMS, *(name for names in MODULES.values() for name in names)]
     near = difflib.get_close_matches(command.lower(), known, n=1)
     guess = f"did you mean {near[0]}?" if near else ""
-    advice = command_for(command) or guess or "hypercache --help lists all"
+    advice = command_for(command) or guess or "hypercache --help lists all commands"
     raise ConfigError(f"there is no command {command!r:.80}; {advice}")
 
 

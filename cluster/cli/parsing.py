@@ -133,7 +133,7 @@ class Command:
         """
         idle = [each.flag for each in options_of(ClientOptions) if each.field in given]
         if idle and self.run is None:
-            text = f"takes no {idle[0]}, which is for commands that ask a cluster"
+            text = f"takes no {idle[0]}, which is for commands that connect to a cluster"
             raise ConfigError(f"{self.name}: {text}")
         if self.without_level and LEVEL in given:
             raise ConfigError(f"{self.name}: takes no --consistency: {self.without_level}")

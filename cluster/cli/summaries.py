@@ -40,7 +40,7 @@ GROUPS: Final[Mapping[str, Mapping[str, str]]] = {
         "large-keys": "list the largest keys",
         "slow-requests": "list the slowest requests of the last ten minutes, with their causes",
     },
-    "Break, trace and measure": {
+    "Test, trace and measure": {
         "chaos": "test a cluster or your code under faults",
         "trace": "read trace files to explain slow or failed calls",
         "bench": "measure throughput, latency and memory",

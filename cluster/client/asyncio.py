@@ -102,7 +102,7 @@ class _Connecting(NotConnected):
 
     async def _connect(self) -> Cache:
         if loop_here() is not LoopKind.ASYNCIO:
-            raise elsewhere("the client of asyncio")
+            raise elsewhere("the asyncio client")
         settings = self._settings()
         identity = near_identity(settings.near, self._seeds, self._access)
         driver = AsyncioDriver(self._seeds, self._codec, self._access)

@@ -300,7 +300,7 @@ class Cache:
 
     async def __aenter__(self) -> NoReturn:
         self.close()
-        raise elsewhere("`async with` for the client of threads")
+        raise elsewhere("`async with` for the blocking client")
 
     async def __aexit__(self, *_: object) -> None:
         """Never called. Python requires it before it calls `__aenter__`, which raises the error."""
@@ -382,7 +382,7 @@ def connect(
         codec, consistency, timeout, serializer, near, prefix, read_consistency
     )
     if required and loop_here() is not LoopKind.NONE:
-        raise elsewhere("the client of threads")
+        raise elsewhere("the blocking client")
     seeds, access = locate(seeds, token=token, tls=tls, direct=direct, mutual_auth=mutual_auth)
     cache = Cache(seeds, codec, settings, access)
     if required:

@@ -309,9 +309,7 @@ def refuse_unknown_variables(environment: Mapping[str, str]) -> None:
         meant = option_meant(each.removeprefix(ENVIRONMENT_PREFIX), options)
         names = [*(option.variable for option in options), *sorted(others)]
         suggestion = similar(meant.variable if meant else each, names)
-        raise ConfigError(
-            f"{each}: no option has this name{suggestion or '; unset it'} (see --help)"
-        )
+        raise ConfigError(f"{each}: unknown option{suggestion or '; unset it'} (see --help)")
 
 
 def _default_node_id(bind: str, host_name: str) -> str:

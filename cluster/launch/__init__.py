@@ -272,7 +272,7 @@ class LocalCluster:
         Raises:
             LaunchError: it ended, or did not listen in time.
         """
-        assert all(node.id != node_id for node in self.nodes), f"there is a node {node_id}"
+        assert all(node.id != node_id for node in self.nodes), f"node {node_id} already exists"
         seeds = self.addresses
         added = self._make(node_id)
         self.nodes += (added,)

@@ -267,7 +267,9 @@ class ThreadCluster:
             matches = [name for name in known if fnmatchcase(name, pattern)]
             if not matches:
                 ids = ", ".join(each.id for each in self.nodes)
-                raise ConfigError(f"there is no {pattern!r:.80}; there are {ids}, and c*")
+                raise ConfigError(
+                    f"unknown node or client {pattern!r:.80}; choose from {ids}, and c*"
+                )
             found += [*matches, *(known[name] for name in matches)]
         return frozenset(found)
 

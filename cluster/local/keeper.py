@@ -107,7 +107,7 @@ class Keeper:
             if not self._starter.closed:  # the first node has never served: tell the starter why
                 self._log.seek(log_offset)
                 lines = self._log.read().decode(errors="replace").splitlines()
-                why = _LOG_PREFIX.sub("", lines[-1]) if lines else f"it ended with code {code}"
+                why = _LOG_PREFIX.sub("", lines[-1]) if lines else f"it exited with code {code}"
                 _report_failure(self._starter, why, is_usage=code == _EXIT_USAGE)
                 return
             failures = 0 if has_served else failures + 1
@@ -115,7 +115,7 @@ class Keeper:
                 return
             next_step = "starting it again" if failures < RESTARTS_MAX else "giving up"
             with suppress(OSError):  # a full disk must not keep the node from starting
-                self._log.write(f"the node has ended with code {code}: {next_step}\n".encode())
+                self._log.write(f"the node exited with code {code}: {next_step}\n".encode())
             if failures >= RESTARTS_MAX:
                 return
 

@@ -197,7 +197,7 @@ class SharedNode:
                 [*script, *self._keeper_command(self._options | ports)], START_TIMEOUT_S, reading
             )
         except (NodeFailed, OSError) as error:  # the node serves all the same
-            warn(f"this process will not start the node again if it ends: {error}")
+            warn(f"this process will not restart the node if it exits: {error}")
         finally:
             os.close(reading)
         self._has_standby = True
@@ -228,7 +228,7 @@ class SharedNode:
             error_type = ConfigError if failure["is_usage"] else NodeFailed
             raise error_type(f"{failed}: {failure['why']}")
         if code:
-            reason = last_line or f"its keeper ended with code {code}"
+            reason = last_line or f"its keeper exited with code {code}"
             raise NodeFailed(f"{failed}: {reason}")
 
     def _warn_of_differences(self, running: dict[str, Any]) -> None:
@@ -245,7 +245,7 @@ class SharedNode:
         if differences:
             warn(
                 f"the node of {self.directory} runs with {' and '.join(differences)}; that "
-                "changes only after all its users have ended"
+                "changes only after all its users have exited"
             )
 
     def _end_if_unused(self) -> None:

@@ -48,7 +48,7 @@ def parse_toml(text: str) -> dict[str, Any]:
         hint = f"; retype it: it contains a {_name_of(foreign[0])}" if foreign else ""
         raise TomlError(line, _CLEARER.get(why, why) + hint) from None
     except RecursionError:
-        raise TomlError(0, "it is nested too deep") from None
+        raise TomlError(0, "it is nested too deeply") from None
     except ValueError:
         found = _DIGITS.search(text)
         line = text.count("\n", 0, found.start()) + 1 if found else 0

@@ -51,7 +51,7 @@ class _PassOn(logging.Handler):
         try:
             text = record.getMessage()
         except Exception:  # noqa: BLE001 - the library's mistake, as in all handlers of `logging`
-            text = f"{record.msg} (its arguments do not fit)"
+            text = f"{record.msg} (its arguments do not match)"
         repeats_suffix = self._lines.suffix(f"{record.name} {record.msg}", record.created)
         if repeats_suffix is None:  # this repeat is only counted
             return

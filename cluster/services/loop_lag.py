@@ -22,10 +22,10 @@ class LoopLag:
         self._trace: Final = trace
         self._lag: Final = registry.histogram(
             "hypercache_dist_loop_lag_seconds",
-            "How late timers fired: the delay that this process or its machine adds.",
+            "Event loop lag: how late timers fired.",
         ).labels()
         self._worst: Final = registry.gauge(
-            "hypercache_dist_loop_lag_max_seconds", "Longest delay of a timer since the start."
+            "hypercache_dist_loop_lag_max_seconds", "Longest timer delay since startup."
         ).labels()
 
     def observe(self, late_s: float) -> None:

@@ -130,7 +130,7 @@ def test_a_file_of_a_newer_format_is_refused_by_its_version(capsys, tmp_path):
     (tmp_path / "f").write_bytes(msgpack.packb(header))
     status, lines, error = run(capsys, tmp_path / "f", "--type", "Put")
     assert (status, lines) == (2, [])
-    assert f"{tmp_path}/f: version 2 of the format; this reads 1: use the release" in error
+    assert f"{tmp_path}/f: format version 2, but this release reads 1: use the release" in error
 
 
 def test_the_tree_of_one_request_over_both_nodes(capsys, files):
@@ -170,14 +170,14 @@ def test_a_bad_file_is_named_and_the_rest_is_shown(capsys, files, tmp_path):
     status, lines, error = run(capsys, cut, tmp_path / "text", tmp_path / "missing", files[1])
     assert status == 2
     assert len(lines) == 7, "all eight records but the one that was cut"
-    assert "cut.trace: cut off in the middle of the record" in error
+    assert "cut.trace: truncated in the middle of the record" in error
     assert "text: not a trace file" in error
     assert "missing: No such file" in error
 
 
 def test_bad_arguments_are_refused(capsys, files):
     for options, complaint in (
-        (["--tree"], "--tree shows one request: say which with --chain ID"),
+        (["--tree"], "--tree shows one request: select it with --chain ID"),
         (["--sequence"], "--sequence shows one request"),
         (["--chain", "xyz"], "'xyz' is not an id: ids are hexadecimal"),
         (["--tree", "--stats"], "not allowed with"),
@@ -185,8 +185,8 @@ def test_bad_arguments_are_refused(capsys, files):
         (["--slow=0"], "'0' is not a number from 1 to 100,000"),
         (["--slow=12345678901"], "is not a number"),
         (["--slow"], "n2.trace' is not a number from 1"),
-        (["--sequence", "--chain=1", "--json"], "leave --json out"),
-        (["--perfetto=x", "--json"], "leave --json out"),
+        (["--sequence", "--chain=1", "--json"], "omit --json"),
+        (["--perfetto=x", "--json"], "omit --json"),
         ([], "the following arguments are required: TRACE"),
     ):
         with pytest.raises(SystemExit) as caught:
@@ -218,7 +218,7 @@ def test_a_damaged_file_of_another_node_is_told_of_all_the_same(capsys, files, t
     cut.write_bytes(Path(files[0]).read_bytes()[:-5])
     for view in ((), ("--stats",), ("--slow",)):
         status, _, error = run(capsys, cut, files[1], "--node", "n1", *view)
-        assert (status, error.count("cut off in the middle")) == (2, 1)
+        assert (status, error.count("truncated in the middle")) == (2, 1)
 
 
 def test_ctrl_c_ends_it_without_a_traceback(capsys, files, monkeypatch):

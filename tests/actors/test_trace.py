@@ -367,8 +367,8 @@ def test_bad_files_are_named(tmp_path):
     good = (tmp_path / "good").read_bytes()
     assert_refused(b"", "not a trace file")
     assert_refused(b"hello, world", "not a trace file")
-    assert_refused(good[:20], "cut off in the middle of the record at byte 0")
-    assert_refused(good[:-3], "cut off in the middle")
+    assert_refused(good[:20], "truncated in the middle of the record at byte 0")
+    assert_refused(good[:-3], "truncated in the middle")
     assert_refused(good + b"\xc1", "bad data at byte")  # msgpack never uses this byte
     for wrong in ([1, 2], list(range(14)), "x", None, {"a": 1}):
         assert_refused(good + msgpack.packb(wrong), f"no trace record at byte {len(good)}")
@@ -385,9 +385,9 @@ def test_bad_files_are_named(tmp_path):
         assert_refused(good + msgpack.packb(fields), f"no trace record at byte {len(good)}")
     assert_refused(good + msgpack.packb([[[0] * 60] * 60] * 60), "too long|no trace record")
     assert_refused(good + b"\xd9\x02\xff\xff", "bad data at byte")  # a string that is no UTF-8
-    assert_refused(good + msgpack.packb("x" * 70_000), "bad data at byte|cut off")
+    assert_refused(good + msgpack.packb("x" * 70_000), "bad data at byte|truncated")
     header = {"format": "actors-trace", "version": 2}
-    assert_refused(msgpack.packb(header), "version 2 of the format")
+    assert_refused(msgpack.packb(header), "format version 2")
     header |= {"version": 1, "node": "n1", "boot_id": 1, "anchor_s": 1e300}
     assert_refused(msgpack.packb(header), "the anchor 1e\\+300 is not a time")
     assert_refused(msgpack.packb(header | {"node": 3}), "lacks node")
@@ -422,11 +422,11 @@ def test_damage_to_a_compressed_file_is_named(tmp_path, module):
     packed = module.compress(path.read_bytes())
     path.write_bytes(packed[:-2])
     found = []
-    with pytest.raises(TraceFormatError, match="damaged or cut off"), TraceReader(path) as reader:
+    with pytest.raises(TraceFormatError, match="damaged or truncated"), TraceReader(path) as reader:
         found.extend(reader)
     assert found == records
     path.write_bytes(packed[:10] + b"\xff" * 100)
-    with pytest.raises(TraceFormatError, match="damaged or cut off"):
+    with pytest.raises(TraceFormatError, match="damaged or truncated"):
         TraceReader(path)
 
 
@@ -436,7 +436,7 @@ def test_damage_to_a_compressed_file_is_named(tmp_path, module):
 def test_a_compression_that_python_cannot_unpack_is_named(tmp_path, monkeypatch, begin, program):
     monkeypatch.setitem(sys.modules, "compression.zstd", None)
     (tmp_path / "f").write_bytes(begin + bytes(20))
-    with pytest.raises(TraceFormatError, match=f"f: compressed by {program}; unpack it first"):
+    with pytest.raises(TraceFormatError, match=f"f: compressed with {program}; unpack it first"):
         TraceReader(tmp_path / "f")
 
 

@@ -26,7 +26,7 @@ def no_variables(monkeypatch):
     ("arguments", "part"),
     [
         ([], "COMMAND"),
-        (["fly"], "there is no command 'fly'; hypercache --help lists all"),
+        (["fly"], "there is no command 'fly'; hypercache --help lists all commands"),
         (["gte", "k"], "did you mean get?"),
         (["GET", "k"], "did you mean get?"),
         (["PING"], "there is no command 'PING'; use hypercache status"),
@@ -71,7 +71,7 @@ def no_variables(monkeypatch):
         (["incr", "k", "--consistency", "ONE"], "incr: takes no --consistency: it always has"),
         (["--consistency", "ONE", "add", "k", "v"], "add: takes no --consistency"),
         (["replace", "k", "v", "--consistency", "ALL"], "always has level LINEARIZABLE"),
-        (["status", "--consistency", "ALL"], "status: takes no --consistency: it asks every"),
+        (["status", "--consistency", "ALL"], "status: takes no --consistency: it queries each"),
         (["dev", "--nodes", "0"], "--nodes"),
         (["dev", "--nodes", "17"], "--nodes"),
         (["dev", "--base-port", "65000"], "--base-port"),

@@ -289,7 +289,7 @@ async def test_dev_says_which_nodes_end_and_ends_after_the_last(monkeypatch, com
             for pid in cluster.pids:
                 os.kill(pid, signal.SIGKILL)
             with trio.fail_after(PATIENCE_S):
-                with pytest.raises(LaunchError, match=r"all nodes have ended(.|\n)*hello from n1"):
+                with pytest.raises(LaunchError, match=r"all nodes have exited(.|\n)*hello from n1"):
                     await dev._watch(cluster, (), TlsFiles(), restarts=False)
     finally:
         logger.remove(log)
@@ -299,7 +299,7 @@ async def test_dev_says_which_nodes_end_and_ends_after_the_last(monkeypatch, com
     first, second = cluster.nodes
     for node, other in ((first, second), (second, first)):
         said, line = next(each for each in lines if f"node {node.id} " in each).split("terminal: ")
-        assert "has ended with exit code -9; to start it again" in said
+        assert "exited with code -9; to start it again" in said
         own = ["--node-id", node.id, "--bind", node.ws, "--http", node.http]
         assert shlex.split(line)[1:] == ["node", *own, "--seed", other.ws]
 

@@ -144,7 +144,7 @@ def test_a_fault_outlasts_a_restart():
 
 
 def test_mistakes_are_named(cluster):
-    with pytest.raises(ConfigError, match=r"no 'c1'; there are n1, n2, and c\*"):
+    with pytest.raises(ConfigError, match=r"'c1'; choose from n1, n2, and c\*"):
         cluster.cut("c1", "n1")
     with pytest.raises(ConfigError, match="rate must be 0 to 1"):
         cluster.drop("*", "*", 30)

@@ -14,7 +14,7 @@ from cluster.parsing.toml import TomlError, parse_toml
         ("a = [1, 2,]\nb = {c = 1,,}\n", 2, "Invalid initial character for a key part"),
         ("a = 1\nb = 2030-02-30\n", 2, "Invalid date or datetime"),
         ("a = 1\nb = " + "9" * 5000, 2, "a number has thousands of digits"),
-        ("a = " + "[" * 5000, 0, "it is nested too deep"),
+        ("a = " + "[" * 5000, 0, "it is nested too deeply"),
     ],
 )
 def test_the_line_and_the_cause_are_named(text, line, why):

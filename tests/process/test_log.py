@@ -75,4 +75,4 @@ def test_a_line_with_other_arguments_than_it_takes_does_not_end_who_writes_it(ca
     with log_of_a_node():
         logging.getLogger("library").warning("attempt %d failed", "one")
     line = json.loads(capsys.readouterr().err)
-    assert line["message"] == "attempt %d failed (its arguments do not fit)"
+    assert line["message"] == "attempt %d failed (its arguments do not match)"

@@ -164,7 +164,7 @@ def _overlap(one: _Place | None, other: _Place) -> Contradiction:
 
 
 def _too_early(earlier: Operation, latest: Operation) -> Contradiction:
-    text = f"{done(earlier)}; {done(latest)}, having begun after that: it shows less."
+    text = f"{done(earlier)}; {done(latest)}, which began later but shows a lower value."
     return Contradiction(text, [earlier, latest])
 
 

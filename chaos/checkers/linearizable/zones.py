@@ -107,7 +107,7 @@ class Zones:
         for value, steps in self._seen.items():
             if value is not None and value not in self._writers:
                 step = min((*steps, *self._replaced.get(value, ())), key=_invocation)
-                text = f"{done(step.operation)}, which nobody has written."
+                text = f"{done(step.operation)}, which nobody wrote."
                 return Contradiction(text, [step.operation])
             followers = self._replaced.get(value, ())
             if len(followers) > 1:
@@ -206,7 +206,7 @@ def _too_early(step: SearchStep, latest: SearchStep) -> Contradiction:
 
 
 def _shown(zone: _Zone) -> str:
-    names = ["absence at first" if value is None else repr(value) for value in zone.values]
+    names = ["the initial absence" if value is None else repr(value) for value in zone.values]
     if len(names) > _VALUES_SHOWN:
         names = [names[0], "...", names[-1]]
     return " -> ".join(names)

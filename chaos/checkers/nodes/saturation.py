@@ -19,8 +19,8 @@ def check_goodput(goodput: float, capacity: float, times: float, at_s: float) ->
     if goodput >= GOODPUT_SHARE_MIN * capacity:
         return []
     text = (
-        f"at {times:g} times the capacity of {capacity:.0f} calls a second, only {goodput:.0f} "
-        f"succeeded."
+        f"at {times:g} times the capacity of {capacity:.0f} calls per second, only {goodput:.0f} "
+        "succeeded."
     )
     return [Violation(SATURATION, text, at_s=at_s)]
 

@@ -21,8 +21,8 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
     found = []
     for key, (first, *others) in failures.items():
         text = (
-            f"{first.client}'s {first.action.value} of {key!r} did not succeed, though nothing was "
-            f"broken: {first.error or first.outcome.value}"
+            f"{first.client}'s {first.action.value} of {key!r} did not succeed, although no fault "
+            f"was active: {first.error or first.outcome.value}"
         )
         if others:
             text += f"; nor did others of this key: {len(others)}"
@@ -32,5 +32,5 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
 
 def check_transactions(transactions: Iterable[RecordedTransaction]) -> list[Violation]:
     """Return a violation for the first transaction that has ended with an error."""
-    text = "a transaction did not succeed, though nothing was broken"
+    text = "a transaction did not succeed, although no fault was active"
     return [contradiction(UNDISTURBED, text, one) for one in transactions if one.error][:1]

@@ -178,7 +178,7 @@ class _Queue:
             if push is None or push.invoke_s > pop.complete_s:
                 yield contradiction(QUEUES, f"{popped}, which nobody had pushed", pop)
             elif push.outcome is OperationOutcome.FAILED:
-                text = f"{popped}, though {push.name} was answered as not executed"
+                text = f"{popped}, though {push.name} was reported as not executed"
                 yield contradiction(QUEUES, text, push, pop)
             elif receipt and receipt.complete_s < pop.invoke_s:
                 text = f"{popped}, though {receipt.name} had recorded it"

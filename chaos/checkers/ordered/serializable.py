@@ -143,12 +143,12 @@ def _wrong_elements(read: _Read, writers: _Writers) -> Iterator[Violation]:
     for at, element in enumerate(read.elements):
         writer = writers.get((read.key, element))
         if writer is None:
-            why = ", which nobody has appended"
+            why = ", which nobody appended"
             writer = reader
         elif element in seen:
             why = " twice"
         elif writer.outcome is OperationOutcome.FAILED:
-            why = f", though {writer.name} was answered as not executed"
+            why = f", though {writer.name} was reported as not executed"
         elif writer is reader and at < len(read.found):
             why = " before it appended that"
         else:

@@ -73,8 +73,8 @@ def _lost_at_once(conflict: Conflict) -> Violation:
     earlier = conflict.floor.operation
     text = (
         f"{asked(write)} was acknowledged at version {write.stamp}, which is not above version "
-        f"{conflict.floor.stamp}, although {done(earlier)}, before it began: it is lost to "
-        "something older."
+        f"{conflict.floor.stamp}, although {done(earlier)}, before it began: an older write "
+        "overrides it."
     )
     return Violation.by(DURABILITY, text, write, conflict.operations)
 
@@ -82,16 +82,10 @@ def _lost_at_once(conflict: Conflict) -> Violation:
 def _lost(conflict: Conflict) -> Violation:
     read = conflict.operation
     write = conflict.floor.operation
-    text = (
-        f"{done(write)}, and nothing that could have replaced it explains that in the end "
-        f"{answer_of(read)}."
-    )
+    text = f"{done(write)}, and no other write explains why in the end {answer_of(read)}."
     return Violation.by(DURABILITY, text, read, conflict.operations)
 
 
 def _lost_at_one(write: Operation, read: Operation) -> Violation:
-    text = (
-        f"{done(write)}, at ONE, long after all others and as the last one, and in the end "
-        f"{answer_of(read)}."
-    )
+    text = f"{done(write)}, at ONE, long after all other writes, and in the end {answer_of(read)}."
     return Violation.by(DURABILITY, text, read, (write, read))

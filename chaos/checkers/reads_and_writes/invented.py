@@ -28,7 +28,7 @@ def check(operations: Iterable[Operation]) -> list[Violation]:
             continue
         write = sets.get(read.value)
         if write is None:
-            found.append(_invented(read, None, "which no set has written"))
+            found.append(_invented(read, None, "which no set wrote"))
         elif write.key != read.key:
             found.append(_invented(read, write, f"which {asked(write)} wrote to {write.key!r}"))
         elif write.invoke_s > read.complete_s:
@@ -73,7 +73,7 @@ def _invented(read: Operation, write: Operation | None, why: str) -> Violation:
 
 def _failed(read: Operation, write: Operation) -> Violation:
     text = (
-        f"{answer_of(read)}, although {asked(write)} was answered as failed, at "
+        f"{answer_of(read)}, although {asked(write)} was reported as failed, at "
         f"{moment(write.complete_s)}: {write.error or 'not executed'}."
     )
     return Violation(FAILED_NEVER_HAPPENS, text, read.key, read.complete_s, (write, read))

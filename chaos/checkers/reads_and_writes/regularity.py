@@ -27,6 +27,8 @@ def check(history: KeyHistory) -> list[Violation]:
 def _below(conflict: Conflict) -> Violation:
     read = conflict.operation
     write = conflict.floor.operation
-    reason = "nothing of that or newer was there" if read.found else "what it missed is newer"
+    reason = (
+        "neither that write nor a newer one was found" if read.found else "what it missed is newer"
+    )
     text = f"{answer_of(read)}, {begun(read)} after {done(write)}; {reason}."
     return Violation.by(REGULAR_READS, text, read, conflict.operations)

@@ -23,7 +23,8 @@ def check(counted_bytes: int, limit_bytes: int, at_s: float) -> list[Violation]:
     if counted_bytes >= limit_bytes // MARKERS_SHARE:
         return []
     text = (
-        f"`add` is refused for memory, though markers take only {max(counted_bytes, 0)} bytes of "
-        f"the limit of {limit_bytes}, so that unread values can be evicted."
+        "`add` is refused for lack of memory, although tombstones take only "
+        f"{max(counted_bytes, 0)} bytes of the limit of {limit_bytes}, so unread values could be "
+        "evicted."
     )
     return [Violation(SPARE_MEMORY, text, at_s=at_s)]

@@ -425,14 +425,14 @@ class RedisClient(RecordingClient):
             self._expect(noted, ["OK", *["QUEUED"] * len(queued)])
             if self._unless_error(answers) is None:
                 make_error = Unavailable if is_watching else self._wrong
-                raise make_error("EXEC has answered nil")
+                raise make_error("EXEC returned nil")
             publish_answer = answers.pop(publish_at) if text else None
             if isinstance(publish_answer, ErrorReply):
                 publication = self._recorder.published[text]
                 publication.outcome = _outcome_of(self._error_of(publish_answer))
                 publication.complete_s = self._recorder.now_s()
         if any(isinstance(each, ErrorReply) for each in answers):
-            raise self._wrong(f"EXEC has answered {answers}, but no command could fail")
+            raise self._wrong(f"EXEC returned {answers}, but no command could fail")
         return list(answers)
 
     @contextmanager
@@ -484,7 +484,7 @@ class RedisClient(RecordingClient):
         """Return an error that says whether the command may have been executed."""
         if answer.text.startswith("NOSCRIPT"):
             self._loaded.clear()
-        return error_of(answer) or self._wrong(f"a command has failed with {answer.text!r}")
+        return error_of(answer) or self._wrong(f"a command failed with {answer.text!r}")
 
     def _expect(self, answer: Any, *possible: Any) -> Any:
         if answer not in possible:

@@ -40,7 +40,7 @@ async def fault_at(node: str, link: RedisLink, subscriber: RedisLink) -> str:
         answers = await link.ask([command for command, _ in dialogue], TIMEOUT_S)
         for (command, wanted), answer in zip(dialogue, answers, strict=True):
             if answer != wanted:
-                return f"{command[0]} has answered {answer!r}, not {wanted!r}"
+                return f"{command[0]} returned {answer!r}, not {wanted!r}"
         (heard,) = await subscriber.ask([["PING"]], TIMEOUT_S)
     except ClusterError as error:
         return str(error)

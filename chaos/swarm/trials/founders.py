@@ -50,7 +50,9 @@ async def restart_empty(
 ) -> None:
     """Let so many founders restart empty behind a cut. Their writes have to reach the cluster."""
     founders = tuple(f"f{number}" for number in range(1, count + 1))
-    world.event("phase", f"in another cluster, {count} founders restart empty behind a cut")
+    world.event(
+        "phase", f"in another cluster, {count} bootstrap nodes restart empty behind a partition"
+    )
     async with _own_cluster(world, rng) as cluster:
         with _disks_without_founding() if has_old_disks else nullcontext():
             await _start(cluster, founders, founders, bootstrap_expect=count)
@@ -76,7 +78,7 @@ async def stay_away(world: World, rng: random.Random) -> None:
     """Cut off a founder until deletes are purged. It may not bring their keys back."""
     founders = ("f1", "f2", "f3")
     away, *others = rng.sample(founders, len(founders))
-    world.event("phase", "in another cluster, a founder is away until deletes are purged")
+    world.event("phase", "in another cluster, a bootstrap node is down until deletes are purged")
     async with _own_cluster(world, rng) as cluster:
         with _disks_without_founding():
             await _start(cluster, founders, founders, bootstrap_expect=3, data_dir="disk")

@@ -165,7 +165,7 @@ class LongAbsence:
         try:
             await call
         except ClusterError as error:
-            self._failed.append(FailedCall(began_s, f"{what} has failed: {error}", chain=0))
+            self._failed.append(FailedCall(began_s, f"{what} failed: {error}", chain=0))
 
     async def _write_row(self, away: str, number: int) -> None:
         world = self._world

@@ -262,7 +262,7 @@ class Importer:
         if self._nodes_take_fixed_expiry:
             self._nodes_take_fixed_expiry = False
             self._shell.output.remark(
-                "a node runs an earlier release: keys expire some ms late, and within 100 years"
+                "a node runs an earlier release: keys expire a few ms late, and within 100 years"
             )
 
     def _writing(self, expiry_ms: int, keys: list[bytes]) -> BatchOperation:
@@ -303,7 +303,7 @@ class Importer:
     def leave_out(self, what: str, why: str, count: int = 1) -> None:
         """Count and report something of the source that cannot be stored."""
         self.done.left_out += count
-        self._report(f"{what} is left out: {why}")
+        self._report(f"{what} is skipped: {why}")
 
     def _report(self, line: str) -> None:
         self._named += 1

@@ -275,7 +275,9 @@ def _parsed(line: str | None, wall_ms: Callable[[], int]) -> _RecordLine | _Piec
         return None
     line.encode()  # refuses bytes of another encoding
     if line.startswith("["):
-        raise ValueError("it begins a list; write one object on each line, as jq -c '.[]' does")
+        raise ValueError(
+            "it starts a JSON array; write one object on each line, as jq -c '.[]' does"
+        )
     fields = json.loads(line)
     if type(fields) is not dict or "key" not in fields or "value" not in fields:
         raise ValueError('it is not an object with "key" and "value"')

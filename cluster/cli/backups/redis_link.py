@@ -116,8 +116,8 @@ def _check_quoting(url: SplitResult) -> None:
     ends_in_password = parameters[-1].startswith(("password=", "ssl_password="))
     if is_host_hidden or (url.fragment and ends_in_password):
         raise ConfigError(
-            "import: the password in the URL seems to have a # ? or /, which has to be quoted: "
-            "write # as %23, ? as %3F and / as %2F"
+            "import: the password in the URL seems to have a # ? or /, which has to be "
+            "percent-encoded: write # as %23, ? as %3F and / as %2F"
         )
 
 
@@ -233,7 +233,7 @@ class RedisSource:
         return bytes(data)
 
     def _no_redis(self) -> Unavailable:
-        return Unavailable(f"the server at {self._address} does not answer as Redis does")
+        return Unavailable(f"the server at {self._address} does not look like a Redis server")
 
 
 @contextmanager
@@ -250,7 +250,7 @@ def _failures(address: str) -> Iterator[None]:
             cause = cause.exceptions[0]
         hint = ""
         if isinstance(cause, ssl.SSLCertVerificationError):
-            hint = "; name its certificate authority by ?ssl_ca_certs=FILE in the URL"
+            hint = "; specify its CA with ?ssl_ca_certs=FILE in the URL"
             if "mismatch" in str(cause):
                 hint = "; use the name in its certificate, or ssl_check_hostname=false in the URL"
         elif isinstance(cause, ConnectionResetError):

@@ -84,7 +84,7 @@ INSTEAD: Final = {
 def add_commands(commands: Commands) -> None:
     """Add the command."""
     dev = commands.add("dev", None)
-    dev.after_dashes = "options of the nodes"
+    dev.after_dashes = "node options"
     dev.add_argument(
         "--nodes",
         type=checked(between(whole, "1", str(NODES_MAX))),
@@ -361,7 +361,7 @@ def _introduce(
         f"Redis clients, ordered port (if in doubt, use this one): {ordered}",
         f"Redis clients, cache port (only for large caches): {resp}",
         f"Console, in a browser: {scheme}://{first.http}/",
-        f"Logs: {local.log_dir}. Ctrl-C ends it{about_data}",
+        f"Logs: {local.log_dir}. Ctrl-C stops it{about_data}",
         "",
     ]
     sys.stdout.write("\n".join(lines))
@@ -393,7 +393,9 @@ async def _watch(
             for node in local.nodes:
                 ends.start_soon(partial(attend, node, options, say, restarts=restarts))
         nursery.cancel_scope.cancel()
-    raise LaunchError(f"all nodes have ended; the last lines of one:\n{local.nodes[0].log_tail()}")
+    raise LaunchError(
+        f"all nodes have exited; the last log lines of one:\n{local.nodes[0].log_tail()}"
+    )
 
 
 def _print_above(console: Console) -> Callable[[str], None]:
@@ -413,7 +415,7 @@ async def attend(
         restarts: whether to start the node again after a crash; after a shutdown it stays down.
     """
     while (code := await node.wait()) not in {0, EXIT_UNSAVED} and restarts:
-        say(f"node {node.id} has ended with exit code {code}, and is started again")
+        say(f"node {node.id} exited with code {code} and is being restarted")
         await trio.sleep(RESTART_PAUSE_S)
         try:
             await node.restart()
@@ -424,7 +426,7 @@ async def attend(
     if code == EXIT_UNSAVED:
         say(f"node {node.id}: {UNSAVED}")
     say(
-        f"node {node.id} has ended with exit code {code}; to start it again, in another terminal: "
+        f"node {node.id} exited with code {code}; to start it again, in another terminal: "
         f"{start_line(node, options)}"
     )
 

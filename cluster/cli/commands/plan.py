@@ -22,7 +22,7 @@ AGAIN_S: Final = 1.0
 """Pause before planning a change again that cannot begin yet."""
 DECIDE_S: Final = 15.0
 """Time limit for the decision: even a slow majority decides within 10 s."""
-NO_LEVEL: Final = "members of the ring agree on it in their own way"
+NO_LEVEL: Final = "ring changes use their own consensus protocol"
 
 
 def add_commands(commands: Commands) -> None:

@@ -41,7 +41,7 @@ async def _story(shell: Shell, arguments: argparse.Namespace) -> int:
     for node, gap in gaps.items():
         shell.output.remark(f"{node} {gap}")
     if story.is_cut:
-        shell.output.remark("earlier lines are left out: see --limit N")
+        shell.output.remark("earlier lines are omitted: see --limit N")
     if shell.output.as_json:
         rows = [attrs.asdict(each) for each in story.episodes]
         shell.output.json({"rows": rows, "is_cut": story.is_cut, "gaps": gaps})

@@ -183,7 +183,7 @@ def _totals(overview: Mapping[str, Any]) -> str:
     """
     latest = overview["history"][-2:]
     if not latest:
-        return "no figures yet: the first come after some seconds"
+        return "no data yet: wait a few seconds"
     now = latest[0]
     ratio = "-" if now["hit_ratio"] is None else f"{100 * now['hit_ratio']:.1f} %"
     return "   ".join(

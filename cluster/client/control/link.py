@@ -89,7 +89,9 @@ async def ask_node(
         InvalidValue: the node refused the request. Other refusals raise their own errors.
     """
     if address == UNKNOWN_ADDRESS:
-        raise Unavailable("its address is unknown: no --seed has led to it since the nodes moved")
+        raise Unavailable(
+            "its address is unknown: no --seed has resolved to it since the nodes moved"
+        )
     world = environment or RealEnvironment(None, WebSocketTransport(trust=trust, streams=streams))
     deadline = trio.current_time() + timeout_s
     token_sent = trio.Event()

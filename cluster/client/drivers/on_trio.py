@@ -234,7 +234,7 @@ class TrioDriver:
         if in_trio:
             self.core.calls.on_call = lambda _: None  # the parent reports them
             self.core.calls.pending.clear()
-            self._connections.close("this process was forked off")
+            self._connections.close("this process was forked")
 
     # ---------------------------------------------------------------- time and callers
 
@@ -312,7 +312,7 @@ class TrioDriver:
     @trio.lowlevel.enable_ki_protection
     async def _serve(self, address: str, state: _TrioConnection) -> None:
         """Run one connection, from dialling until it ends."""
-        reason = "closed at a whim"
+        reason = "closed by fault injection"
         with state.scope:
             try:
                 dialling = self._environment.transport.dial(address, timeout_s=DIAL_TIMEOUT_S)

@@ -46,7 +46,7 @@ HANDSHAKE_TRIPS_MIN: Final = 2
 CONFIRM_AFTER_S: Final = 2.0
 """Pause between the probes that confirm a greater distance. Only a node in use gets them."""
 
-FORGOTTEN: Final = f"nothing was said for {ASLEEP_S:.0f} s: this client stalled"
+FORGOTTEN: Final = f"nothing was sent for {ASLEEP_S:.0f} s: this client stalled"
 
 
 class SilenceJudge:

@@ -85,7 +85,7 @@ class Cache(AtomicCache):
 
     def __reduce__(self) -> NoReturn:
         """Refuse to be pickled, for instance as an argument for another process."""
-        raise TypeError("a client cannot be sent to another process: connect in each")
+        raise TypeError("a client cannot be sent to another process: connect in each process")
 
     def __contains__(self, key: Key) -> NoReturn:
         """Refuse `key in cache`, which cannot wait for the nodes."""

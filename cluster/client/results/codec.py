@@ -96,14 +96,14 @@ class ResultCodec(LoadCodec):
     def decode(self, values: ValueCodec, record: bytes) -> Any:
         """Decode a plain value or a tree."""
         if is_tree(record):
-            with _as_invalid_value("a result cannot be built from its stored form"):
+            with _as_invalid_value("a result cannot be rebuilt from its stored form"):
                 return decode_tree(record, self._annotation, self._form_named).build()
         value = values.decode(record)
         digest = xxh3_128_digest(body_of(record))
         fits = self._fits.get(digest)
         if fits is None:
             if not self.accepts(value):
-                raise UnexpectedType("a stored result does not fit the return annotation")
+                raise UnexpectedType("a stored result does not match the return annotation")
             if type(value) not in KEPT_DECODED:
                 self._remember_check(digest, fits=True)
         elif not fits and type(value) in KEPT_DECODED:

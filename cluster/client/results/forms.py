@@ -248,7 +248,7 @@ def _consists_of_attributes(kind: type) -> bool:
 def _parts_of_named_tuple(row: tuple[Any, ...]) -> Iterable[Any]:
     if getattr(row, "__dict__", None):
         name = type(row).__qualname__
-        raise InvalidValue(f"the named tuple {name} has further attributes: return a dataclass")
+        raise InvalidValue(f"the named tuple {name} has extra attributes: return a dataclass")
     return tuple.__iter__(row)
 
 

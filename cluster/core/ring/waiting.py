@@ -10,7 +10,7 @@ RETURN_PAUSE_S: Final = 600.0
 """A member that becomes void again within this time of its return stays void for as long. Each ring
 makes purging begin again, which takes minutes."""
 
-DISK_ADVICE: Final = "free space on the disk of --data-dir, or repair it"
+DISK_ADVICE: Final = "free space on the disk that holds --data-dir, or repair it"
 
 
 def waiting_text(nodes: Sequence[NodeId], disks: Sequence[NodeId] = ()) -> str:
@@ -42,11 +42,11 @@ def too_small_text(member: NodeId) -> str:
 def return_text(member: RingMember, wall_ms: int) -> str:
     """Say what a void member is waiting for."""
     if not is_in_pause(member, wall_ms):
-        return "it returns once it reaches all members in time, and its disk keeps up"
+        return "it rejoins once it can reach all members without timeouts and its disk keeps up"
     left_s = RETURN_PAUSE_S - (wall_ms - member.pause_from_ms) / 1000
     return (
-        f"after repeated failures it waits another {left_s:.0f} s so that the others can purge, "
-        "unless they need it earlier"
+        f"after repeated failures it waits another {left_s:.0f} s so that the other nodes can "
+        "purge tombstones, unless they need it earlier"
     )
 
 

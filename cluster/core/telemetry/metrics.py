@@ -318,7 +318,7 @@ class Registry:
             return family
         registered_as = (known.help, known.kind, known.label_names)
         if registered_as != (family.help, family.kind, family.label_names):
-            raise ValueError(f"{family.name} is registered already, and otherwise")
+            raise ValueError(f"{family.name} is already registered with a different definition")
         return known  # type: ignore[no-any-return]  # the kind, just compared, decides the type
 
 
@@ -328,20 +328,20 @@ def _check(family: MetricFamily[S]) -> None:
     words = family.name.split("_")
     ending = words[-1]
     if _NAME.fullmatch(name) is None:
-        raise ValueError(f"{name!r} is not hypercache_dist_ and words in small letters")
+        raise ValueError(f"{name!r} must be hypercache_dist_ followed by lowercase words")
     if not _NO_BASE_UNITS.isdisjoint(words):
         raise ValueError(f"{name}: units are seconds, bytes and ratios")
     if (ending == "total") != (family.kind == "counter"):
         raise ValueError(f"{name}: counters end with _total, and nothing else does")
     if ending in _TAKEN_ENDINGS:
-        raise ValueError(f"{name}: _{ending} is what parts of other metrics end with")
+        raise ValueError(f"{name}: _{ending} is a reserved suffix")
     if family.kind == "histogram" and ending not in _BOUNDS_BY_UNIT:
         raise ValueError(f"{name}: a histogram ends with one of {', '.join(_BOUNDS_BY_UNIT)}")
     if not family.help.strip():
         raise ValueError(f"{name}: no help")
     labels = family.label_names
     if len(set(labels)) < len(labels) or any(_bad_label(label) for label in labels):
-        raise ValueError(f"{name}: label names are distinct small words, not {labels}")
+        raise ValueError(f"{name}: label names must be distinct lowercase words, not {labels}")
 
 
 def _bad_label(label: str) -> bool:

@@ -67,7 +67,7 @@ class Questions:
         before = asked.get(place, 0)
         if before >= QUESTIONS_OF_PLACE_MAX or sum(asked.values()) >= QUESTIONS_MAX:
             self._refused.value += 1
-            raise Unavailable("too many tokens wait for the verifier: try again")
+            raise Unavailable("too many tokens are waiting for the verifier: try again")
         asked[place] = before + 1
         try:
             yield

@@ -35,7 +35,7 @@ class CallReports:
         self._second_ends_at = -inf
         self._dropped: Final = node.registry.counter(
             "hypercache_dist_call_reports_dropped_total",
-            f"Calls that clients have reported beyond {PER_SECOND_MAX} a second; traces lack them.",
+            f"Client call reports dropped from traces for exceeding {PER_SECOND_MAX} per second.",
         ).labels()
 
     def take(

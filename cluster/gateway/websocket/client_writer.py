@@ -72,7 +72,7 @@ NO_REQUEST: Final = 0
 """Request id of a refusal that applies to all requests without an answer. Ids of clients begin at
 1."""
 
-CUT_OFF: Final = "too many replies wait for this client, which reads too slowly"
+CUT_OFF: Final = "too many replies are queued for this client, which reads too slowly"
 
 LARGE_BYTES: Final = 16 * 1024
 SLICE_BYTES: Final = 256 * 1024

@@ -422,7 +422,7 @@ class FrontDoor(Behaviour[FrontDoorMessage]):
         if self._local is None:
             return Reject("the node is starting: try again")
         if hello.role == ROLE_CLIENT and self._clients.is_closed:
-            return Reject("the node stops: ask another one")
+            return Reject("the node is stopping: try another one")
         reader_context = self._reader_context
         view = self._ring.view
         ring_on_wire = None if view is None else list(view.as_wire())

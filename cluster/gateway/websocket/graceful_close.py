@@ -68,7 +68,7 @@ class GracefulClose:
         scope = trio.CancelScope()
         self._readers[number] = reader, scope
         if self._reason is not None:
-            scope.cancel("the node stops")
+            scope.cancel("the node is stopping")
         with scope:
             yield
 
@@ -129,7 +129,7 @@ class GracefulClose:
             await trio.sleep(min(left_s, REFUSAL_READ_S))
         self._reason = f"{context.node.node_id} has stopped: ask another node" if idle else ""
         for _, scope in self._readers.values():
-            scope.cancel("the node stops")
+            scope.cancel("the node is stopping")
         async with move_on_after_running(CLOSE_MAX_S):
             while self._readers:
                 self._client_left = trio.Event()

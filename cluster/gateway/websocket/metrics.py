@@ -30,7 +30,7 @@ class FrontDoorMetrics:
         self.clients: Final = Traffic(registry, "client")
         self.peers: Final = Traffic(registry, "peer")
         connections = registry.gauge(
-            "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
+            "hypercache_dist_connections", "Open incoming connections.", ("kind",)
         )
         connections.follow(open_clients, "client")
         connections.follow(open_peers, "peer")

@@ -211,7 +211,8 @@ class ControlAccess:
         total = ring.view.virtual_nodes
         if is_cut_off(recovery.without_quorum, total):
             return (
-                f"this node reaches no quorum for {recovery.without_quorum} of {total} partitions"
+                f"this node cannot reach a quorum for {recovery.without_quorum} of {total} "
+                "partitions"
             )
         return ""
 

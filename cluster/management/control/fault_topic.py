@@ -277,7 +277,9 @@ class FaultsTopic:
         try:
             path = self._system.ref(given.text("actor")).path
             if path == f"/{self._me}/control":
-                raise InvalidValue(f"{given.topic}: control has to run, since it ends faults")
+                raise InvalidValue(
+                    f"{given.topic}: control must keep running, since it removes faults"
+                )
             fault(path)
         except NoSuchActor as error:
             raise InvalidValue(f"{given.topic}: {error}") from None

@@ -191,7 +191,10 @@ class BatchEndpoints:
                 else:
                     unread.append(key)
                     room_bytes = 0
-        text = f"an answer has at most {ANSWER_BYTES_MAX} bytes of values: get this key separately"
+        text = (
+            f"a response can hold at most {ANSWER_BYTES_MAX} bytes of values: get this key "
+            "separately"
+        )
         results |= {key: error_body(ValueTooLarge(text)) for key in unread}
         return _answer(keys, results)
 

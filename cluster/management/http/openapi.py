@@ -11,23 +11,25 @@ from cluster.management.http.endpoints import ANY, ENDPOINTS, JSON, Endpoint
 from cluster.parsing.option_table import release
 
 OPENAPI_VERSION: Final = "3.1.0"
-_MEMBER: Final = Parameter(MEMBER, "the member that is to answer; else the node that is asked")
+_MEMBER: Final = Parameter(
+    MEMBER, "the member that should answer; by default, the node that receives the request"
+)
 
 _STATUS: Final = {
-    304: "The value has a stamp that the client knows.",
-    400: "An argument is unknown, missing or bad.",
-    401: "The cluster admits only clients with an identity.",
-    403: "Who asks may not do this, or a web page asks.",
+    304: "Not modified: the client already has this stamp.",
+    400: "An argument is unknown, missing or invalid.",
+    401: "Authentication is required.",
+    403: "The caller lacks permission, or the request comes from a web page.",
     404: "Absent, deleted or expired.",
-    409: "What the key holds does not allow it.",
+    409: "The key's current value does not allow this operation.",
     412: "The condition is not met; nothing was changed.",
     413: "The body is too large.",
-    415: "The body has a Content-Encoding, or a charset that is not known.",
+    415: "The body has a Content-Encoding, or an unknown charset.",
     429: "A limit was reached; try again after Retry-After.",
-    500: "The node failed while it worked on this.",
-    503: "Not served now.",
-    504: "No answer in time.",
-    507: "The nodes have no memory left for it.",
+    500: "Internal error in the node.",
+    503: "Temporarily unavailable.",
+    504: "The request timed out.",
+    507: "The nodes are out of memory.",
 }
 _ALWAYS: Final = (401, 403, 429, 500, 504)
 _ERROR_SCHEMA: Final = {

@@ -68,7 +68,7 @@ async def arguments_of(request: Request, bytes_max: int = ARGUMENTS_BYTES_MAX) -
         InvalidValue: it is no JSON object, or a name appears twice.
     """
     if query_of(request):
-        raise InvalidValue("arguments of a POST go into its body, as a JSON object")
+        raise InvalidValue("POST arguments must be in the body, as a JSON object")
     try:
         body = await body_of(request, bytes_max)
         given = json.loads(body or b"{}", parse_constant=_no_number, object_pairs_hook=_by_name)

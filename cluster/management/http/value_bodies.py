@@ -58,7 +58,7 @@ async def value_of_body(headers: Headers, body: bytes) -> bytes | str:
         )
     encoding = headers.get("content-encoding", "").strip().lower()
     if encoding not in ("", "identity"):
-        text = f"values have no Content-Encoding: send the body as it is, not as {encoding!r:.40}"
+        text = f"Content-Encoding is not supported: send the body as it is, not as {encoding!r:.40}"
         raise HTTPException(UNSUPPORTED, text, {"accept-encoding": "identity"})
     declared = headers.get("content-type", "")
     kind = declared.partition(";")[0].strip().lower()
@@ -154,7 +154,7 @@ def _charset(declared: str) -> str:
     except LookupError:
         known = ""
     if known not in CHARSETS:
-        raise HTTPException(UNSUPPORTED, f"the charset {name!r:.40} is not known here: send UTF-8")
+        raise HTTPException(UNSUPPORTED, f"unknown charset {name!r:.40}: send UTF-8")
     return known
 
 
@@ -190,7 +190,7 @@ async def checked(body: bytes) -> Packed:
             reader.skip()
             stack.append(_OpenContainer(items_left=1))
         elif container.is_map and container.items_left % 2 == 1:  # this item is a key
-            raise ValueError("a key of a map is a list or a map")
+            raise ValueError("a map key is a list or a map")
         elif kind in _LISTS:
             stack.append(_OpenContainer(reader.read_array_header()))
         else:

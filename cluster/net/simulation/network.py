@@ -145,7 +145,7 @@ class MemoryNetwork:
         """Sends a request for a connection to the host at `address`."""
         host, port = parse_address(address)
         if host not in self._hosts:
-            dial.fail(f"no host of the name {host}")
+            dial.fail(f"no host named {host}")
             return
         arrive = partial(self._arrive, dialler, host, port, dial)
         send = partial(self.delivery.run_after_latency, dialler.host, host, arrive)

@@ -70,8 +70,8 @@ class Refusal:
 _WRONG_PORT: Final = Refusal(
     "it sent an HTTP request; HTTP is at the port of --http",
     "426 Upgrade Required",
-    "This port is for clients and nodes of HyperCache, which speak a protocol of their own. HTTP "
-    "is at the port of --http; the node prints it when it starts.",
+    "This port is for HyperCache clients and nodes, which use their own protocol. HTTP is at the "
+    "port of --http, which the node prints at startup.",
     "Upgrade: websocket\r\nConnection: Upgrade, close\r\n",
 )
 _TOO_LONG: Final = Refusal(
@@ -82,7 +82,7 @@ _TOO_LONG: Final = Refusal(
 _WEB_PAGE: Final = Refusal(
     "a web page tried to connect (the request has an Origin header); browsers let any page do so",
     "403 Forbidden",
-    "No web page may connect here.",
+    "Connections from web pages are not allowed.",
 )
 _WRONG_VERSION: Final = Refusal(
     "it uses a websocket version other than 13",

@@ -160,7 +160,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         self._stopped: Final = trio.Event()
         self._log: Final = ThrottledLog()
         connections = registry.gauge(
-            "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
+            "hypercache_dist_connections", "Open incoming connections.", ("kind",)
         )
         connections.follow(lambda: len(self._open), "resp")
         self._ended: Final = registry.counter(
@@ -195,7 +195,7 @@ class RedisActor(Behaviour[ToRedisPort]):
                 self._services.ordered.take(message)
             case Drain():
                 self._drained = ctx.answer_later(message)
-                self._accepting.cancel("the node stops")
+                self._accepting.cancel("the node is stopping")
             case CloseSlowClient():
                 self._local.lose()
             case GetClients():
@@ -232,7 +232,7 @@ class RedisActor(Behaviour[ToRedisPort]):
     async def stopping(self, ctx: Context[ToRedisPort]) -> None:
         """Let commands finish, and clients read their answers, for a limited time."""
         del ctx
-        self._accepting.cancel("the port stops")
+        self._accepting.cancel("the port is closing")
         await self._stopped.wait()
 
     async def _serve(self) -> None:
@@ -274,7 +274,7 @@ class RedisActor(Behaviour[ToRedisPort]):
         for client, _ in self._clients.values():
             client.is_leaving = True
         await sleep_running(GRACE_S - BEGIN_WITHIN_S)
-        connections.cancel("the port stops")
+        connections.cancel("the port is closing")
 
     async def _listen(self, connections: trio.Nursery) -> None:
         """Accept connections, and start each in the nursery at its turn."""

@@ -191,4 +191,4 @@ async def open_resp(address: str, kind: PortKind = PortKind.ALL) -> list[socket.
     Raises:
         OSError: the port is taken, or the name is unknown; `strerror` is a message for users.
     """
-    return await open_port(address, BACKLOG, "clients of Redis", kind.flag)
+    return await open_port(address, BACKLOG, "Redis clients", kind.flag)

@@ -68,8 +68,8 @@ def queue_families(registry: Registry) -> list[MetricFamily[Gauge]]:
         registry.gauge(f"hypercache_dist_queue_{name}", f"{text}. Only at /metrics.", names)
         for name, text, names in (
             ("length", "Members of a list, sorted set or stream of an ordered database", labels),
-            ("waiting", "Clients of all nodes that wait in a blocking pop for this queue", labels),
-            ("leader", "1: this node leads the database; 0: it reaches no leader", labels[:1]),
+            ("waiting", "Clients on all nodes that are blocked waiting for this queue", labels),
+            ("leader", "1: this node leads the database; 0: it cannot reach a leader", labels[:1]),
         )
     ]
 

@@ -62,7 +62,7 @@ class AntiEntropyMetrics:
         ).labels()
         registry.gauge(
             "hypercache_dist_repair_gap_seconds",
-            "Longest time since a reachable peer was compared, or found to need no comparison.",
+            "Longest time since a reachable peer was last compared or known to be in sync.",
         ).follow(gap_s)
 
     def ended(self, result: SessionResult) -> None:

@@ -10,7 +10,7 @@ from cluster.core.telemetry.metrics import Registry
 _PREFIX: Final = "hypercache_dist_"
 _BY_LABEL: Final = {
     "queued": ("hints_queued", "Keys that a peer missed and that had no hint yet.", "node"),
-    "replayed": ("hints_replayed", "Hints that their peer has acknowledged.", "node"),
+    "replayed": ("hints_replayed", "Hints acknowledged by their peer.", "node"),
     "failed": (
         "hint_batches_failed",
         (

@@ -122,7 +122,7 @@ def fields_of(content: bytes) -> dict[str, Any]:
     try:
         fields = msgpack.unpackb(content)
     except ValueError as error:
-        raise InvalidEntryError(f"no msgpack: {error}") from None
+        raise InvalidEntryError(f"not valid msgpack: {error}") from None
     if type(fields) is not dict:
         raise InvalidEntryError("a frame contains named fields")
     return fields

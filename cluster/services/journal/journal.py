@@ -156,7 +156,7 @@ class Journal(Behaviour[ToJournal]):
         )
         registry.gauge(
             "hypercache_dist_journal_damaged",
-            "1 if the journal was damaged at the start, so that other nodes sent a part.",
+            "1 if the journal was damaged at startup, so that some records came from other nodes.",
         ).follow(lambda: int(options.is_damaged))
         registry.gauge(
             "hypercache_dist_journal_set_aside_bytes",

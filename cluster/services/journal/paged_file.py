@@ -63,7 +63,7 @@ class PagedFile:
                 data = os.read(file.fileno(), left)
                 if not data:
                     name = self._path if is_path else "it"
-                    raise OSError(0, f"{name} has become shorter while it was read")
+                    raise OSError(0, f"{name} was truncated while being read")
                 pieces.append(data)
                 left -= len(data)
         self._piece = b"".join(pieces)

@@ -275,7 +275,7 @@ class Link(Behaviour[LinkMessage]):
 
     async def _write_and_close(self, connection: Connection) -> None:
         await self._outbox.write(connection)
-        await connection.aclose("closed at a whim")
+        await connection.aclose("closed by fault injection")
 
     # ------------------------------------------------------------------ the connection
 

@@ -35,7 +35,7 @@ _REPAIRS: Final = (
 _DIRECT: Final = (
     "direct_requests",
     (
-        "Requests that clients sent straight to this node's replicas, without a coordinator. A "
+        "Requests that clients sent directly to this node's replicas, without a coordinator. A "
         "read is counted by a majority of the replicas, a read_at_one by one, a write by all."
     ),
     "access",

@@ -99,7 +99,7 @@ class RecordQueries:
         view = self._routes.view
         # The message names the digest of the ring that it was made for; None: any ring.
         if view is None or message.ring not in {None, view.digest}:
-            ctx.fail(OtherRingError("the ring has changed: who owns what is compared anew"))
+            ctx.fail(OtherRingError("the ring has changed, so the comparison must restart"))
             return
         try:
             ctx.answer(message, self._replica.merge_requested(message.keys, message.records))

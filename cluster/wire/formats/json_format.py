@@ -65,7 +65,7 @@ class JsonFormat:
             content = json.loads(text, parse_constant=_refuse_constant, parse_int=_read_int)
             return self._from_json(content)
         except RecursionError:
-            raise ProtocolError("the frame is nested too deep") from None
+            raise ProtocolError("the frame is nested too deeply") from None
         except ValueError as error:
             raise ProtocolError(f"the frame is not valid JSON: {error}") from None
 

@@ -136,7 +136,7 @@ def flaw_of(data: bytes, *, strict: bool, what: str = "the frame") -> str:
     except msgpack.OutOfData:
         return f"{what} ends early"
     except msgpack.StackError:
-        return f"{what} is nested too deep"
+        return f"{what} is nested too deeply"
     except (ValueError, msgpack.UnpackException) as error:
         return f"{what} is not valid msgpack: {error}"
     left = len(data) - skimmer.tell()

@@ -96,7 +96,10 @@ def test_requests_that_never_ended_are_dropped_in_calm_times():
 
 @pytest.mark.parametrize(
     ("delays", "cause"),
-    [("stall=12", "the way between client-1 and n1"), ("disk=900", "its disk took up to 900 ms")],
+    [
+        ("stall=12", "the network between client-1 and n1"),
+        ("disk=900", "its disk took up to 900 ms"),
+    ],
 )
 def test_hours_of_small_delays_do_not_change_an_explanation(delays, cause):
     """A call of one second has the same cause after one later note, and after 5,000 more."""

@@ -127,7 +127,7 @@ def test_a_slow_coordinator_does_not_blame_a_straggler(story):
 def test_a_coordinator_that_stood_still_does_not_blame_the_owner(story):
     story.trip("n2", 0, 1, 300)
     story.add(300, "n1", "note", "Stall", chain=0, took=0.29)
-    assert story.end(300) == "waited 290 ms for n1: it stood still for 290 ms or more"
+    assert story.end(300) == "waited 290 ms for n1: it stalled for 290 ms or more"
 
 
 def test_a_stall_that_ended_long_before_the_answer_is_not_blamed(story):
@@ -158,8 +158,8 @@ def test_the_mailbox_of_an_owner(story):
 @pytest.mark.parametrize(
     ("name", "why"),
     [
-        ("Stall", "it stood still for 100 ms or more"),
-        ("Other", "it stood still, or nothing reached it"),
+        ("Stall", "it stalled for 100 ms or more"),
+        ("Other", "it stalled, or nothing reached it"),
     ],
 )
 def test_a_gap_in_a_trace_is_a_stall_only_if_a_timer_proves_it(story, name, why):
@@ -226,7 +226,7 @@ def test_files_of_release_0_2_0_are_explained(capsys):
     chain = row.split()[5]
     _, tree, _ = run(capsys, *files, "--chain", chain, "--tree")
     assert {line.split()[2] for line in tree if " gets " in line} == {"n1", "n2", "n3"}
-    assert tree[-1] == "waited 100 ms for n3: it stood still, or nothing reached it"
+    assert tree[-1] == "waited 100 ms for n3: it stalled, or nothing reached it"
 
 
 def test_a_refusal_names_the_faults_of_that_time(story):
@@ -235,8 +235,8 @@ def test_a_refusal_names_the_faults_of_that_time(story):
     story.add(-500, "net", "fault", "Ping", "n1>n2", chain=0, outcome="dropped: two")
     story.add(-500, "net", "fault", "Ping", "n4>n5", chain=0, outcome="dropped: elsewhere")
     assert story.end(0, "unavailable") == (
-        "ended at once; around that time n3 was killed (fault: one), "
-        "other frames were dropped (fault: two)"
+        "ended immediately; around that time n3 was killed (fault: one), other frames were "
+        "dropped (fault: two)"
     )
 
 
@@ -322,8 +322,8 @@ def watched(delays=""):
     ("notes", "why"),
     [
         ([], "n3: its records are missing"),
-        ([watched()], "the way between n1 and n3"),
-        ([watched("disk=20 request=300")], "the way between n1 and n3"),
+        ([watched()], "the network between n1 and n3"),
+        ([watched("disk=20 request=300")], "the network between n1 and n3"),
         (
             [watched("disk=280")],
             "n3: its records are missing, but at that time its disk took up to 280 ms",
@@ -331,7 +331,7 @@ def watched(delays=""):
         ([watched(), (450, "Stall", 0.15, "")], "n3: the round trip from n1 (cause unknown)"),
         (
             [(300, "Stall", 0.3, ""), (300, "Stall", 0.1, "")],
-            "n3: it stood still for 300 ms or more",
+            "n3: it stalled for 300 ms or more",
         ),
         ([(300, "Stall", 0.1, ""), (300, "Busy", 0.35, "working")], "n3: it was busy"),
         ([(300, "Stall", 0.3, ""), (300, "Busy", 0.35, "no core")], "n3: it waited for a core"),
@@ -351,7 +351,7 @@ def test_the_way_is_not_blamed_if_a_stall_may_have_gone_unseen(story):
     assert story.end(600) == "waited 600 ms for n3: the round trip from n1 (cause unknown)"
     story.add(600, "n3", "note", "Stall", chain=0, took=0.2)
     why = story.show("--chain", "abc", "--tree")[-1]
-    assert why == "waited 600 ms for n3: it stood still for 200 ms or more"
+    assert why == "waited 600 ms for n3: it stalled for 200 ms or more"
 
 
 def reported(story, took_ms, late_ms=0):
@@ -395,5 +395,5 @@ def test_a_stall_behind_the_wait_for_a_commit_is_named(story, node, when):
     story.add(-2, node, "note", "Stall", chain=0, took=3.0)
     story.add(248, "n1", "wait", "the commit before", took=0.248)
     assert story.end(248) == (
-        f"waited 248 ms for the commit before; {when} {node} stood still for 3000 ms or more"
+        f"waited 248 ms for the commit before; {when} {node} stalled for 3000 ms or more"
     )

@@ -116,7 +116,7 @@ def test_a_file_that_comes_late_is_shown_from_its_start(tmp_path, following):
     path = tmp_path / "f"
     follower = following(path)
     assert [follower.step() for _ in range(3)] == [[], [], []]
-    assert follower.complaints == [f"{path}: not there yet; waiting for it"]
+    assert follower.complaints == [f"{path}: does not exist yet; waiting for it"]
     path.touch()
     assert follower.step() == []
     trace = log()
@@ -180,7 +180,7 @@ def test_a_damaged_file_is_told_of_once_and_followed_again_when_begun_anew(tmp_p
     assert follower.complaints[2:] == [f"{path}: not a trace file"]
     path.write_bytes(gzip.compress(write_and_read(new, path)))
     assert [follower.step() for _ in range(2)] == [[], []]
-    assert follower.complaints[3:] == [f"{path}: compressed by gzip; unpack it first"]
+    assert follower.complaints[3:] == [f"{path}: compressed with gzip; unpack it first"]
 
 
 def test_a_large_file_does_not_keep_the_others_waiting(tmp_path, following, monkeypatch):

@@ -78,4 +78,4 @@ def test_a_limit_and_an_unknown_chain_are_reported(tmp_path, capsys, monkeypatch
     files = with_a_shared_round(tmp_path)
     assert run(capsys, *files, "--handlers", "--chain", "123")[:2] == (1, [])
     monkeypatch.setattr("actors._calls.handlers.RECORDS_MAX", 2)
-    assert "only a part of it is shown" in run(capsys, *files, *FLAGS)[2]
+    assert "only part of it is shown" in run(capsys, *files, *FLAGS)[2]

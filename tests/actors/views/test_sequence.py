@@ -155,7 +155,7 @@ def test_a_diagram_is_bounded_and_says_what_it_lacks(capsys, tmp_path):
         handled(trace, number, "/n1/a", number + 1)
     steps, _ = steps_of(capsys, save(trace, tmp_path))
     assert len(steps) == STEPS_MAX + 1
-    assert steps[-1] == "Note over p1: ... and 800 more steps that found no room here"
+    assert steps[-1] == "Note over p1: ... and 800 more steps that do not fit"
     wide = log("n2")
     for number in range(100):
         handled(wide, number, f"/n2/{'<' * 200}{number:03}"[-150:], number + 1)

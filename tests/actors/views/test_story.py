@@ -109,14 +109,14 @@ def test_times_and_a_count_choose_the_lines(show):
     chosen = [json.loads(line)["what"] for line in show(*records, flags=span)]
     assert chosen == ["step-1", "step-2", "step-3"]
     cut, _, _, last = show(*records, flags=["1"])
-    assert "left out" in cut
+    assert "omitted" in cut
     assert last.endswith("step-4")
 
 
 def test_memory_is_bounded(show, monkeypatch):
     monkeypatch.setattr(story, "EPISODES_MAX", 2)
     cut, _, _, *lines = show(*(record(10 * at, "n1", f"step-{at % 3}") for at in range(6)))
-    assert "left out" in cut
+    assert "omitted" in cut
     assert [line.split()[-1] for line in lines] == ["step-1", "step-2"]
 
 

@@ -39,8 +39,8 @@ LONG_S = 7 + CUT_OFF_S
         ("b a", 10, "heard 'a' after the later message 'b'"),
         ("a other b", 10, "heard 'b' after the later message 'other'"),
         ("a a", 10, "heard 'a' twice"),
-        ("a refused", 10, "heard 'refused', whose command was answered as not executed"),
-        ("x", 10, "heard 'x', which nobody has published"),
+        ("a refused", 10, "heard 'refused', whose command was reported as not executed"),
+        ("x", 10, "heard 'x', which nobody published"),
     ],
 )
 def test_a_subscriber_gets_every_message_in_order_or_is_cut_off(heard, alive_s, wrong):

@@ -164,7 +164,7 @@ def test_an_older_value_that_never_ends_is_not_what_is_found(make):
     (violation,) = check(make)
     assert violation.property == REGULAR_READS
     assert numbers(violation) == [2, 3]
-    assert violation.text.endswith("; nothing of that or newer was there.")
+    assert violation.text.endswith("; neither that write nor a newer one was found.")
 
 
 def test_no_set_no_value(make):

@@ -48,7 +48,7 @@ def test_a_touch_takes_what_it_found_from_the_answer():
     assert not attrs.evolve(touch, found=None).is_answer
     assert History.from_json(history.as_json()).operations == [touch]
     number = history.begin("c1", Action.GET, "k", at_s=3.0, level="ONE")
-    with pytest.raises(ValueError, match="is no touch"):
+    with pytest.raises(ValueError, match="is not a touch"):
         history.end(number, 4.0, OperationOutcome.OK, found=True)
 
 
@@ -97,7 +97,7 @@ def test_operations_still_open_at_close_are_unknown():
     assert delete.complete_s == 9.0
     assert delete.effect_end_s == math.inf
     assert get.effect_end_s == get.complete_s
-    assert "still under way" in delete.error
+    assert "still in progress" in delete.error
     history.close(10.0)
     assert len(history.operations) == 2
 
@@ -121,10 +121,10 @@ def test_a_set_without_a_value_or_a_get_with_one_is_refused(action, value, words
 def test_an_operation_ends_once():
     history = History()
     number = history.begin("c1", Action.DELETE, "k", at_s=1.0, level="ONE")
-    with pytest.raises(ValueError, match="no get"):
+    with pytest.raises(ValueError, match="not a get"):
         history.end(number, 2.0, OperationOutcome.OK, value="v")
     history.end(number, 2.0, OperationOutcome.OK)
-    with pytest.raises(ValueError, match="not under way"):
+    with pytest.raises(ValueError, match="not in progress"):
         history.end(number, 3.0, OperationOutcome.OK)
 
 

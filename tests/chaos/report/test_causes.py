@@ -59,7 +59,7 @@ def test_measurements_that_differ_become_ranges_and_names_of_nodes_stay_apart():
 def test_calls_that_one_fault_has_held_up_are_one_cause_at_whichever_node():
     calls = [call(f"waited 30 ms for n{node}: delayed (fault: {DELAY})") for node in range(1, 6)]
     [cause] = grouped(calls, [DELAY])
-    assert (cause["count"], cause["text"]) == (5, f"held up by a fault: {DELAY}")
+    assert (cause["count"], cause["text"]) == (5, f"delayed by a fault: {DELAY}")
     assert len(cause["examples"]) == EXAMPLES_MAX
 
 

@@ -243,7 +243,7 @@ def test_a_name_that_nobody_has_ends_the_run_with_trace_and_seed_kept(
     assert main(["run", path, "--seed", "7"]) == EXIT_USAGE
     out = capsys.readouterr().out
     (kept,) = tmp_path.glob("chaos-mine-seed7-*")
-    assert "UnknownName: there is no node 'n9'; there are n1, n2, n3\n" in out
+    assert "UnknownName: unknown node 'n9'; choose from n1, n2, n3\n" in out
     assert f"\n  traces, log and history: {kept}\n" in out
     assert out.endswith(f"\n  again: python -m chaos run {path} --seed 7 --nodes 3\n")
     assert len(list(kept.glob("n*.trace"))) == 3

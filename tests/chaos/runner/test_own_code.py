@@ -64,7 +64,7 @@ def test_the_real_client_is_enough_and_a_fault_without_hits_is_reported(run):
         " assert await cache.get_or_load('k', load, ttl=5) == {'a': 1}",
     )
     assert code == 0, out
-    assert out.count("warning:") == out.count("no frame was hit by drop 1 of Touch") == 1
+    assert out.count("warning:") == out.count("no frame was affected by drop 1 of Touch") == 1
 
 
 @pytest.mark.slow

@@ -30,7 +30,7 @@ def test_a_scenario_is_loaded_from_a_file_with_what_it_wants(written):
 @pytest.mark.parametrize(
     ("text", "words"),
     [
-        ("x = ", "does not load: SyntaxError"),
+        ("x = ", "failed to load: SyntaxError"),
         ("import nothing_of_this_name", "mine.py:1: ModuleNotFoundError"),
         ("y = 1\nx = 1 / 0", "mine.py:2: ZeroDivisionError"),
         ("import sys; sys.exit(3)", "mine.py:1: SystemExit: 3"),
@@ -78,7 +78,7 @@ def test_a_scenario_that_holds(written, tmp_path):
 @pytest.mark.parametrize(
     ("body", "verdict", "words"),
     [
-        ("world.cut('n1', 'n7')", Verdict.USAGE, "mine.py:3: UnknownName: there is no node or"),
+        ("world.cut('n1', 'n7')", Verdict.USAGE, "mine.py:3: UnknownName: unknown node or"),
         ("world.freeze_actor('n1', 'x')", Verdict.USAGE, "mine.py:3: NotPossible: node n1 has no"),
         ("await world.sleep(-1)", Verdict.USAGE, "mine.py:3: ScenarioError: sleep"),
         ("await world.settle(timeout=0)", Verdict.USAGE, "ScenarioError: settle"),
@@ -108,7 +108,7 @@ def test_a_scenario_that_waits_for_ever_is_stuck_and_says_where(written):
     text = "import trio\nNODES = 1\nasync def scenario(world): await trio.Event().wait()\n"
     run = run_of(text, written)
     assert run.verdict is Verdict.NOT_LIVE
-    assert run.error.startswith("Stuck: nothing has happened for 600 virtual seconds:\n")
+    assert run.error.startswith("Stuck: nothing happened for 600 virtual seconds:\n")
     assert "mine.py:3 in scenario" in run.error
 
 

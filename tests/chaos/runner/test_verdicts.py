@@ -12,7 +12,7 @@ from chaos.world.ordered import SWEPT_S
 from chaos.world.settling import skipped_checks
 from cluster.errors import ClusterError
 
-CALLS_GO_ON = "idle silence: clients went on with their calls"
+CALLS_GO_ON = "idle silence: clients were still making calls"
 REDIS = {"resp": "0.0.0.0:6379"}
 
 
@@ -94,8 +94,8 @@ def test_a_fault_that_was_not_healed_is_named_and_violates_no_promise():
     run = play(scenario)
     fault = "drop 1 of DigestReply n* -> n*; drop 1 of ReplicaWrite n* -> n3"
     assert run.verdict is Verdict.NOT_LIVE
-    assert all(each.text.endswith(f"have not ended: {fault}.") for each in run.violations)
-    assert skipped_checks(run) == [f"idle silence: faults have not ended: {fault}"]
+    assert all(each.text.endswith(f"are still active: {fault}.") for each in run.violations)
+    assert skipped_checks(run) == [f"idle silence: faults are still active: {fault}"]
 
 
 @pytest.mark.slow

@@ -97,7 +97,7 @@ def test_gauges_that_no_node_tells_are_named(monkeypatch):
     monkeypatch.setattr(worlds, "LIMITS", {**LIMITS, "ghosts": 1})
     ended = run(work)
     assert ended.verdict is Verdict.HELD
-    assert texts(ended) == [f"{NOT_LOOKED_AT}ghosts: no node told"]
+    assert texts(ended) == [f"{NOT_LOOKED_AT}ghosts: not reported by any node"]
 
 
 # --------------------------------------------------------------------------- looking meanwhile
@@ -194,7 +194,7 @@ def test_a_cluster_that_cannot_be_founded_says_which_node_ended_of_what(monkeypa
     ended = run(work)
     assert ended.verdict is Verdict.CRASHED
     assert ended.error.startswith(
-        "the cluster could not be bootstrapped: node n1 ended by itself: "
+        "the cluster could not be bootstrapped: node n1 exited unexpectedly: "
     )
     assert "KeyError: 'planted'" in ended.error
     assert {each.property for each in ended.violations} == {NO_CRASH}

@@ -157,7 +157,7 @@ def test_a_run_in_which_little_succeeded_does_not_count_unless_it_failed():
 
 def test_a_batch_of_which_too_few_runs_count_says_why_it_fails():
     tally = Tally(results=[result(1, done=3), result(2, done=0), result(3)])
-    assert "too few runs count, 1 of 3: this batch shows nothing" in show.summary_lines(tally)
+    assert "too few runs count, 1 of 3: this batch is inconclusive" in show.summary_lines(tally)
     assert show.as_json(tally, DEFAULT_KINDS, [])["too_few_count"]
     most = Tally(results=[result(1, done=3), result(2), result(3)])
     assert most.exit_code == 0

@@ -336,7 +336,7 @@ def test_kinds_have_a_text_that_chooses_them(text):
 
 @pytest.mark.parametrize("text", ["rain", "+rain", "drop,-drop"])
 def test_unknown_kinds_and_none_at_all_are_refused(text):
-    with pytest.raises(ValueError, match=r"unknown fault kind|leaves no kind"):
+    with pytest.raises(ValueError, match=r"unknown fault kind|disables all"):
         chosen_kinds(text)
 
 

@@ -83,10 +83,10 @@ def test_a_step_that_makes_no_sense_any_more_is_left_out():
         step(3, 2.5, "crash", "n1", for_s=1.0, undo="restart"),
     )
     played = play_plan(attrs.evolve(QUIET_PLAN, steps=steps))
-    left_out = [text for _, text in texts(played.run) if "left out" in text]
+    left_out = [text for _, text in texts(played.run) if "skipped" in text]
     assert [text.split(":")[0] for text in left_out] == [
-        "step 2 is left out",
-        "step 3 is left out",
+        "step 2 is skipped",
+        "step 3 is skipped",
     ]
     assert not any(text.startswith("restart") for _, text in texts(played.run))
     assert not judge(played).failed

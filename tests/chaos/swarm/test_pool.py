@@ -48,8 +48,8 @@ def test_a_process_that_hangs_or_dies_is_replaced_and_its_task_reported(monkeypa
     limits = {"hang": 0.005, "spin": 0.5}
     pool = Pool(work, jobs=1, limit_s=lambda task: limits.get(task, 60.0))
     done = dict(pool.run(next_of(["a", "die", "b", "hang", "c", "spin"])))
-    assert done["die"] == Lost("its process ended with 7")
-    assert done["hang"] == Lost("it hung and was ended")
+    assert done["die"] == Lost("its process exited with code 7")
+    assert done["hang"] == Lost("it hung and was killed")
     assert done["spin"] == Lost("it ran too long and was terminated")
     assert [done[name][0] for name in "abc"] == ["a", "b", "c"]
 

@@ -60,10 +60,10 @@ def test_the_command_lists_the_table(capsys):
 @pytest.mark.parametrize(
     ("words", "said"),
     [
-        (["flu"], "there is no illness 'flu'; there are dead, "),
-        (["dead:flood"], "there is no event 'flood'; there are none, "),
+        (["flu"], "unknown failure 'flu'; choose from dead, "),
+        (["dead:flood"], "unknown event 'flood'; choose from none, "),
         (["dead", "--jobs", "0"], "--jobs: must be at least 1"),
-        (["dead", "--report", "dead.html"], "are for one cell"),
+        (["dead", "--report", "dead.html"], "need a single cell"),
     ],
 )
 def test_the_command_refuses_what_it_cannot_play(words, said, capsys):

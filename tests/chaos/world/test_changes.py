@@ -95,9 +95,9 @@ def test_a_change_that_does_not_end_and_a_replica_that_stays_are_violations():
 @pytest.mark.parametrize(
     ("change", "error"),
     [
-        (("grow", "n1"), "there is no change 'grow'; there are join, leave, remove, replace"),
+        (("grow", "n1"), "unknown change 'grow'; choose from join, leave, remove, replace"),
         (("join",), "change: name a node to join"),
-        (("join", "n9"), "there is no node 'n9'"),
+        (("join", "n9"), "unknown node 'n9'"),
         (("replace", "n1"), "change: one node replaces one other, not n1"),
     ],
 )

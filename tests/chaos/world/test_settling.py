@@ -242,4 +242,4 @@ def test_sets_of_owners_for_which_no_key_is_found_are_told(monkeypatch):
     [text] = left_out(play(scenario, nodes=5))
     assert text.startswith("operations on the owners n")
     assert "; n" in text
-    assert text.endswith("no key of theirs was found")
+    assert text.endswith("none of their keys was found")

@@ -340,7 +340,7 @@ def test_a_node_that_ends_by_itself_is_noticed_and_can_be_restarted():
 
     run = run_simulated(Scenario("test", scenario), seed=1, nodes=3)
     assert run.verdict is Verdict.CRASHED
-    assert any("node n1 ended by itself" in each.text for each in run.violations)
+    assert any("node n1 exited unexpectedly" in each.text for each in run.violations)
     assert not [each for each in run.violations if each.property == LIVENESS]
 
 

@@ -111,8 +111,8 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         ran = await run(cluster, "import", URL)
         assert (ran.code, ran.out) == (1, b"6 written, 1 expired, 7 left out\n")
         for name in ("stream", "huge", "long", "fading", "redis-db2:k"):
-            assert f": {name} of database 0 is left out: " in ran.err
-        assert "database 32 with 1 keys is left out" in ran.err
+            assert f": {name} of database 0 is skipped: " in ran.err
+        assert "database 32 with 1 keys is skipped" in ran.err
         assert [b"GET", b"long"] not in redis.asked
         assert [b"SMEMBERS", b"huge"] not in redis.asked
         assert await cache.get_many(["list", "hash", "set", "zset", "redis-db2:k"]) == {
@@ -139,7 +139,7 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         ({"INFO": b"cluster_enabled:1"}, 0, "import each master"),
         ({"INFO": b"master_link_status:down"}, 1, "replica has no link"),
         ({"SCAN": "LOADING wait"}, 3, "LOADING"),
-        ({"GET": "WRONGTYPE changed"}, 1, "k of database 0 is left out"),
+        ({"GET": "WRONGTYPE changed"}, 1, "k of database 0 is skipped"),
     ],
 )
 async def test_what_redis_refuses_is_told_in_one_line(monkeypatch, answers, code, text):
@@ -229,7 +229,7 @@ async def test_answers_may_come_in_pieces_and_large_ones_are_dropped():
     [
         (Trickle(b"$5\r\nab"), "has closed"),
         (Trickle(b"$5\r\nab", ends=False), "not responded for 30 s"),
-        (Trickle(b"HTTP/1.1 400\r\n"), "does not answer as Redis"),
+        (Trickle(b"HTTP/1.1 400\r\n"), "does not look like a Redis"),
     ],
 )
 async def test_a_broken_connection_is_an_error(stream, text, autojump_clock):

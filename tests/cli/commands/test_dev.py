@@ -91,8 +91,7 @@ def test_an_option_of_the_nodes_belongs_after_two_dashes():
     with pytest.raises(ConfigError) as refused:
         parse_line(["dev", "--memory-max", "64MiB"])
     assert str(refused.value) == (
-        "dev: there is no option --memory-max; write options of the nodes after --, "
-        "as in: -- --memory-max"
+        "dev: there is no option --memory-max; write node options after --, as in: -- --memory-max"
     )
 
 

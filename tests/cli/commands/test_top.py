@@ -81,7 +81,7 @@ def test_the_page_begins_with_the_figures_of_all_nodes_and_with_what_is_wrong():
         *("WRONG  Node n3 does not answer: n3", "       start it"),
         *("WRONG  check failed: members answer: n3", "       start it"),  # an earlier release
     ]
-    assert "no figures yet" in page(view(node("n1")), "node", 200)
+    assert "no data yet" in page(view(node("n1")), "node", 200)
 
 
 def test_a_curve_shows_the_greatest_rate_of_each_part_of_the_last_ten_minutes():

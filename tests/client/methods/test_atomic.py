@@ -75,7 +75,7 @@ async def test_counters(town):
         assert await cache.get("n") == -8
         assert await cache.replace("n", 0, expected_value=-8), "as if it had been set"
         assert await cache.incr_many({"n": 5, b"m": 2**62}) == {"n": 5, b"m": 2**62}
-        with pytest.raises(WrongValue, match="more than 64 bits"):
+        with pytest.raises(WrongValue, match="64 bits"):
             await cache.incr("m", 2**62)
         await cache.set("text", "one")
         with pytest.raises(BatchError, match="1 of 2 keys failed") as caught:

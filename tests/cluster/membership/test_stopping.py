@@ -154,7 +154,7 @@ async def test_a_node_that_has_disconnected_its_clients_welcomes_no_further_one(
         door = cluster["n1"].node.system.ref("front_door")
         await door.ask(Drain())
         await door.ask(DisconnectClients(idle=True))
-        with pytest.raises(Unavailable, match="the node stops"):
+        with pytest.raises(Unavailable, match="the node is stopping"):
             async with cluster.only("n1"):
                 pass
         assert await cache.incr("counter") == 1

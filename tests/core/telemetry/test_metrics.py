@@ -117,16 +117,16 @@ def test_asking_again_gives_the_same_family():
     again = registry.counter("hypercache_dist_restarts_total", "Restarts.", ("actor",))
     assert again is first
     assert registry.families() == [first]
-    with pytest.raises(ValueError, match="registered already"):
+    with pytest.raises(ValueError, match="already registered"):
         registry.counter("hypercache_dist_restarts_total", "Restarts.", ("node",))
-    with pytest.raises(ValueError, match="registered already"):
+    with pytest.raises(ValueError, match="already registered"):
         registry.counter("hypercache_dist_restarts_total", "Other.", ("actor",))
 
 
 def test_another_kind_of_the_same_name_is_refused():
     registry = Registry()
     registry.gauge("hypercache_dist_queue_seconds", "Waiting.")
-    with pytest.raises(ValueError, match="registered already"):
+    with pytest.raises(ValueError, match="already registered"):
         registry.histogram("hypercache_dist_queue_seconds", "Waiting.")
 
 

@@ -156,7 +156,7 @@ async def test_a_stopping_node_fails_open_control_requests_and_refuses_late_clie
                 (7, FailureCode.INTERNAL),
                 (NO_REQUEST, FailureCode.DRAINING),
             ]
-        with pytest.raises(HandshakeRefused, match="the node stops"):
+        with pytest.raises(HandshakeRefused, match="the node is stopping"):
             async with client(world, 71, "other"):
                 pass
 

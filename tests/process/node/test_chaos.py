@@ -142,7 +142,7 @@ async def a_node_ends_by_itself(world):
 def test_a_node_that_ends_by_itself_is_a_crash():
     run = play(a_node_ends_by_itself, nodes=2)
     assert run.verdict is Verdict.CRASHED
-    assert "node n2 ended by itself" in run.violations[0].text
+    assert "node n2 exited unexpectedly" in run.violations[0].text
 
 
 async def endless(world):
@@ -152,7 +152,7 @@ async def endless(world):
 def test_a_run_that_does_not_end_is_ended():
     run = play(endless, nodes=1, horizon_s=0.5)
     assert run.verdict is Verdict.NOT_LIVE
-    assert run.error == "Stuck: the run has not ended within 0.5 s"
+    assert run.error == "Stuck: the run did not finish within 0.5 s"
 
 
 async def no_such_actor(world):

@@ -141,7 +141,7 @@ async def test_a_local_cluster_that_is_interrupted_twice_leaves_nothing(options)
             command, stdout=subprocess.PIPE, stderr=subprocess.PIPE
         )
         said = b""
-        while b"Ctrl-C ends it" not in said:
+        while b"Ctrl-C stops it" not in said:
             said += await process.stdout.receive_some()
         assert re.search(
             rb"Python client: 127.*\nRedis clients, ordered port .*: rediss?://127", said

@@ -105,8 +105,8 @@ class Incidents:
 
 
 BY_BOTH_PATHS = {
-    Incidents.stopped_node: WAITED + "n3: it stood still for",
-    Incidents.delaying_proxy: WAITED + r"the way between (\S+ and n2|n2 and n\d)",
+    Incidents.stopped_node: WAITED + "n3: it stalled for",
+    Incidents.delaying_proxy: WAITED + r"the network between (\S+ and n2|n2 and n\d)",
     Incidents.slow_disk: WAITED + "the disk of n3",
     Incidents.large_value: "carried 8.0 MB",
     Incidents.blocked_client: WAITED + r"client-\w+: its own program was blocked",

@@ -49,5 +49,5 @@ def test_a_file_that_has_become_shorter_is_an_error(tmp_path):
     path.write_bytes(CONTENT)
     file = PagedFile(path)
     path.write_bytes(CONTENT[:5])
-    with pytest.raises(OSError, match="has become shorter"):
+    with pytest.raises(OSError, match="was truncated"):
         file[0:10]

@@ -369,7 +369,7 @@ def _sum(
         return held, f"the key holds {_kind_of(held)}, no integer: delete it to count from 0"
     total = before + amount
     if not INTEGER_MIN <= total <= INTEGER_MAX:
-        return held, "the sum is more than 64 bits can hold"
+        return held, "the result does not fit in 64 bits"
     return rec.make(stamp, body_of_integer(total), expiry_ms), NO_PROBLEM
 
 

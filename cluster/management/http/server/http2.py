@@ -187,7 +187,9 @@ class _Connection:
                 self._resets = max(0.0, self._resets - forgiven) + 1
                 self._reset_at = now
                 if event.stream_id in self._exchanges:
-                    self._exchanges[event.stream_id].scope.cancel("the client takes it back")
+                    self._exchanges[event.stream_id].scope.cancel(
+                        "the client cancelled the request"
+                    )
             case WindowUpdated() | RemoteSettingsChanged():
                 self.window.unpark_all()
 

@@ -100,7 +100,7 @@ class HttpServer:
         self._served_at = -math.inf
         """The latest time at which a connection that has ended was busy."""
         registry.gauge(
-            "hypercache_dist_connections", "Accepted connections that are open.", ("kind",)
+            "hypercache_dist_connections", "Open incoming connections.", ("kind",)
         ).labels("http").follow(lambda: len(self._connections))
         self._ended: Final = registry.counter(
             CONNECTIONS_TOTAL, "Closed HTTP connections.", ("outcome",)
@@ -137,7 +137,7 @@ class HttpServer:
                 for http_connection in self._connections:
                     http_connection.stop(self._work_until)
                 await trio.sleep_until(self._at_work_until())
-                accepting.cancel_scope.cancel("the server stops")
+                accepting.cancel_scope.cancel("the server is stopping")
             if not self._keeps_ports:
                 for listener in listeners:
                     self._end_port(listener, connections)

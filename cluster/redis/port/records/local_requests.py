@@ -294,7 +294,7 @@ class LocalRequests:
         self.own: Final = own
         self._node_id: Final = node_id
         self._slow: Final = registry.counter(
-            SLOW_TOTAL, "Requests that held up the commands of several Redis clients."
+            SLOW_TOTAL, "Requests that delayed the commands of several Redis clients."
         ).labels()
         self._front_door: Final = front_door
         self._distances: Final = HotKeys()

@@ -80,7 +80,7 @@ def test_a_read_that_shows_less_than_before():
     make.get("c2", "1", (4, 5))
     (violation,) = linearizability.check(make.operations)
     assert numbers(violation) == [2, 3]
-    assert "it shows less" in violation.text
+    assert "shows a lower value" in violation.text
 
 
 def test_unknown_increments_are_counted_once_or_not_at_all():

@@ -8,7 +8,7 @@ from chaos.checkers.nodes.saturation import check_deaths, check_goodput, check_n
 def test_an_overloaded_cluster_has_to_serve_most_of_its_capacity():
     assert not check_goodput(80, capacity=100, times=2, at_s=1.0)
     (violation,) = check_goodput(79, capacity=100, times=2, at_s=1.0)
-    assert violation.text == "at 2 times the capacity of 100 calls a second, only 79 succeeded."
+    assert violation.text == "at 2 times the capacity of 100 calls per second, only 79 succeeded."
 
 
 @pytest.mark.parametrize(

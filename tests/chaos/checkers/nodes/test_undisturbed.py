@@ -19,8 +19,8 @@ def test_failed_or_unknown_operations_are_reported_once_per_key():
     one, other = undisturbed.check(make.operations)
     assert (one.property, one.key, numbers(one)) == (UNDISTURBED, "k", [2])
     assert one.text == (
-        "c1's get of 'k' did not succeed, though nothing was broken: Unavailable: nobody; nor did "
-        "others of this key: 1."
+        "c1's get of 'k' did not succeed, although no fault was active: Unavailable: nobody; nor "
+        "did others of this key: 1."
     )
     assert (other.key, numbers(other)) == ("other", [4])
 

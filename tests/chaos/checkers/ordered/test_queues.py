@@ -24,7 +24,7 @@ HEALTHY = (0.0, 100.0)  # the seconds between which nothing was broken
     [
         (["0 1 ok q<a", "2 3 ok q>a", "2 3 ok q>a"], "T3 popped a, as T2 did"),
         (["0 1 ok q>a", "2 3 ok q<a"], "which nobody had pushed"),
-        (["0 1 failed q<a", "2 3 ok q>a"], "T1 was answered as not executed"),
+        (["0 1 failed q<a", "2 3 ok q>a"], "T1 was reported as not executed"),
         (["0 1 ok q<a", "2 3 ok q<b", "4 5 ok q>b", "6 7 ok q>a"], "T3 passed over a"),
         (["0 1 ok q<a", "2 3 ok q>", "4 5 ok q>a"], "T2 passed over a"),
         (["0 1 ok q<a", "2 3 failed q>?", "4 5 ok q>"], "a is lost"),

@@ -33,9 +33,9 @@ ANOMALIES = {
     ),
     "stale read": (["0 1 ok x+a", "2 3 ok x="], "T1 was answered before T2 was sent"),
     "read of the future": (["0 1 ok x=a", "2 3 ok x+a"], "T1 read what T2 appended to x"),
-    "aborted read": (["0 1 failed x+a", "2 3 ok x=a"], "T1 was answered as not executed"),
+    "aborted read": (["0 1 failed x+a", "2 3 ok x=a"], "T1 was reported as not executed"),
     "duplicate": (["0 1 unknown x+a", "2 3 ok x=aa"], "T2 read a in x twice"),
-    "invented": (["0 1 ok y+a", "2 3 ok x=a"], "which nobody has appended"),
+    "invented": (["0 1 ok y+a", "2 3 ok x=a"], "which nobody appended"),
     "own append missed": (["0 1 ok x+a x="], "did not find its own appends"),
     "a deleted key comes back": (  # d stands for the DEL
         ["0 1 ok x+a", "2 3 unknown x+d", "4 5 ok x=ad", "6 7 ok x=a"],

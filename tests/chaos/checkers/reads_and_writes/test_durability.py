@@ -28,8 +28,8 @@ def test_lost_in_the_end(make):
     (violation,) = check(make)
     assert numbers(violation) == [1, 2]
     assert violation.text == (
-        "c1's set of 'v' was acknowledged at 1.000 s, and nothing that could have replaced it "
-        "explains that in the end c2 found nothing at 10.000 s."
+        "c1's set of 'v' was acknowledged at 1.000 s, and no other write explains why in the end "
+        "c2 found nothing at 10.000 s."
     )
 
 

@@ -24,7 +24,7 @@ def test_a_value_that_nobody_wrote(make, level):
     make.get("c1", "ghost", (0, 1), "10", level=level)
     (violation,) = invented.check(make.operations)
     assert violation.property == NO_INVENTED_VALUE
-    assert violation.text == "c1 read 'ghost' at 1.000 s, which no set has written."
+    assert violation.text == "c1 read 'ghost' at 1.000 s, which no set wrote."
 
 
 def test_a_value_of_another_key(make):

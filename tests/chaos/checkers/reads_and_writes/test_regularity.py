@@ -174,5 +174,5 @@ def test_without_any_version_overlapping_writes_are_in_no_order(make):
 def test_operations_out_of_order_are_refused(make):
     make.get("c1", None, (2, 3))
     make.get("c1", None, (0, 1))
-    with pytest.raises(ValueError, match="stands after a later one"):
+    with pytest.raises(ValueError, match="is listed after a later one"):
         found_by(regularity, make.operations)

@@ -161,8 +161,8 @@ def test_a_lock_is_no_counter_though_its_number_may_look_like_one():
     ("body", "amount", "problem"),
     [
         (b"\x01v", 1, "no integer"),
-        (body_of_integer(INTEGER_MAX), 1, "more than 64 bits"),
-        (body_of_integer(INTEGER_MIN), -1, "more than 64 bits"),
+        (body_of_integer(INTEGER_MAX), 1, "64 bits"),
+        (body_of_integer(INTEGER_MIN), -1, "64 bits"),
     ],
 )
 def test_an_impossible_increment_reports_a_problem_and_writes_nothing(body, amount, problem):

@@ -25,7 +25,7 @@ CLAUSES = {
     r"restart only the misconfigured node, .*": None,
     r"leave .* running": None,
     r"run (hypercache .*)": "run",
-    r"free space on the disk of (.*?), or .*": "free_disks",
+    r"free space on the disk (?:of|that holds) (.*?), or .*": "free_disks",
     r"(?:find out what is blocking|look for other users of) the disk of (.*?), or .*": (
         "relieve_disks"
     ),
