@@ -273,7 +273,7 @@ async def test_a_file_that_was_removed_with_its_folder_ends_the_tracing(tmp_path
         (tmp_path / "moved" / "a").unlink()
         trace.append(record(trace))
     assert writer.failed
-    assert caplog.text.count("ends: the file has been removed") == 1
+    assert caplog.text.count("stopped: the file has been removed") == 1
 
 
 @virtual()

@@ -476,7 +476,7 @@ def test_variables_that_kubernetes_sets_for_a_service_of_that_name_are_not_ours(
         "HYPERCACHE_NODES_PORT_7946_TCP_PROTO": "tcp",
     }
     assert load([], service, host_name="h") == load([], {}, host_name="h")
-    assert "no option" in refusal([], {"HYPERCACHE_PORT": "7946"})
+    assert "unknown option" in refusal([], {"HYPERCACHE_PORT": "7946"})
 
 
 def test_a_huge_file_is_refused(tmp_path):

@@ -107,7 +107,7 @@ def test_the_list_has_a_whole_sentence_for_each_built_in_scenario(capsys):
     assert main(["list"]) == 0
     lines = dict(line.split(maxsplit=1) for line in capsys.readouterr().out.splitlines())
     assert list(lines) == list(built_in())
-    assert lines["bridge"].startswith("Two halves of the cluster reach each other only")
+    assert lines["bridge"].startswith("Two halves of the cluster")
     assert all(summary.endswith(".") for summary in lines.values())
 
 

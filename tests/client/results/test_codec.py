@@ -306,7 +306,7 @@ def test_what_the_annotation_does_not_tell_is_learned_from_one_result(annotation
     ],
 )
 def test_a_plain_result_is_not_used_unless_it_fits_the_annotation(earlier, annotation):
-    with pytest.raises(InvalidValue, match="not fit"):
+    with pytest.raises(InvalidValue, match="return annotation"):
         read(codec_for(annotation), write(codec_for(), earlier))
 
 

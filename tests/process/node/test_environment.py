@@ -107,7 +107,7 @@ async def test_a_node_whose_output_nobody_takes_serves_and_ends_in_order(tmp_pat
                 text += more
     os.close(reader)
     log = text.decode().lstrip(".")
-    assert log.count(f"tracing to {trace} ends: File too large") == 1
+    assert log.count(f"tracing to {trace} stopped: File too large") == 1
     assert "SIGTERM: shutting down cleanly" in log
     assert "Traceback" not in log
 
