@@ -10,6 +10,7 @@ from cluster.net import forking
 from cluster.net.websocket.transport import WebSocketTransport
 from tests.kit.forks import run_and_fork
 from tests.kit.sockets import is_address_here
+from tests.net.worlds import echo
 
 GUARD_S = 30
 STEPS = 25
@@ -19,11 +20,6 @@ pytestmark = [
     pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork"),
     pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning"),
 ]
-
-
-async def echo(connection) -> None:
-    while True:
-        await connection.send(await connection.receive())
 
 
 async def open_and_use(address: str, heard: list[bytes], used: trio.Event) -> None:

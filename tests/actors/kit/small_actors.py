@@ -30,6 +30,21 @@ class Get(Request[int]):
     number: int = 0
 
 
+class Script(Request[object]):
+    """A request that brings the function that handles it."""
+
+    def __init__(self, run):
+        self.run = run
+
+    def __call__(self, behaviour, ctx):
+        return self.run(behaviour, ctx)
+
+
+def answer(value):
+    """Return a request that its receiver answers with this value."""
+    return Script(lambda _, ctx: ctx.reply(value))
+
+
 class Scripted(Behaviour[Any]):
     """Runs a message if it is callable: `message(self, ctx)`. Logs its life cycle."""
 

@@ -19,25 +19,9 @@ from actors import (
     ChildSpec,
     NoReply,
     NotAnAsk,
-    Request,
 )
 from actors.testing import running, virtual
-from tests.actors.kit.small_actors import Get, boom, child, system
-
-
-class Script(Request[object]):
-    """A request that brings the function that handles it."""
-
-    def __init__(self, run):
-        self.run = run
-
-    def __call__(self, behaviour, ctx):
-        return self.run(behaviour, ctx)
-
-
-def answer(value):
-    """Return a request that its receiver answers with this value."""
-    return Script(lambda _, ctx: ctx.reply(value))
+from tests.actors.kit.small_actors import Get, Script, answer, boom, child, system
 
 
 @virtual()

@@ -5,6 +5,7 @@
 it has dropped.
 """
 
+import gc
 import json
 import os
 import random
@@ -19,9 +20,12 @@ from hypothesis.stateful import RuleBasedStateMachine, invariant, rule
 
 from cluster.core.storage import record as r
 from cluster.core.storage.clock import ballot, stamp
+from cluster.core.storage.overwritten import KEPT_S
 from cluster.core.storage.scanning import scan
 from cluster.core.storage.table import DELETED_TOGETHER_MIN, RecordTable
 from cluster.core.values import partition_of, partition_shift
+from tests.kit.memory import reachable
+from tests.process.kit.raw import PATIENCE_S
 
 KEYS = [b"key %d" % number for number in range(12)]
 PARTITIONS = 4
@@ -295,27 +299,47 @@ def figures():
         check=True,
         capture_output=True,
         env={**os.environ, "PYTHONPATH": os.pathsep.join(sys.path)},
-        timeout=60,
+        timeout=PATIENCE_S,
     )
     return json.loads(done.stdout)
 
 
+def filled(count):
+    """Return a table of records that expire at 10 ms and have been overwritten once."""
+    table, keys = RecordTable(), [b"key:%012d" % number for number in range(count)]
+    for hlc in (1, 2):
+        table.apply_many(keys, [record(hlc, expiry_ms=10)] * count)
+    for now_s in (KEPT_S, 2 * KEPT_S):
+        table.overwritten.forget(now_s, 0)
+    return table
+
+
 class TestFigures:
-    """Bounds that hold on a busy machine, too; the measured figures are in the documentation."""
+    """Bounds on memory and on the work behind a pause. `record_table.py` measures the times."""
 
     @pytest.mark.slow
     def test_memory_per_record(self, figures):
         assert figures["bytes_per_record_loaded"] < 290
         assert figures["bytes_per_record_overwritten"] < 470
 
-    def test_the_garbage_collector_has_little_to_do(self, figures):
-        tracked = 1024 if sys.version_info >= (3, 14) else 0  # from 3.14 on every dict is tracked
-        assert figures["gc_tracked_partitions"] == tracked
-        assert figures["gc_full_worst_ms"] < figures["gc_full_empty_worst_ms"] + 50
+    def test_the_garbage_collector_has_little_to_do(self):
+        def tracked_objects(table):
+            return sum(map(gc.is_tracked, reachable(table)))
 
-    def test_no_call_takes_as_long_as_moving_one_large_dict(self, figures):
-        assert figures["apply_worst_ms"] < 50
-        assert figures["expire_slice_worst_ms"] < 50
+        table = filled(10_000)
+        tracked = 1024 if sys.version_info >= (3, 14) else 0  # from 3.14 on every dict is tracked
+        assert sum(map(gc.is_tracked, table._partitions)) == tracked
+        assert tracked_objects(table) < tracked_objects(filled(5_000)) + 100
+
+    def test_no_call_takes_as_long_as_moving_one_large_dict(self):
+        """A write resizes at most a small dict, and a sweep overshoots by at most one of them."""
+        table = filled(10_000)
+        largest = max(len(each) for each in reachable(table) if isinstance(each, (dict, set)))
+        assert largest <= len(table._partitions)
+        largest_partition = max(map(len, table._partitions))
+        assert largest_partition < 40
+        while table.statistics().expiring:
+            assert 0 < table.expire(10, 1000) < 1000 + largest_partition
 
 
 def test_a_touch_that_is_late_does_not_undo_a_later_one_whose_value_is_gone():

@@ -14,6 +14,7 @@ from cluster.net.simulation.network import MemoryNetwork
 from cluster.net.simulation.processor import Contents, Processor, contents_of
 from cluster.wire.client_messages import FrameHeader, RingState
 from cluster.wire.codec import Codec
+from tests.net.worlds import echo
 
 LATENCY_S = 0.001
 TINY = Contents(messages=1, keys=0, size_bytes=1)
@@ -38,11 +39,6 @@ async def host(handler, *, connections=1, share=1.0):
         server.processor.share = share
         yield server.processor, ends
         nursery.cancel_scope.cancel()
-
-
-async def echo(connection):
-    while True:
-        await connection.send(await connection.receive())
 
 
 def reader(turns, *, takes_all):

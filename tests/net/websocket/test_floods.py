@@ -1,7 +1,6 @@
 """A connection that sends without end: others get their turn, and memory does not grow."""
 
 import struct
-import tracemalloc
 from contextlib import asynccontextmanager, suppress
 
 import pytest
@@ -12,6 +11,7 @@ from cluster.net.websocket.connection import CONTROL_FRAMES_MAX
 from cluster.net.websocket.frames import BINARY, frame_of
 from cluster.net.websocket.protocol import FRAMES_AT_ONCE, ServerWebSocket
 from cluster.net.websocket.transport import WebSocketTransport
+from tests.kit.memory import retained_bytes
 from tests.net.websocket.test_transport import Witness, listening, serve, upgraded
 from tests.net.worlds import LIMITS, TEST_TIMEOUT_S, never
 
@@ -88,13 +88,11 @@ async def test_a_message_in_countless_pieces_arrives_and_holds_up_nobody():
 def test_empty_pieces_take_no_memory():
     websocket = ServerWebSocket(1 << 20, CONTROL_FRAMES_MAX)
     frames = frame(PIECE) + frame(MORE) * 30_000 + frame(MORE, b"x") * 3_000
-    tracemalloc.start()
+    before = retained_bytes(websocket)
     assert websocket.receive(frames) == []
     while websocket.has_more:
         assert websocket.receive(b"") == []
-    held, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-    assert held < 10_000
+    assert retained_bytes(websocket) - before < 10_000
     assert websocket.receive(frame(FINAL)) == [b"x" * 3_000]
 
 

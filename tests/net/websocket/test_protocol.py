@@ -1,13 +1,12 @@
 """The server side of a websocket, against a library that implements the whole protocol."""
 
-import tracemalloc
-
 import pytest
 from hypothesis import given
 from hypothesis import strategies as st
 from wsproto.frame_protocol import FrameProtocol, Opcode
 
 from cluster.net.websocket.protocol import ServerWebSocket
+from tests.kit.memory import retained_bytes
 
 LIMIT = 1 << 20
 SIZES = st.one_of(st.integers(0, 130), st.sampled_from([4096, 4097, 65535, 65536]))
@@ -107,10 +106,8 @@ def test_pings_beyond_the_allowance_end_it():
 def test_a_frame_in_tiny_parts_takes_little_more_than_its_bytes():
     websocket, size = accepted(), 100_000
     frame = FrameProtocol(client=True, extensions=[]).send_data(bytes(size), fin=True)
-    tracemalloc.start()
+    before = retained_bytes(websocket)
     for at in range(0, size, 2):
         assert websocket.receive(frame[at : at + 2]) == []
-    held, _ = tracemalloc.get_traced_memory()
-    tracemalloc.stop()
-    assert held < 1.5 * size
+    assert retained_bytes(websocket) - before < 1.5 * size
     assert websocket.receive(frame[size:]) == [bytes(size)]

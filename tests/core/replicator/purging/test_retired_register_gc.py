@@ -4,8 +4,6 @@ Lists have an item for each of n1, n2 and n3. `compare(ms)` lets that time pass 
 compare. `work` lets the named owners purge, or all of them.
 """
 
-import tracemalloc
-
 from cluster.core.messages.operations import Origin
 from cluster.core.owners.peer_journals import UNNUMBERED, JournalPosition
 from cluster.core.replicator.purging.retired_register_gc import RetiredRegisterGc
@@ -14,6 +12,7 @@ from cluster.core.storage.clock import ballot, stamp
 from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS
 from tests.core.replicator.purging.three_owners import KEY, NAMES, ThreeOwners
+from tests.kit.memory import retained_bytes
 
 
 class Stage(ThreeOwners):
@@ -170,13 +169,9 @@ def test_a_partition_that_always_has_retired_registers_keeps_nothing_of_the_remo
             assert 1 <= table.retired_registers.count <= 4
 
     retire_one_a_minute(range(1, 10))
-    tracemalloc.start()
-    try:
-        retire_one_a_minute(range(10, 500))
-        kept_bytes, _ = tracemalloc.get_traced_memory()
-    finally:
-        tracemalloc.stop()
-    assert kept_bytes < 6_000
+    before = retained_bytes(purge)
+    retire_one_a_minute(range(10, 500))
+    assert retained_bytes(purge) - before < 6_000
 
 
 def test_a_removal_waits_for_the_disk_of_the_other_owner_and_records_its_floor():
