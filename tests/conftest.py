@@ -10,6 +10,8 @@ import re
 import signal
 import sys
 import zlib
+from functools import cache
+from itertools import combinations
 
 import hypothesis
 import pytest
@@ -44,6 +46,7 @@ if hasattr(providers, "_get_local_constants"):
 
 
 MARKED = re.compile(r"\bmark\.(slow|process|swarm|nightly|soak|browser)\b")
+MODULE_MARKS = re.compile(r"^pytestmark = [][\w., ]+$", re.MULTILINE)
 
 
 def pytest_addoption(parser):
@@ -59,17 +62,28 @@ def pytest_generate_tests(metafunc):
         metafunc.parametrize("any_seed", range(first, first + count))
 
 
-def pytest_ignore_collect(collection_path, config):
-    """Do not import files in which `-m` selects nothing: most have no test with a mark.
+def selects(expression, marks):
+    return Expression.compile(expression).evaluate(lambda name, **_: name in marks)
 
-    Each process of `-n` imports all that it collects, which takes longer than many a test.
-    """
+
+@cache
+def may_select(expression, marks):
+    """Whether `-m` can select a test that has these marks and any number of others."""
+    names = set(re.findall(r"\w+", expression)) - {"and", "or", "not"}
+    others = (each for count in range(len(names) + 1) for each in combinations(names, count))
+    return any(selects(expression, marks.union(each)) for each in others)
+
+
+def pytest_ignore_collect(collection_path, config):
+    """Skip files in which `-m` selects nothing, since every worker would import them."""
     wanted = config.option.markexpr
-    if collection_path.suffix != ".py" or not wanted:
+    if not wanted or not collection_path.match("test_*.py"):
         return None
-    if Expression.compile(wanted).evaluate(lambda *_, **__: False):
-        return None  # tests without a mark are wanted
-    return None if MARKED.search(collection_path.read_text()) else True
+    source = collection_path.read_text(encoding="utf-8")
+    if not MARKED.search(source):
+        return None if selects(wanted, ()) else True
+    common_marks = frozenset(MARKED.findall(" ".join(MODULE_MARKS.findall(source))))
+    return None if may_select(wanted, common_marks) else True
 
 
 def pytest_configure():

@@ -1,6 +1,7 @@
 """Compressed frames: limits of their cost, and announced sizes that are not trusted."""
 
 import contextlib
+import functools
 import random
 
 import pytest
@@ -40,6 +41,7 @@ def without_size():
     return zstandard.ZstdCompressor(write_content_size=False).compress(TEXT * 100)
 
 
+@functools.cache
 def damaged():
     whole = zstandard.ZstdCompressor().compress(TEXT * 100)
     return {

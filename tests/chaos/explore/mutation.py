@@ -32,6 +32,9 @@ MUTANTS = {
 }
 
 
+_parse = functools.lru_cache(maxsize=8)(ast.parse)  # consecutive mutants often edit the same file
+
+
 def _codes(code):
     for each in code.co_consts:
         if isinstance(each, CodeType):
@@ -55,7 +58,7 @@ def mutated(name):
             source = sources.get(module) or inspect.getsource(module)
             assert source.count(edit["old"]) == 1, f"the code has changed: adapt the mutant {name}"
             line = source.count("\n", 0, source.index(edit["old"])) + 1
-            path = _function_at(ast.parse(source), line)
+            path = _function_at(_parse(source), line)
             function = functools.reduce(inspect.getattr_static, path, module)
             function = inspect.unwrap(getattr(function, "fget", function))
             undo.callback(setattr, function, "__code__", function.__code__)

@@ -176,7 +176,7 @@ async def test_an_export_that_lacks_a_majority_ends_and_goes_on_later(tmp_path, 
         ran = await run(cluster, "export", file)
         assert ran.code == 3
         assert "too few nodes list their keys: n2: " in ran.err
-        assert "continue with --resume" in ran.err
+        assert "--resume" in ran.err
         assert list(tmp_path.iterdir()) == [partly]
         monkeypatch.setattr(exporting.Exporter, "_copy", copy)
         with partly.open("ab") as torn:

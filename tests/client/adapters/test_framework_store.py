@@ -24,7 +24,8 @@ from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.core.values import COUNTER_BITS, Level
 from cluster.errors import BatchError, Effect, Unavailable, ValueTooLarge
 from tests.client.kit.fake_cluster import PATIENCE_S
-from tests.client.kit.threaded_nodes import nodes_beside, wait_for
+from tests.client.kit.threaded_nodes import nodes_beside
+from tests.kit.waiting import block_until
 
 KEY = "session:0123456789abcdef"
 
@@ -142,7 +143,7 @@ def test_after_a_change_that_failed_the_old_value_goes_as_soon_as_nodes_answer(
     with pytest.raises((Unavailable, BatchError)):
         change(store)
     serve(town)
-    wait_for(lambda: town.nodes[0].table[KEY.encode()][rec.FLAGS_AT] & rec.ENCODING_MASK == 0)
+    block_until(lambda: town.nodes[0].table[KEY.encode()][rec.FLAGS_AT] & rec.ENCODING_MASK == 0)
     assert store.get(KEY, None) is None
 
 
@@ -155,7 +156,7 @@ def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
     with pytest.raises(Unavailable):
         store.delete(KEY)
     serve(town)
-    wait_for(lambda: KEY not in store._old)
+    block_until(lambda: KEY not in store._old)
     assert store.get(KEY, None) is None
 
 
@@ -168,7 +169,7 @@ def test_a_retried_delete_keeps_a_value_written_since(town, store):
     node = town.nodes[0]
     node.table[KEY.encode()] = rec.make(node._stamp(), b"\x02grace", 0)
     serve(town)
-    wait_for(lambda: not store._old)
+    block_until(lambda: not store._old)
     assert store.get(KEY, None) == "grace"
 
 
@@ -276,7 +277,7 @@ def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, sto
 
     monkeypatch.setattr(store.client, "set", logged_out_meanwhile)  # which was done before that
     store.set(KEY, "ada", 60)
-    wait_for(lambda: not store._old)
+    block_until(lambda: not store._old)
     assert store.get(KEY, None) is None
 
 
@@ -298,4 +299,4 @@ def test_an_old_value_goes_though_the_owners_of_another_key_are_down(town, store
     down.remove(KEY.encode())
     # The store's client may bundle this read with one of "other", which the script refuses whole.
     with connect(*town.addresses, timeout=PATIENCE_S) as reader:
-        wait_for(lambda: reader.get(KEY) is None)
+        block_until(lambda: reader.get(KEY) is None)

@@ -15,8 +15,9 @@ from cluster.core.ring.ring_spec import RingMember
 from cluster.net.tcp import dns_threads
 from tests.client.kit.fake_cluster import PATIENCE_S
 from tests.client.kit.fakes import address_of
-from tests.client.kit.threaded_nodes import nodes_beside, wait_for
+from tests.client.kit.threaded_nodes import nodes_beside
 from tests.client.kit.world import World, cluster
+from tests.kit.waiting import block_until
 
 
 @pytest.fixture
@@ -30,7 +31,7 @@ def move(town, node):
     at = town.nodes.index(node)
     town.stop(node)
     node.boot += 10
-    wait_for(lambda: is_free(town.addresses[at]))
+    block_until(lambda: is_free(town.addresses[at]))
     town.addresses[at] = town.open(node)
     members = tuple(map(RingMember, (each.node_id for each in town.nodes), town.addresses))
     ring = RingView(node.ring.epoch + 1, members, 256, 3, founded=node.ring.lineage)
@@ -55,7 +56,7 @@ def test_a_client_that_nobody_uses_follows_nodes_that_move():
         core = cache._driver.core  # other questions would have the sockets looked at
         for node in town.nodes:
             move(town, node)
-            wait_for(
+            block_until(
                 lambda: {link.address for link in core._links.up.values()} == set(town.addresses)
             )
         assert cache.get("k") == 1
@@ -79,6 +80,7 @@ def test_a_forked_process_knows_what_its_parent_has_learnt(town):
     with connect(town.addresses[0], timeout=PATIENCE_S) as cache:
         cache.set("k", 1)
         town.stop(town.nodes[0])
+        cache._driver.watch.pause()  # as before a fork; otherwise its thread outlives the test
         cache._forked()  # as in the child
         assert cache.get("k") == 1
 
@@ -114,7 +116,7 @@ def test_a_name_is_looked_up_anew_when_all_nodes_are_lost(town, monkeypatch):
         cache.set("k", 1)
         town.stop(node)
         behind[0] = town.addresses[1]
-        wait_for(lambda: "n2" in cache._driver.core._links.up)
+        block_until(lambda: "n2" in cache._driver.core._links.up)
         assert cache.get("k") == 1
 
 
@@ -142,7 +144,7 @@ def test_the_thread_does_not_wait_on_a_lock():
     before, watch = set(idle_threads()), IdleWatch(lambda: 1.0)
     watch.start()
     (thread,) = set(idle_threads()) - before
-    wait_for(lambda: sys._current_frames()[thread.ident].f_code.co_name == "_is_set_within")
+    block_until(lambda: sys._current_frames()[thread.ident].f_code.co_name == "_is_set_within")
     watch.end()
     thread.join(PATIENCE_S)
     assert not thread.is_alive()
@@ -156,7 +158,7 @@ def test_the_thread_is_started_again_once_the_process_can_open_sockets(monkeypat
     watch = IdleWatch(lambda: looked.set() or 1.0)
     monkeypatch.setattr(socket, "socketpair", refuse)
     watch.start()
-    wait_for(lambda: not watch.is_running)
+    block_until(lambda: not watch.is_running)
     monkeypatch.undo()
     watch.start()
     assert looked.wait(PATIENCE_S)

@@ -13,7 +13,8 @@ from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.messages.operations import Read, Write
 from cluster.errors import Timeout, WrongContext
 from tests.client.kit.fake_cluster import PATIENCE_S
-from tests.client.kit.threaded_nodes import nodes_beside, wait_for
+from tests.client.kit.threaded_nodes import nodes_beside
+from tests.kit.waiting import block_until
 
 
 @pytest.fixture
@@ -214,7 +215,7 @@ def test_a_thread_that_is_sending_also_sends_the_request_of_a_newcomer(monkeypat
 
         def comes(*_):
             others.append(pool.submit(cache.set, "other", 2))
-            wait_for(lambda: driver._threads._unsent)
+            block_until(lambda: driver._threads._unsent)
 
         before_once(monkeypatch, driver._sockets, "send", comes)
         cache.set("one", 1)
@@ -231,7 +232,7 @@ def test_the_writes_of_threads_that_wait_together_share_a_request(monkeypatch, t
 
         def come(*_):
             others.extend(pool.submit(cache.set, f"k{number}", number) for number in range(count))
-            wait_for(lambda: len(driver._threads._unsent) == count)
+            block_until(lambda: len(driver._threads._unsent) == count)
 
         before_once(monkeypatch, driver._sockets, "send", come)
         cache.set("one", 1)
@@ -248,7 +249,7 @@ def test_an_answered_thread_is_woken_even_if_its_predecessor_does_not_wake_it(to
     with ThreadPoolExecutor(2) as pool:
         # The much longer timeout keeps "mute" and "k" out of one request, also in a retry.
         leading = pool.submit(cache.get, "mute", timeout=2 * PATIENCE_S)
-        wait_for(lambda: town.requests(Read))
+        block_until(lambda: town.requests(Read))
         absent = [CallingThread() for _ in range(2)]
         driver._runnable.extend(absent)
         assert pool.submit(cache.get, "k").result(timeout=PATIENCE_S / 2) == 1

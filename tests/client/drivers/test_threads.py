@@ -27,7 +27,8 @@ from cluster.client.machine.operation import BatchOperation
 from cluster.core.messages.operations import Atomic, DirectWrite, Read, Write
 from cluster.errors import InvalidValue, LockLost, Timeout, Unavailable, WrongContext
 from tests.client.kit.fake_cluster import PATIENCE_S, mute
-from tests.client.kit.threaded_nodes import nodes_beside, wait_for
+from tests.client.kit.threaded_nodes import nodes_beside
+from tests.kit.waiting import block_until
 
 THREADS = 12
 TURNS = 40
@@ -58,7 +59,7 @@ def wait_until_at_rest(cache: Cache) -> None:
         statistics = cache.statistics()
         return not statistics.in_flight and not any(link.outstanding for link in statistics.links)
 
-    wait_for(is_at_rest)
+    block_until(is_at_rest)
 
 
 def has_no_background_thread() -> bool:
@@ -105,7 +106,7 @@ def test_a_caller_whose_node_is_silent_does_not_hold_up_the_others(town, cache):
     with ThreadPoolExecutor(4) as pool:
         # The much longer timeout keeps "mute" and "k" out of one request, also in a retry.
         waiting = [pool.submit(cache.get, "mute", timeout=2 * PATIENCE_S) for _ in range(3)]
-        wait_for(lambda: len(town.requests(Read)) >= 3)
+        block_until(lambda: len(town.requests(Read)) >= 3)
         for turn in range(20):
             cache.set("k", turn)
         assert cache.get("k") == 19
@@ -120,7 +121,7 @@ def test_closing_fails_those_who_wait_and_those_who_come(town):
         node.script = mute
     with ThreadPoolExecutor(3) as pool:
         waiting = [pool.submit(cache.set, "k", 1, timeout=PATIENCE_S) for _ in range(3)]
-        wait_for(lambda: len(town.requests(Write)) >= 3)
+        block_until(lambda: len(town.requests(Write)) >= 3)
         cache.close()
         for each in waiting:
             with pytest.raises(Timeout, match="the client is closed"):
@@ -142,7 +143,7 @@ def test_after_a_pause_the_first_write_finds_what_was_closed_meanwhile(town, cac
     for node in town.nodes[1:]:
         town.stop(node)
     lines = [cache._driver._sockets._by_address[address].sock for address in town.addresses[1:]]
-    wait_for(lambda: len(select.select(lines, (), (), 0)[0]) == len(lines))
+    block_until(lambda: len(select.select(lines, (), (), 0)[0]) == len(lines))
     time.sleep(2 * CHECK_AFTER_S)  # longer than a look around is good for
     for number in range(20):
         cache.set(f"k{number}", number)
@@ -175,7 +176,7 @@ def test_a_client_that_calls_rarely_reconnects_to_a_restarted_cluster(town, cloc
         cache.set("k", 1)
         for node in town.nodes:
             town.stop(node)
-        wait_for(lambda: all(link.state != "up" for link in cache.statistics().links))
+        block_until(lambda: all(link.state != "up" for link in cache.statistics().links))
         clock[0] += pause_s
         for _ in range(3):
             with pytest.raises(Unavailable):
@@ -199,7 +200,7 @@ def test_a_client_that_is_made_long_before_it_is_used_works_at_its_first_call(to
 
 def interrupt_soon(condition) -> threading.Thread:
     def interrupt():
-        wait_for(condition)
+        block_until(condition)
         time.sleep(0.02)
         signal.pthread_kill(threading.main_thread().ident, signal.SIGINT)
 
@@ -294,7 +295,7 @@ def test_wherever_close_is_interrupted_the_next_close_ends_sockets_and_threads(t
             sys.settrace(None)
         cache.close()
         assert {each.fileno() for each in sockets} == {-1}, f"interrupted at step {at}"
-        wait_for(lambda driver=cache._driver: not driver.watch.is_running)
+        block_until(lambda driver=cache._driver: not driver.watch.is_running)
     assert at > 30
 
 
@@ -329,7 +330,7 @@ def test_wherever_a_lock_is_interrupted_nobody_goes_on_to_renew_it(town, use):
             for node in town.nodes:  # it would end by itself, but not so soon
                 node.table.clear()
         assert hit >= 10
-        wait_for(has_no_background_thread)
+        block_until(has_no_background_thread)
     gc.collect()  # as above
 
 
@@ -355,7 +356,9 @@ def set_until_interrupted(cache):
     """
     driver = cache._driver
     while True:
-        wait_for(lambda: driver._threads.polls_until is not None and not driver._threads.has_sender)
+        block_until(
+            lambda: driver._threads.polls_until is not None and not driver._threads.has_sender
+        )
         with suppress(Timeout):
             with pytest.raises(KeyboardInterrupt):
                 cache.set("k", 2, timeout=0.5)
@@ -367,7 +370,7 @@ def test_an_interrupt_fails_the_pending_writes_of_other_threads_with_timeout(tow
         node.script = mute
     with ThreadPoolExecutor(2) as pool:
         waiting = [pool.submit(cache.set, "k", 1, timeout=PATIENCE_S) for _ in range(2)]
-        wait_for(lambda: len(town.requests(Write)) >= 2)
+        block_until(lambda: len(town.requests(Write)) >= 2)
         core = cache._driver.core
         core.flush = interrupted_here(core.flush, after=True)
         set_until_interrupted(cache)
@@ -387,7 +390,7 @@ def test_pending_writes_of_other_threads_end_despite_a_second_interrupt(town, ca
     driver = cache._driver
     with ThreadPoolExecutor(1) as pool:
         waiting = pool.submit(cache.set, "k", 1, timeout=PATIENCE_S)
-        wait_for(lambda: town.requests(Write) or town.requests(DirectWrite))
+        block_until(lambda: town.requests(Write) or town.requests(DirectWrite))
         with monkeypatch.context() as patched:
             patched.setattr(driver.core, "submit", interrupted_here(driver.core.submit))
             settle = interrupted_here(BatchOperation.set_same_outcome)
@@ -409,7 +412,7 @@ def test_a_signal_handler_may_call_while_its_thread_waits(town, cache):
     try:
 
         def send():
-            wait_for(lambda: town.requests(Read))
+            block_until(lambda: town.requests(Read))
             with cache._driver._lock:  # the thread that waits is in the middle of nothing
                 os.kill(os.getpid(), signal.SIGUSR1)
 
@@ -485,10 +488,10 @@ def test_a_lock_that_is_lost_is_told_at_the_end(town, cache):
     assert lock.is_held
     for node in town.nodes:
         node.table.clear()
-    wait_for(lambda: not lock.is_held)
+    block_until(lambda: not lock.is_held)
     with pytest.raises(LockLost, match="somebody deleted it"):
         held.__exit__(None, None, None)
-    wait_for(has_no_background_thread)
+    block_until(has_no_background_thread)
 
 
 def test_a_loader_that_is_async_is_refused(cache):

@@ -1,13 +1,12 @@
 """Fake nodes in another thread, for test programs that do not use trio."""
 
 import threading
-import time
 from contextlib import contextmanager
 from functools import partial
 
 import trio
 
-from tests.client.kit.fake_cluster import NODES, PATIENCE_S, town_of
+from tests.client.kit.fake_cluster import NODES, town_of
 
 token_here = trio.lowlevel.current_trio_token
 
@@ -36,11 +35,3 @@ def nodes_beside(count: int = NODES, **options):
     finally:
         token.run_sync_soon(over.set)
         thread.join()
-
-
-def wait_for(condition):
-    """Wait until something is so."""
-    until = time.monotonic() + 2 * PATIENCE_S
-    while not condition():
-        assert time.monotonic() < until, "it never came to be"
-        time.sleep(0.005)

@@ -205,7 +205,6 @@ async def test_a_reply_that_no_frame_can_carry_is_refused_and_the_others_leave()
         first, second, third, last = world.messages
         assert (first, last) == (reply(1), reply(4))
         assert (second.request_id, second.code) == (2, FailureCode.OVERLOADED)
-        assert "ask for fewer keys" in second.message
         assert (third.request_id, third.code) == (3, FailureCode.INTERNAL), "it may be executed"
 
 

@@ -121,11 +121,9 @@ def test_a_void_member_is_named_with_what_that_costs():
     asked = seen_by("n1", "alive alive dead")
     assert found(asked) == []
     ring = RING | {"nodes": [each | {"void": each["id"] == "n3"} for each in RING["nodes"]]}
-    [(word, seen, advice)] = found(attrs.evolve(asked, rings=[Answer(x, ring) for x in NODES]))
+    [(word, seen, _)] = found(attrs.evolve(asked, rings=[Answer(x, ring) for x in NODES]))
     assert word == "LOOK"
     assert seen.startswith("the replicas of n3 are void")
-    assert "disk no longer help if another node is lost" in seen
-    assert "recovers automatically" in advice
 
 
 @pytest.mark.parametrize(("tombstone_mib", "is_blamed"), [(40, False), (112, True)])

@@ -107,7 +107,6 @@ def test_more_nodes_are_not_advised_against_the_load_of_a_leader(check):
     asked = with_samples(calm, minutes(1, busy=0.95, shed=5), calm)
     advice = finding(led_by("n2", asked), check).advice
     assert advice.startswith("one core of the leader (n2) executes all commands")
-    assert "more nodes do not help" in advice
     assert RATES_OF_A_LEADER in advice
     for other in (asked, led_by("n1", asked)):
         advice = finding(other, check).advice

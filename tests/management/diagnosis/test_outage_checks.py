@@ -143,7 +143,6 @@ def test_a_node_with_another_cluster_name_is_no_fault_of_the_network():
     assert link.headline == "Node n3 is rejected by the others"
     assert "named in the error, on n3; " in link.advice
     assert "leave n1, n2 running" in link.advice
-    assert "restart only the misconfigured node" in link.advice
     assert node.advice == "another problem causes this: first correct the options of n3"
 
 

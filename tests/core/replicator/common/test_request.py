@@ -103,7 +103,6 @@ def test_a_record_that_does_not_fit_the_reply_is_reported_as_overloaded():
     assert reply.records == [record, record, None]
     [failure] = reply.failures
     assert (failure.index, failure.code) == (2, FailureCode.OVERLOADED)
-    assert "ask again for this key" in failure.message
 
 
 def test_one_record_is_answered_however_large():

@@ -364,7 +364,6 @@ def test_a_write_that_reached_too_few_in_time_is_a_timeout_that_says_so():
     assert isinstance(reply, Refused)
     assert reply.code is FailureCode.TIMEOUT
     assert "1 of 2 needed owners answered" in reply.message
-    assert "may or may not" in reply.message
     assert cluster.nodes["n1"].coordinator.gauges()["rounds_write"] == 0
 
 

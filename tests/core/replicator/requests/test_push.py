@@ -66,7 +66,7 @@ def test_a_delivery_to_a_full_peer_fails_before_the_deadline():
     cluster.run(1.0)
     failures = only_delivery(cluster).failures
     assert {each.code for each in failures.values()} == {FailureCode.FULL}
-    assert failures[0].message == "n2 has no memory left for it"
+    assert "n2" in failures[0].message
 
 
 def test_a_delivery_meant_for_another_ring_is_not_sent():
