@@ -3,10 +3,13 @@
 import ast
 from pathlib import Path
 
+import pytest
+
 ROOT = Path(__file__).parents[1]
 PRODUCT = ("actors", "cluster", "chaos")
 
 
+@pytest.mark.slow
 def test_each_folder_of_the_product_has_a_docstring():
     folders = {path.parent for top in PRODUCT for path in (ROOT / top).rglob("*.py")}
     assert len(folders) > 50

@@ -113,6 +113,7 @@ def test_an_error_that_an_operator_can_fix_prints_one_line_and_exits_1(error, mo
     assert "Traceback" not in err
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [["--bind"], ["--http"], ["--bind", "--http", "--resp"]])
 def test_one_line_gives_a_free_port_for_each_taken_one(flags, monkeypatch, capfd):
     async def serve(config):
@@ -159,6 +160,7 @@ def test_a_likely_mistake_is_one_warning(monkeypatch, capfd):
     assert "node2:7946 appears to be remote" in err
 
 
+@pytest.mark.slow
 def test_options_that_every_user_can_change_are_a_warning(monkeypatch, capfd, tmp_path):
     async def serve(_config):
         return 0

@@ -28,6 +28,7 @@ def git(where, *command):
     subprocess.run(["git", *own, *command], cwd=where, check=True)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("tags", "arguments", "message"),
     [

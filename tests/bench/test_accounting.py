@@ -28,6 +28,7 @@ def test_processes_add_up():
     assert cpu_seconds([os.getpid(), os.getpid()]) >= 2 * one
 
 
+@pytest.mark.slow
 def test_work_is_accounted_for():
     mine, seen = own_cpu_seconds(), cpu_seconds([os.getpid()])
     end = time.process_time() + 0.05
@@ -58,6 +59,7 @@ def pid_of_ended_process():
     return child.pid
 
 
+@pytest.mark.slow
 def test_a_process_that_is_gone_is_named():
     pid = pid_of_ended_process()
     with pytest.raises(AccountingError, match=str(pid)):
@@ -66,6 +68,7 @@ def test_a_process_that_is_gone_is_named():
         resident_bytes(pid)
 
 
+@pytest.mark.slow
 def test_resident_memory_grows_with_what_is_written():
     before = resident_bytes(os.getpid())
     block = bytearray(b"x") * 64_000_000

@@ -181,6 +181,7 @@ async def test_a_refresh_whose_arguments_were_changed_is_not_stored(town):
         assert await cache.get(total.key_of([1, 2])) == 3
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_later_result_that_is_not_kept_is_told_about_once(town):
     async with town.client("a") as cache:
@@ -215,6 +216,7 @@ async def test_errors_of_the_function_are_its_callers(town):
         assert calls == ["own", "like"]
 
 
+@pytest.mark.slow
 @in_time
 async def test_waiting_callers_do_not_each_call_a_function_that_raises_unavailable(town):
     async with town.client("a") as cache, trio.open_nursery() as nursery:
@@ -364,6 +366,7 @@ async def check_asyncio_client(addresses):
             never()
 
 
+@pytest.mark.slow
 def test_plain_functions_have_a_cache_for_threads_and_others_one_of_asyncio():
     async def check(town):
         await trio.to_thread.run_sync(check_blocking_client, town.addresses)

@@ -38,6 +38,7 @@ async def test_every_session_has_chains_of_its_own(town):
         assert client_of(one.last_chain) == session_part
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_a_failed_call_is_reported_while_the_client_is_idle(town):
     for node in town.nodes:

@@ -49,6 +49,7 @@ async def test_limits_whose_names_begin_alike_count_apart(town):
         assert await cache.get("api:user:7:rate") == 1, "as the release before counts it"
 
 
+@pytest.mark.slow
 @in_time
 async def test_the_client_enforces_the_limit_during_an_outage(town):
     async with town.client("a") as cache:
@@ -187,6 +188,7 @@ async def test_repeated_refusals_send_one_request_per_second_and_notice_a_reset(
         assert (await limit.hit("ada")).is_allowed, "at once, after only a few refusals"
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_cancelled_hit_does_not_delay_or_double_the_others(town):
     async def hit_until_cancelled(limit, scope):
@@ -241,6 +243,7 @@ def test_a_burst_gets_exactly_the_limit_in_the_other_clients(send):
     run_in("websocket", check, NODES, {})
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("users", "new_users_allowed"), [(20, 10), (60, 25)])
 def test_a_burst_of_many_users_is_counted_or_refused(monkeypatch, users, new_users_allowed):
     """The cluster counts about ten hits per second. Every other user is over the limit."""

@@ -115,6 +115,7 @@ def test_arguments_of_connect_come_before_the_url_and_seeds_before_the_variable(
     assert (seeds, access.token) == (("c:1", "d:1"), None)
 
 
+@pytest.mark.slow
 def test_flags_come_before_the_url_and_other_variables_after_it():
     url = "hypercaches://t@a?tls_ca=ca&tls_cert=cert"
     others = {"TOKEN": "other", "TLS_CA": "ca2", "TLS_CERT": "cert2", "TLS_KEY": "key2"}

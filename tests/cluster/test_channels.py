@@ -106,6 +106,7 @@ async def test_no_message_passes_the_channel_of_a_subsystem(monkeypatch):
     assert all(deliveries.by_channel[actor] > CALLS for actor in SIX), deliveries.by_channel
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_subsystem_that_lets_others_run_its_handler_is_found(monkeypatch):
     monkeypatch.setattr(FailureDetector, "never_waits", True)

@@ -117,6 +117,7 @@ async def test_no_two_actors_reach_the_same_mutable_object(monkeypatch):
         assert not {way for way in kept if not way.startswith(tuple(ALLOWED_TO_KEEP))}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("way", ["tell", "tell_control", "hand_over"])
 @virtual()
 async def test_a_planted_callback_and_a_kept_list_are_found_in_a_message(monkeypatch, way):
@@ -139,6 +140,7 @@ class Slotted:
         self.held = held
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "hide",
     [

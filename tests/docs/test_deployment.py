@@ -188,6 +188,7 @@ FIELDS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("pod_ip", "address"), [("10.244.1.7", "10.244.1.7:7946"), ("fd00::7", "[fd00::7]:7946")]
 )
@@ -213,6 +214,7 @@ def test_a_pod_of_kubernetes_is_a_node_that_finds_the_others(pod_ip, address):
     assert config.data_dir == mounts[claim["metadata"]["name"]]
 
 
+@pytest.mark.slow
 def test_the_service_for_redis_leads_to_the_ordered_port_of_ready_pods():
     spec, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)
     _, container, given = pod_of("kubernetes-redis/patch.yaml", **FIELDS)
@@ -227,6 +229,7 @@ def test_the_service_for_redis_leads_to_the_ordered_port_of_ready_pods():
     assert container["ports"] == [opened]
 
 
+@pytest.mark.slow
 def test_secure_pods_know_each_other_by_names_of_their_certificate():
     """The service name stands for several addresses, and is not in the certificate."""
     _, base, plain = pod_of("kubernetes/hypercache.yaml", **FIELDS)

@@ -5,6 +5,8 @@ import re
 import shlex
 from pathlib import Path
 
+import pytest
+
 from actors.testing import virtual
 from tests.management.http.test_batch_endpoints import asked
 
@@ -29,6 +31,7 @@ def request_of(line):
     return path, {"method": method, "body": body, "headers": headers}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_every_example_does_what_the_page_says():
     examples = re.findall(r"^\$ (curl .*)\n([^$`\n]*)", PAGE, re.MULTILINE)

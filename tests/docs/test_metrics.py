@@ -3,6 +3,8 @@
 import re
 from pathlib import Path
 
+import pytest
+
 from actors.testing import virtual
 from cluster.core.telemetry.metrics import COUNT_BOUNDS, SECONDS_BOUNDS, SERIES_MAX
 from docs.site.reference import counters
@@ -12,6 +14,7 @@ PAGE = (Path(__file__).parents[2] / "docs" / "reference" / "metrics.md").read_te
 CODE = re.compile(r"`(\w+)`")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_values_of_labels_are_those_of_the_page():
     legend = PAGE[PAGE.index("\n## Labels\n") : PAGE.index("\nHistograms of seconds")]
@@ -32,6 +35,7 @@ async def test_the_values_of_labels_are_those_of_the_page():
     assert seen <= named | {"alive", "unreachable", *cluster.names}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_page_lists_every_counter_of_the_replicator():
     async with memory_cluster(1) as cluster:

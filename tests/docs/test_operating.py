@@ -69,6 +69,7 @@ def test_the_commands_of_a_guide_have_valid_arguments(page):
             parse_line([command, *arguments])
 
 
+@pytest.mark.slow
 def test_every_signal_is_a_metric_that_the_nodes_have():
     metrics = {name.removeprefix("hypercache_dist_") for name in metrics_of_nodes()}
     counters = {NAME.search(each)[1] for each in reference.counters()}

@@ -131,6 +131,7 @@ def test_a_run_of_the_tutorial_exits_as_it_says(command, code, tmp_path, monkeyp
     assert any("VIOLATED" in line for line in rest) == (SAID[code] == "VIOLATED")
 
 
+@pytest.mark.slow
 def test_every_file_that_the_architecture_names_exists():
     text = (ROOT / "docs" / "internals" / "architecture.md").read_text()
     tops = [ROOT / top for top in ("actors", "cluster", "chaos", "tests")]

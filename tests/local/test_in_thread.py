@@ -37,6 +37,7 @@ def threads():
     return [each.name for each in threading.enumerate() if each.name.startswith("cluster.local")]
 
 
+@pytest.mark.slow
 def test_all_clients_share_one_node(monkeypatch):
     monkeypatch.setenv("HYPERCACHE_MISSPELT", "of another node")
 
@@ -87,6 +88,7 @@ def test_the_process_is_left_alone_and_the_log_is_silent_unless_asked_for():
         logger.remove(sink)
 
 
+@pytest.mark.slow
 def test_options_come_from_arguments_then_from_their_file(tmp_path):
     (tmp_path / "node.toml").write_text('node_id = "filed"\nvalue_max = "2KiB"\n')
     with local.node(config=tmp_path / "node.toml", value_max="4KiB", no_hints=True) as node:
@@ -124,6 +126,7 @@ def test_a_bad_option_is_one_line(options, message):
     assert "\n" not in str(raised.value)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("option", ["bind", "http", "resp"])
 def test_a_taken_port_is_one_line_and_leaves_nothing_behind(option, tmp_path):
     with socket.create_server(("127.0.0.1", 0)) as taken:
@@ -134,6 +137,7 @@ def test_a_taken_port_is_one_line_and_leaves_nothing_behind(option, tmp_path):
     local.node(data_dir=tmp_path).close()
 
 
+@pytest.mark.slow
 def test_the_crash_of_a_node_is_raised_at_the_end_of_its_block(monkeypatch):
     node = local.node()
     monkeypatch.setattr(Replicator, "receive", lambda *_: 1 / 0)
@@ -198,6 +202,7 @@ def test_a_program_ends_by_itself(before, code, last_line):
     assert done.stderr.strip().endswith(last_line) if last_line else done.stderr == ""
 
 
+@pytest.mark.slow
 def test_the_ordered_port_alone_stays_over_a_restart():
     with local.node(resp_ordered=True, virtual_nodes=256, request_timeout="30s") as node:
         url = node.ordered_redis_url

@@ -199,6 +199,7 @@ def with_client(monkeypatch, directory, start, **methods):
     return node
 
 
+@pytest.mark.slow
 def test_without_a_timeout_the_first_call_waits_for_the_start(directory, monkeypatch):
     monkeypatch.setattr(location, "TIMEOUT_S_DEFAULT", 0.001)
     node = with_client(monkeypatch, directory, lambda: time.sleep(0.1), get=lambda *_, **__: 7)
@@ -239,6 +240,7 @@ def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directo
     assert timeouts_s == [100, 90, 100, 80, 70, 100]
 
 
+@pytest.mark.slow
 def test_a_backport_beside_the_package_does_not_hide_the_standard_library(tmp_path, monkeypatch):
     (tmp_path / "enum.py").write_text("raise ImportError('for Python 2')")
     monkeypatch.setattr(starting, "__file__", str(tmp_path / "cluster/process/starting.py"))

@@ -38,6 +38,7 @@ def test_refusals(text):
 
 
 @settings(deadline=None)
+@pytest.mark.slow
 @given(st.text(max_size=30))
 def test_any_text_parses_or_is_refused(text):
     try:

@@ -50,6 +50,7 @@ async def exchange(world, dialler, acceptor, compression):
     assert world.errors == []
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("compression", ["", "zstd"])
 @pytest.mark.parametrize("kind", KINDS)
 def test_the_accepting_end_takes_a_burst_in_few_turns(kind, compression):

@@ -108,6 +108,7 @@ async def test_a_handler_that_returns_closes(world: World):
             await connection.send(b"late")
 
 
+@pytest.mark.slow
 @contract
 async def test_to_close_ends_a_receive_of_another_task_at_once(world: World):
     ended = []
@@ -178,6 +179,7 @@ def impatient_closing(monkeypatch):
         monkeypatch.setattr(f"cluster.net.websocket.{module}.CLOSE_TIMEOUT_S", 0.05)
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("impatient_closing")
 @contract
 async def test_the_error_of_the_dialler_comes_through_unchanged(world: World):
@@ -199,6 +201,7 @@ async def test_a_bound_address_is_refused_and_named(world: World):
             await world.server.serve(address, echo)
 
 
+@pytest.mark.slow
 @contract
 async def test_a_stopped_server_frees_its_address_and_tells(world: World):
     async with trio.open_nursery() as outer:
@@ -215,6 +218,7 @@ async def test_a_stopped_server_frees_its_address_and_tells(world: World):
         outer.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @contract
 async def test_a_sender_waits_and_an_interrupted_send_drops_the_connection(world: World):
     drained = []
@@ -276,6 +280,7 @@ async def test_a_frame_over_the_own_limit_is_our_mistake(world: World):
         assert await connection.receive() == b"still open"
 
 
+@pytest.mark.slow
 @contract
 async def test_connections_are_limited(world: World):
     async with trio.open_nursery() as nursery:
@@ -289,6 +294,7 @@ async def test_connections_are_limited(world: World):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @contract
 async def test_closing_is_bounded_and_survives_cancellation(world: World):
     async with connected(world, never) as connection:
@@ -372,6 +378,7 @@ async def test_a_refusal_is_told_on_both_sides(world: World):
             assert reason in str(error)
 
 
+@pytest.mark.slow
 @contract
 async def test_a_connection_that_does_not_begin_with_hello_is_closed_with_a_reason(world: World):
     codec = Codec()
@@ -419,6 +426,7 @@ async def collect_reasons(connection, codec, heard):
         heard += [message.reason for message in answer.messages]
 
 
+@pytest.mark.slow
 @contract
 async def test_silence_in_the_greeting_ends(world: World):
     async with connected(world, Acceptor(node(), timeout_s=0.1)) as connection:

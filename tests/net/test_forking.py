@@ -30,6 +30,7 @@ async def open_and_use(address: str, heard: list[bytes], used: trio.Event) -> No
         used.set()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("steps", range(1, STEPS))  # in the first one the port begins to accept
 def test_a_connection_that_is_being_opened_stays_with_the_parent(steps):
     errors: list[str] = []
@@ -58,6 +59,7 @@ def test_a_connection_that_is_being_opened_stays_with_the_parent(steps):
     assert not errors
 
 
+@pytest.mark.slow
 def test_a_child_of_a_thread_keeps_no_port_of_its_parent():
     def fork(here: socket.socket, there: socket.socket) -> int:
         child = os.fork()
@@ -88,6 +90,7 @@ def test_a_child_of_a_thread_keeps_no_port_of_its_parent():
     run_and_fork(main)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("goes_on", [False, True])
 def test_a_trio_that_has_moved_its_parts_still_leaves_the_parent_its_connections(
     monkeypatch, capfd, goes_on

@@ -3,6 +3,7 @@
 from itertools import count
 from types import SimpleNamespace
 
+import pytest
 from opentelemetry.exporter.otlp.proto.http import trace_exporter
 from opentelemetry.sdk.trace import export
 from opentelemetry.sdk.trace.export.in_memory_span_exporter import InMemorySpanExporter
@@ -20,6 +21,7 @@ async def test_a_node_that_stops_sends_its_last_spans(monkeypatch):
     assert [each.name for each in kept.get_finished_spans()] == ["Set"]
 
 
+@pytest.mark.slow
 def test_a_request_begins_before_its_parts_however_slow_the_machine_is(monkeypatch):
     """Each reading of the wall clock is 10 ms later, yet the spans begin exactly 1 ms apart."""
     kept, clock_ns = InMemorySpanExporter(), count(1_700_000_000_000_000_000, 10_000_000)

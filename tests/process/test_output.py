@@ -71,6 +71,7 @@ def test_lines_come_in_order_and_whole(pipe):
     assert pipe.read_to(b"three") == "three"
 
 
+@pytest.mark.slow
 def test_a_reader_that_stands_still_costs_lines_and_nothing_else(pipe):
     """11 lines of 9 bytes fit into the 100 bytes that may wait; the other 39 are dropped."""
     pipe.fill()
@@ -118,6 +119,7 @@ def test_a_system_without_threads_to_spare_costs_lines_and_nothing_else(monkeypa
     assert pipe.read_to(b"missing\n") == "kept\n1 missing\n"
 
 
+@pytest.mark.slow
 def test_the_end_waits_for_a_slow_reader_but_not_for_ever(pipe):
     pipe.fill()
     pipe.out.write("last words\n")

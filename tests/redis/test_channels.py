@@ -75,6 +75,7 @@ async def test_a_resp2_subscriber_may_ping_and_unsubscribe_but_not_get():
         assert [await say("UNSUBSCRIBE"), await say("PING")] == [[b"unsubscribe", b"a", 0], "PONG"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_names_of_channels_obey_the_rules_of_keys():
     async with redis_cluster(1, rules()) as cluster:
@@ -95,6 +96,7 @@ async def test_names_of_channels_obey_the_rules_of_keys():
         assert (await some("PUBSUB CHANNELS")).startswith("-NOPERM")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_whose_token_is_removed_hears_nothing_more():
     async with redis_cluster(1, rules()) as cluster:
@@ -282,6 +284,7 @@ async def test_nodes_of_releases_without_channels_count_for_the_majority(monkeyp
         assert await (await talker(cluster, "n3"))("PUBLISH news a") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_messages_come_before_the_end_of_their_subscription():
     async with redis_cluster(1) as cluster:

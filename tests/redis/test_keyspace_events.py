@@ -99,6 +99,7 @@ async def test_the_setting_reaches_old_and_new_databases_and_each_port_has_its_n
         assert await heard(ordered) == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_option_counts_until_config_set_and_a_key_expires_untouched():
     async with redis_cluster(1, notify_keyspace_events="Ex", **ORDERED_PORT) as cluster:
@@ -111,6 +112,7 @@ async def test_the_option_counts_until_config_set_and_a_key_expires_untouched():
         assert await heard(subscriber, 1.5) == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_other_databases_refuse_events_and_count_that():
     async with redis_cluster(1, **ORDERED_PORT) as cluster:
@@ -129,6 +131,7 @@ async def test_other_databases_refuse_events_and_count_that():
         assert cluster["n1"].counter(refused, command="psubscribe") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_identity_hears_only_of_its_keys_and_no_messages_of_other_channels():
     def with_prefix(prefix):
@@ -236,6 +239,7 @@ async def test_lost_events_cut_off_the_subscribers_of_events_only(is_last):
         assert await heard(other) == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_subscription_begins_at_once_at_a_node_that_has_missed_earlier_events(monkeypatch):
     """Traefik does not wait for the confirmation: it reads its keys, and relies on events."""
@@ -282,6 +286,7 @@ async def test_without_events_a_subscriber_of_all_channels_needs_no_heads():
         assert await heard(subscriber, 15) == []
 
 
+@pytest.mark.slow
 @virtual()
 async def test_config_set_turns_no_events_on_beside_the_last_release(monkeypatch):
     monkeypatch.setattr(publisher, "_lacks_shards", lambda _: True)
@@ -292,6 +297,7 @@ async def test_config_set_turns_no_events_on_beside_the_last_release(monkeypatch
         assert await say(SET, b"") == "OK"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("module", "limit"), [(log, "COMMIT_BYTES_MAX"), (waiting_events, "WAITING_BYTES_MAX")]
 )
@@ -303,6 +309,7 @@ async def test_events_beyond_a_limit_cut_subscribers_off(monkeypatch, module, li
         assert await heard(subscriber, 3.5) == [CUT_OFF]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_database_that_config_set_has_not_reached_is_told_later(monkeypatch):
     async with watched("Kg", nodes=1) as (_, writer, subscriber):

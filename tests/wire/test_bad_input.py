@@ -235,6 +235,7 @@ def test_a_large_frame_has_no_extension_types():
     assert "extension" in refused(FRAME_START + b"\x91\x92\x01" + lists)
 
 
+@pytest.mark.slow
 def test_no_garbage_is_collected_while_a_large_frame_is_decoded():
     frame, collections = frame_of([W, [[] for _ in range(50_000)]]), []
     gc.collect()
@@ -275,6 +276,7 @@ PLAIN = st.recursive(
 )  # fmt: skip
 
 
+@pytest.mark.slow
 @settings(deadline=None)
 @given(st.binary(max_size=300))
 def test_random_bytes(frame):

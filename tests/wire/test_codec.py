@@ -48,6 +48,7 @@ def same(got, sent):
     return got == sent and repr(got) == repr(sent)
 
 
+@pytest.mark.slow
 @both
 @pytest.mark.parametrize("message_type", MESSAGE_TYPES.values())
 def test_every_message_is_covered(codec, message_type):

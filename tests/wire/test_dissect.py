@@ -75,6 +75,7 @@ def test_an_invalid_frame_is_not_dissected(frame):
     assert message_names(frame) == ()
 
 
+@pytest.mark.slow
 @given(frame=st.binary(max_size=40))
 def test_any_bytes(frame):
     """No exception is raised, whatever follows the first byte of a msgpack or JSON frame."""

@@ -97,6 +97,7 @@ async def test_nodes_and_clients_pack_what_they_say_to_each_other(monkeypatch):
     assert seen["compressed"] > 3
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_offers_no_compression_gets_uncompressed_frames(monkeypatch):
     monkeypatch.setattr("cluster.client.drivers.client_connections.offered", lambda: "")

@@ -29,6 +29,7 @@ def read(path):
         return list(reader)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_sample_has_its_share_and_all_slow_and_failed_requests_once(tmp_path):
     node = Coordinator()
@@ -54,6 +55,7 @@ async def test_a_sample_has_its_share_of_messages_and_all_that_is_rare(tmp_path)
     assert len(records) == pytest.approx(300, rel=0.1), "a tenth of the messages, 3 records each"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_full_files_rotate_and_a_follower_misses_nothing(tmp_path):
     trace = log()

@@ -23,6 +23,7 @@ def test_frames_ask_for_much_and_have_time_left_whenever_they_are_sent():
         assert {round(each.deadline - 1000.0, 3) for each in read} == {2.0}
 
 
+@pytest.mark.slow
 async def test_an_idle_client_reconnects_after_it_is_disconnected():
     came, enough = [], trio.Event()
 

@@ -10,6 +10,7 @@ from chaos.explore.search import THEMES
 from tests.chaos.explore.mutation import MUTANTS, mutated
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", MUTANTS)
 def test_the_schedule_of_a_mutant_fails_with_it_and_holds_without(name):
     schedule = MUTANTS[name]["schedule"]

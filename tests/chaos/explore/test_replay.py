@@ -67,6 +67,7 @@ def test_a_delayed_frame_may_set_the_clock_of_a_client_back():
     assert replay(schedule) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("call", ["touch", "expire"])
 def test_a_new_expiry_of_an_old_value_may_meet_a_new_register(call):
     schedule = f"""nodes=4 ttl_ms=600000: set n1 x A; wait 130000; hold n4 n2 1; hold n4 n3 1

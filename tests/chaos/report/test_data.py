@@ -44,6 +44,7 @@ def test_a_run_that_never_began_has_a_page_too():
     ]
 
 
+@pytest.mark.slow
 def test_everything_of_a_short_run_is_shown():
     run = sample_run(500)
     data = page_data(run)

@@ -83,6 +83,7 @@ def page():
     return Page(render(sample_run()))
 
 
+@pytest.mark.slow
 def test_hostile_strings_stay_data():
     page = Page(render(hostile_run()))
     usual = Page(render(sample_run(100)))
@@ -145,6 +146,7 @@ def test_the_policy_lets_our_style_and_script_run_and_nothing_else(page):
     assert policy == f"default-src 'none'; style-src {style}; script-src {script}"
 
 
+@pytest.mark.slow
 def test_the_style_begins_with_that_of_the_console(page):
     assert page.texts["style"][0].startswith((FOLDER / "base.css").read_text())
 
@@ -191,6 +193,7 @@ def test_an_error_of_a_script_is_told_before_anything_else_can_fail(page):
     assert script.index('addEventListener("error"') < script.index("JSON.parse(")
 
 
+@pytest.mark.slow
 def test_equal_runs_make_equal_pages():
     assert render(sample_run(300)) == render(sample_run(300))
 

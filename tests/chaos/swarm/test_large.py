@@ -36,6 +36,7 @@ def test_large_clusters_have_several_sizes_and_all_kinds_of_faults():
     assert {plan.options["replication_factor"] for plan in plans} == {3, 5}
 
 
+@pytest.mark.slow
 def test_choosing_the_size_that_the_seed_draws_changes_nothing():
     for plan in map(draw, range(20)):
         assert draw(plan.seed, nodes=plan.nodes) == plan

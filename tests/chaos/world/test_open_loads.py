@@ -21,6 +21,7 @@ def sleeping(seconds):
     return call
 
 
+@pytest.mark.slow
 def test_calls_arrive_whether_or_not_others_have_ended_and_count_where_they_end():
     """All calls begin in the first period and end in the second; every tenth one fails."""
 
@@ -45,6 +46,7 @@ def test_calls_arrive_whether_or_not_others_have_ended_and_count_where_they_end(
     assert "median 1000 ms, p99 1500 ms" in second
 
 
+@pytest.mark.slow
 def test_the_capacity_is_what_waiting_callers_get():
     async def scenario(world):
         async with world.open_load(sleeping(0.1)) as load:
@@ -53,6 +55,7 @@ def test_the_capacity_is_what_waiting_callers_get():
     play(scenario, nodes=1)
 
 
+@pytest.mark.slow
 def test_calls_that_never_end_are_limited_and_cancelled(monkeypatch):
     monkeypatch.setattr(open_load, "UNDER_WAY_MAX", 5)
 
@@ -80,6 +83,7 @@ def test_only_the_named_errors_count_as_failures():
     play(scenario, nodes=1)
 
 
+@pytest.mark.slow
 def test_bad_arguments_are_refused():
     async def scenario(world):
         for nodes, share in ("n1", 0), ("n1", 2), ("c*", 0.5), ("n9", 0.5):
@@ -95,6 +99,7 @@ def test_bad_arguments_are_refused():
     play(scenario, nodes=1)
 
 
+@pytest.mark.slow
 def test_limits_multiply_and_belong_to_the_machine():
     async def scenario(world):
         def shares():

@@ -251,6 +251,7 @@ async def test_an_interrupted_import_names_the_place_where_it_goes_on(tmp_path, 
         assert ran.code == 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_ctrl_c_ends_an_import_between_two_portions(tmp_path, monkeypatch):
     monkeypatch.setattr(exporting, "LISTED_KEYS_MAX", 500)
@@ -302,6 +303,7 @@ async def test_a_client_exports_and_imports_what_it_may_use(tmp_path, monkeypatc
         assert (ran.code, ran.out) == (0, b"30 written\n")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_file_of_format_1_opens_for_ever():
     async with memory_cluster(1) as cluster, cluster.client(serializer=Pickles()) as cache:
@@ -327,6 +329,7 @@ async def test_values_that_are_too_large_are_named_and_all_others_stored(tmp_pat
         assert "large is not restored: a value has 5000 bytes, the limit is 4096" in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_fewer_values_are_read_together_if_they_take_too_long(tmp_path, monkeypatch):
     read = exporting.Exporter._read
@@ -425,6 +428,7 @@ async def test_expiry_is_exact_unless_nodes_are_older(monkeypatch, options, is_o
     assert found == pytest.approx([*ends.values()], abs=100 * is_old)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_invalid_items_of_a_file_do_not_end_an_import():
     good = record_of(b"v")
@@ -441,6 +445,7 @@ async def test_invalid_items_of_a_file_do_not_end_an_import():
         assert list(await cache.get_many(list("abcde"))) == ["a", "c", "e"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_that_nodes_refuse_are_named_and_all_others_stored(monkeypatch):
     monkeypatch.setattr(importing, "NAMED_MAX", 2)
@@ -510,6 +515,7 @@ async def test_a_compressed_file_gives_what_is_readable(tmp_path):
             assert "does not look like" in ran.err
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_export_is_synced_before_its_rename_and_its_folder_after(tmp_path, monkeypatch):
     synced = []
@@ -544,6 +550,7 @@ async def test_the_keys_of_a_page_are_freed_without_the_garbage_collector():
         gc.enable()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_export_has_the_rights_of_the_one_that_it_replaces(tmp_path, monkeypatch):
     path = tmp_path / "keys.hc"

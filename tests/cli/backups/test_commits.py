@@ -85,6 +85,7 @@ def test_every_order_of_five_snapshots_needs_only_the_history():
     assert not any(model.restores(taken, [0] * 5) for taken in orders[::10])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seeds", [10, pytest.param(1000, marks=pytest.mark.nightly)])
 def test_random_snapshots_restore_an_exact_commit_or_report_that_they_cannot(seeds):
     for rng in map(random.Random, range(seeds)):

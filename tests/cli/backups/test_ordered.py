@@ -130,6 +130,7 @@ async def test_long_keys_come_back(tmp_path, name):
         assert await call(cluster, ["get", text], ["llen", queue]) == [b"v" * 300, len(TASKS)]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_last_release_imports_the_keys_beside_a_long_one(tmp_path, monkeypatch):
     async with memory_cluster(1, **SMALL) as cluster:
@@ -260,6 +261,7 @@ async def test_a_full_cluster_ends_the_import_at_the_beginning_of_a_key():
         assert await call(cluster, ["dbsize"]) == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("fields", "why"),
     [

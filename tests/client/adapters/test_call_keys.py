@@ -503,6 +503,7 @@ def test_classes_that_are_made_at_run_time_are_told_apart_by_their_definitions(m
     assert KEYS.key_of(make("x")) == KEYS.key_of(make("x")) != KEYS.key_of(make("y"))
 
 
+@pytest.mark.slow
 def test_a_class_that_is_made_at_run_time_is_refused_if_it_has_hidden_state():
     for hidden in (object(), (each for each in "a"), [0] * PARTS_MAX):
         made = type("Row", (), {"hidden": hidden, "__call__": report})

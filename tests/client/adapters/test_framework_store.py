@@ -160,6 +160,7 @@ def test_an_old_value_goes_although_its_stamp_is_ahead_of_the_time(town, store):
     assert store.get(KEY, None) is None
 
 
+@pytest.mark.slow
 def test_a_retried_delete_keeps_a_value_written_since(town, store):
     store.set(KEY, "ada", 60)
     refuse(town)
@@ -265,6 +266,7 @@ def test_while_the_cache_is_away_the_log_shows_no_key_and_counts_what_is_repeate
     cache._client.close()
 
 
+@pytest.mark.slow
 def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, store, monkeypatch):
     store.set(KEY, "ada", 60)
 
@@ -281,6 +283,7 @@ def test_a_write_that_began_before_a_failed_delete_brings_nothing_back(town, sto
     assert store.get(KEY, None) is None
 
 
+@pytest.mark.slow
 def test_an_old_value_goes_though_the_owners_of_another_key_are_down(town, store, monkeypatch):
     monkeypatch.setattr(framework_store, "APART_S", PATIENCE_S)
     down = {b"other", KEY.encode()}

@@ -86,6 +86,7 @@ def five(a, b, c, d, e):
     """Not called."""
 
 
+@pytest.mark.slow
 def test_any_combination_of_equal_arguments_is_invalidated():
     rng, keys = random.Random(0), CallKeys(five)
     nestings = [lambda value: value] * 6 + [Request, lambda value: {"a": [value]}]
@@ -129,6 +130,7 @@ class Prices:
         return cached(cache, ttl, name="price", **options)(self.price)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("options", [{}, {"near": 30}])
 def test_equal_calls_stay_cached_side_by_side_until_one_is_invalidated(options):
     @in_time
@@ -146,6 +148,7 @@ def test_equal_calls_stay_cached_side_by_side_until_one_is_invalidated(options):
     check()
 
 
+@pytest.mark.slow
 @in_time
 async def test_concurrent_callers_of_group_members_run_the_function_once_for_each(town):
     source = Prices(1.0)
@@ -155,6 +158,7 @@ async def test_concurrent_callers_of_group_members_run_the_function_once_for_eac
     assert source.runs == len(SEVENS)
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_run_in_flight_does_not_outlive_the_invalidation_of_an_equal_call(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -201,6 +205,7 @@ async def test_callers_of_a_group_member_share_runs_during_an_outage(town):
         assert 1 <= source.runs <= 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_old_result_is_not_used_if_the_delete_of_a_joining_member_is_lost():
     async with memory_cluster(1) as cluster, cluster.client() as cache:

@@ -43,6 +43,7 @@ def test_a_key_function_needs_a_name():
         cached(None, 60, key=str)(len).invalidate_all()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_may_use_only_its_package_invalidates_its_own_results(identities):  # noqa: F811
     path = identities(job=scopes("read", "write") + '\nkey_prefixes = ["tests."]')

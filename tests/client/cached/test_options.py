@@ -97,6 +97,7 @@ async def test_results_that_the_predicate_rejects_are_returned_but_not_stored(to
             await cached(cache, 60, name="other", store_if=lambda _: 1 / 0)(user)()
 
 
+@pytest.mark.slow
 @in_time
 async def test_callers_do_not_queue_for_a_result_that_is_not_stored(town):
     runs = []
@@ -115,6 +116,7 @@ async def test_callers_do_not_queue_for_a_result_that_is_not_stored(town):
             assert len(runs) == runs_so_far
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("decorate", [passing, without_wraps, Timed, timed_with_wraps])
 def test_an_async_method_is_cached_and_invalidated_above_any_decorator(decorate):
     @in_time

@@ -41,6 +41,7 @@ async def node(answer, verdict=lambda hello: judge(hello, LOCAL)):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 async def test_an_answer():
     def answer(request):
         assert (request.topic, request.arguments) == ("ring", {"key": "k"})
@@ -52,6 +53,7 @@ async def test_an_answer():
         assert await ask_node(address, "ring", {"key": "k"}, PATIENCE_S) == {"epoch": 1}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("reply", "error", "part"),
     [
@@ -72,6 +74,7 @@ async def test_a_refused_connection():
             await ask_node(address, "ring", {}, PATIENCE_S)
 
 
+@pytest.mark.slow
 async def test_an_address_that_leads_to_another_node():
     async with node(lambda request: [ControlReply(request.request_id, "here")]) as address:
         assert await ask_node(address, "drain", {}, PATIENCE_S, node_id="n1") == "here"
@@ -79,6 +82,7 @@ async def test_an_address_that_leads_to_another_node():
             await ask_node(address, "drain", {}, PATIENCE_S, node_id="n2")
 
 
+@pytest.mark.slow
 async def test_no_answer():
     async with node(lambda _: []) as address:
         with pytest.raises(Timeout, match=r"within 0\.1 s"):

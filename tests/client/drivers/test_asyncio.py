@@ -44,6 +44,7 @@ def run(request):
     return run
 
 
+@pytest.mark.slow
 def test_many_tasks_share_frames(town, run):
     async def work(cache, number):
         for turn in range(10):
@@ -124,6 +125,7 @@ async def lose(cache):
         pytest.fail("the block went on")
 
 
+@pytest.mark.slow
 def test_a_lost_lock_ends_its_block_where_it_waits(town, run):
     async def main():
         async with connect(*town.addresses, timeout=PATIENCE_S) as cache:
@@ -135,6 +137,7 @@ def test_a_lost_lock_ends_its_block_where_it_waits(town, run):
     run(main())
 
 
+@pytest.mark.slow
 def test_a_cancelled_block_frees_its_lock(town, run):
     async def main():
         async with connect(*town.addresses, timeout=PATIENCE_S) as cache:
@@ -182,6 +185,7 @@ def test_closing_fails_those_who_wait(town, run):
     run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not hasattr(os, "fork"), reason="this system has no fork")
 @pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
 def test_a_forked_process_is_told_and_the_parent_goes_on(town, run):

@@ -65,6 +65,7 @@ async def test_another_node_takes_over_when_one_ends(town):
         assert await cache.set("k", 2)
 
 
+@pytest.mark.slow
 @over_tls
 async def test_a_node_that_cannot_be_trusted_is_told_apart(town):
     stranger = Office(Path(town.certificates.files.ca).with_name("stranger"))

@@ -9,6 +9,7 @@ import pytest
 
 from cluster.client import blocking
 from cluster.client.blocking import connect
+from cluster.client.drivers import background
 from cluster.client.drivers.background import IdleWatch
 from cluster.core.ring.ring import RingView
 from cluster.core.ring.ring_spec import RingMember
@@ -21,7 +22,8 @@ from tests.kit.waiting import block_until
 
 
 @pytest.fixture
-def town():
+def town(monkeypatch):
+    monkeypatch.setattr(background, "JOIN_S", PATIENCE_S)  # these tests count the threads left
     with nodes_beside() as town:
         yield town
 
@@ -96,6 +98,7 @@ def test_no_thread_looks_after_connections_at_the_moment_of_a_fork(town):
         assert len(idle_threads()) == len(before) + 1
 
 
+@pytest.mark.slow
 def test_a_name_is_looked_up_anew_when_all_nodes_are_lost(town, monkeypatch):
     """An example is the name of a Kubernetes service whose nodes have all been replaced."""
     behind = [town.addresses[0]]
@@ -150,6 +153,7 @@ def test_the_thread_does_not_wait_on_a_lock():
     assert not thread.is_alive()
 
 
+@pytest.mark.slow
 def test_the_thread_is_started_again_once_the_process_can_open_sockets(monkeypatch):
     def refuse():
         raise OSError(errno.EMFILE, "too many open files")

@@ -69,6 +69,7 @@ async def test_a_connection_on_trio_has_its_frames_after_a_send_has_failed(certi
             await connection.receive()
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("new_loop", [asyncio.new_event_loop, uvloop.new_event_loop])
 def test_a_client_on_asyncio_takes_an_unread_write_to_another_node(new_loop, certificates):
     asked, stands_still = [], threading.Event()

@@ -64,6 +64,7 @@ def kill_connection(cluster, cache):
     cluster.clock.call_later(0.00005, lost.stop)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("codec", ["msgpack", "json"])
 @pytest.mark.parametrize("dead", ["first", "second", "first and second"])
@@ -81,6 +82,7 @@ async def test_a_copy_with_a_connection_never_gets_the_outcome_of_an_equal_write
         assert first.statistics().resent_writes == ("first" in dead)
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("direct", [False, True])
 async def test_a_copy_repeats_its_reads_in_a_new_session(direct):
@@ -97,6 +99,7 @@ async def fail_to_count(cache):
         await cache.incr("count")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_copy_is_noticed_after_a_crash_of_the_front_door():
     async with memory_cluster(1) as cluster, copies(cluster) as (original, copy):

@@ -131,6 +131,7 @@ def test_closing_fails_those_who_wait_and_those_who_come(town):
     cache.close()
 
 
+@pytest.mark.slow
 def test_a_forgotten_cache_closes_its_sockets(town):
     cache = connect(*town.addresses, timeout=PATIENCE_S)
     assert cache.set("k", 1)
@@ -138,6 +139,7 @@ def test_a_forgotten_cache_closes_its_sockets(town):
     gc.collect()  # an open socket would warn, which fails the test
 
 
+@pytest.mark.slow
 def test_after_a_pause_the_first_write_finds_what_was_closed_meanwhile(town, cache):
     cache.set("k", 0)
     for node in town.nodes[1:]:
@@ -209,6 +211,7 @@ def interrupt_soon(condition) -> threading.Thread:
     return thread
 
 
+@pytest.mark.slow
 def test_ctrl_c_ends_a_call_that_waits_and_nothing_else(town, cache):
     for node in town.nodes:
         node.script = lambda m: None if isinstance(m, Read) else NotImplemented
@@ -403,6 +406,7 @@ def test_pending_writes_of_other_threads_end_despite_a_second_interrupt(town, ca
             waiting.result(timeout=PATIENCE_S / 2)
 
 
+@pytest.mark.slow
 def test_a_signal_handler_may_call_while_its_thread_waits(town, cache):
     found = []
     for node in town.nodes:
@@ -426,6 +430,7 @@ def test_a_signal_handler_may_call_while_its_thread_waits(town, cache):
     assert found == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("calls", [1, 5])
 def test_while_a_signal_handler_runs_for_long_another_thread_leads(monkeypatch, town, cache, calls):
     for node in town.nodes:
@@ -482,6 +487,7 @@ def test_a_call_in_the_middle_of_another_one_is_refused(cache):
 # ---------------------------------------------------------------- other kinds of programs
 
 
+@pytest.mark.slow
 def test_a_lock_that_is_lost_is_told_at_the_end(town, cache):
     held = cache.lock("job", ttl=6)  # it is looked at every 2 s, and would end after 6
     lock = held.__enter__()

@@ -51,6 +51,7 @@ def test_two_seeds_of_one_node_end_with_one_connection():
     assert world.get(b"k").outcomes == [None]
 
 
+@pytest.mark.slow
 def test_seeds_are_dialled_for_ever_with_backoff():
     world = World([], ["a:1", "b:1"])
     world.advance(600.0)
@@ -261,6 +262,7 @@ def test_when_every_node_refuses_operations_fail_at_once_and_work_again_soon_aft
     assert world.get(b"k").outcomes[0] is not None
 
 
+@pytest.mark.slow
 def test_an_error_of_a_large_cluster_has_a_bounded_text():
     world = World([], [f"seed-{number}:1" for number in range(256)])
     text = str(world.get(b"k").outcomes[0])

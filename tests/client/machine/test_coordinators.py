@@ -213,6 +213,7 @@ def test_while_there_is_an_old_node_all_ask_first_owners():
     assert all(client.asks(key) == client.first(key) for key in KEYS)
 
 
+@pytest.mark.slow
 def test_the_memory_has_a_limit():
     client = Client(1)
     for number in range(5 * KEYS_REMEMBERED):
@@ -283,6 +284,7 @@ def test_a_client_goes_back_to_one_coordinator_by_itself():
     assert sum(after[name] > before[name] for name in THREE) == 1
 
 
+@pytest.mark.slow
 def test_atomic_operations_meet_at_the_first_owner_also_while_another_node_is_late():
     world = World(cluster("n1", "n2", "n3"), [address_of("n1")])
     view, world.hold_replies = world.core.view, set(world.nodes)

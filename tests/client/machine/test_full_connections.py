@@ -15,6 +15,7 @@ async def set_all(cache) -> None:
             nursery.start_soon(cache.set, key, value)
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_more_than_a_connection_takes_at_once_arrives_whole(town):
     async with town.connect(direct=False) as cache:
@@ -22,6 +23,7 @@ async def test_more_than_a_connection_takes_at_once_arrives_whole(town):
         assert {key: await cache.get(key) for key in VALUES} == VALUES
 
 
+@pytest.mark.slow
 @in_time
 async def test_requests_leave_as_fast_as_a_slow_connection_takes_them(town):
     async with town.connect(*town.addresses, direct=False) as cache:

@@ -67,6 +67,7 @@ async def _nothing():
     await trio.lowlevel.checkpoint()
 
 
+@pytest.mark.slow
 @in_time
 async def test_of_all_callers_in_the_cluster_one_loads(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -87,6 +88,7 @@ async def test_a_slow_loader_keeps_its_lease(town):
         assert source.calls == 1
 
 
+@pytest.mark.slow
 @in_time
 async def test_an_exception_reaches_its_caller_and_the_others_get_the_next_value(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -160,6 +162,7 @@ async def test_a_value_without_a_copy_delays_nobody_by_more_than_one_loader(town
         assert max(took) < 2 * 5 + 1
 
 
+@pytest.mark.slow
 @in_time
 async def test_an_invalidation_during_a_load_costs_one_more_load(town):
     async with AsyncExitStack() as stack:
@@ -197,6 +200,7 @@ async def test_an_overdue_loader_that_fails_leaves_the_claim_to_its_successor(to
         assert await cache.get("report") == {"load": 1}
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_timeout_that_covers_one_loader_is_enough_if_nothing_is_stored(town):
     async def load():
@@ -212,6 +216,7 @@ async def test_a_timeout_that_covers_one_loader_is_enough_if_nothing_is_stored(t
             await trio.sleep(0.1)
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_callers_waiting_for_a_failing_loader_share_its_failures(town):
     async with town.connect() as cache:
@@ -221,6 +226,7 @@ async def test_callers_waiting_for_a_failing_loader_share_its_failures(town):
         assert source.calls <= CALLERS // 2, "two, and more for late callers on a busy machine"
 
 
+@pytest.mark.slow
 @in_time
 async def test_when_the_process_of_a_loader_dies_another_one_loads(town):
     async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:
@@ -241,6 +247,7 @@ async def test_when_the_process_of_a_loader_dies_another_one_loads(town):
         assert await other.get("report") == "newer", "a loader without its lease stores nothing"
 
 
+@pytest.mark.slow
 @in_time
 async def test_the_old_value_is_served_while_one_loads_anew(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -261,6 +268,7 @@ async def test_the_old_value_is_served_while_one_loads_anew(town):
         assert await other.get_or_load("report", source.load, **how) == {"load": 3}
 
 
+@pytest.mark.slow
 @in_time
 async def test_waiting_is_bounded(town):
     async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:

@@ -57,6 +57,7 @@ async def ask_at_once(cache, source, **options):
     return results
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_while_no_node_can_be_reached_the_loader_is_called_at_once(town):
     async with town.connect(timeout=60.0) as cache:
@@ -79,6 +80,7 @@ async def test_while_no_node_can_be_reached_the_loader_is_called_at_once(town):
         assert source.calls == calls
 
 
+@pytest.mark.slow
 @in_time
 async def test_nodes_that_say_nothing_cost_a_caller_one_timeout_at_most(town):
     async with town.client("a", timeout=2.0) as cache:
@@ -132,6 +134,7 @@ async def test_a_cluster_that_is_only_slow_is_used_again(town):
         assert seen[-100:] == ["cached"] * 100
 
 
+@pytest.mark.slow
 @everywhere(value_max=100)
 @pytest.mark.filterwarnings("error")
 async def test_a_loaded_value_that_cannot_be_stored_still_reaches_its_callers(town):
@@ -151,6 +154,7 @@ async def test_a_loaded_value_that_cannot_be_stored_still_reaches_its_callers(to
         assert cache.statistics().loads.not_stored == calls
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_a_full_store_does_not_keep_a_value_from_its_caller(town):
     async with town.connect() as cache:
@@ -183,6 +187,7 @@ async def test_the_longest_keys_can_be_loaded(town):
         assert await cache.get(key) == 1
 
 
+@pytest.mark.slow
 @in_time
 async def test_waiting_callers_share_one_load_when_the_cluster_goes_down(town):
     async with town.connect() as cache:
@@ -232,6 +237,7 @@ async def test_a_value_in_the_format_of_an_older_release_is_loaded_anew(town):
         assert cache.statistics().loads.unreadable > 0
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_errors_of_the_loader_are_its_own(town):
     async with town.connect() as cache:
@@ -262,6 +268,7 @@ async def test_a_stale_value_is_returned_soon_while_a_slow_reload_runs(town):
         assert slow.calls == 1
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_value_that_is_there_is_served_if_its_refresh_fails(town):
     async with town.client("a") as cache:

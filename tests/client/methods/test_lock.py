@@ -198,6 +198,7 @@ def test_each_call_of_a_decorated_function_takes_the_lock():
     assert seen == [True, True]
 
 
+@pytest.mark.slow
 @pytest.mark.filterwarnings("ignore:coroutine .* was never awaited:RuntimeWarning")
 @pytest.mark.parametrize(
     ("module", "also_at_the_end"),
@@ -244,6 +245,7 @@ async def test_it_is_renewed_while_the_block_runs(town):
             assert later.token > lock.token
 
 
+@pytest.mark.slow
 @in_time
 async def test_the_lock_of_a_client_that_is_gone_ends_by_itself(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -359,6 +361,7 @@ class Ledger:
         self.invoices.append(invoice)
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_holder_that_wakes_up_late_is_refused_by_its_token(town):
     async with town.client("a") as one, town.client("b") as other, trio.open_nursery() as nursery:
@@ -495,6 +498,7 @@ async def test_acquiring_times_out_if_replies_take_longer_than_the_lease():
     assert not slow.lease.is_held
 
 
+@pytest.mark.slow
 @in_time
 async def test_it_survives_a_while_without_answers(town):
     """The block would raise `LockLost` if the lock did not survive."""
@@ -545,6 +549,7 @@ async def test_while_no_node_can_be_reached_nobody_waits_for_a_lock(town):
             assert trio.current_time() - before <= most_s
 
 
+@pytest.mark.slow
 @in_time
 async def test_waiting_for_a_lock_raises_when_the_client_is_closed(town):
     told_at = []
@@ -564,6 +569,7 @@ async def test_waiting_for_a_lock_raises_when_the_client_is_closed(town):
         assert told_at[0] - closed_at < 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", ["crash", "silence"])
 @pytest.mark.parametrize(("ttl", "timeout"), [(10, 2), (3, 2), (10, 10)])
 def test_a_lock_outlasts_the_node_that_was_asked_to_renew_it(how, ttl, timeout):

@@ -128,6 +128,7 @@ def test_waiters_keep_their_order_between_two_renewals_after_clocks_were_set_bac
 
 
 # With a ttl of 3, each block of 1.01 s ends just after a renewal.
+@pytest.mark.slow
 @in_time_with((1, 10, False), (1, 10, True), (1.01, 3, False), (0.1, 1, False))
 async def test_a_waiter_gets_its_turn_although_the_holder_takes_it_again(
     town, block_s, ttl, shared
@@ -142,6 +143,7 @@ async def test_a_waiter_gets_its_turn_although_the_holder_takes_it_again(
             await trio.sleep(0.6)
 
 
+@pytest.mark.slow
 @everywhere(wall_ms=count(WALL_MS).__next__)  # so slow that nothing expires
 async def test_every_kind_of_client_lets_a_waiter_go_first(town):
     order = []
@@ -237,6 +239,7 @@ async def test_a_holder_that_has_stood_behind_others_hands_over_with_one_request
         assert await cache.get(LOCK) == RESERVATION
 
 
+@pytest.mark.slow
 @in_time_with((False, 55), (True, 110))
 async def test_the_first_waiter_asks_ever_more_rarely(town, has_met_others, requests_max):
     async with town.client("a") as cache:
@@ -251,6 +254,7 @@ async def test_the_first_waiter_asks_ever_more_rarely(town, has_met_others, requ
     assert requests_by_kind(town).total() - at_first <= 22
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_lock_without_waiters_costs_one_request_for_each_step(town):
     async with town.client("a") as cache:
@@ -262,6 +266,7 @@ async def test_a_lock_without_waiters_costs_one_request_for_each_step(town):
     assert not town.requests(Read)
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_waiter_that_has_crashed_holds_up_others_only_briefly(town):
     async with (
@@ -278,6 +283,7 @@ async def test_a_waiter_that_has_crashed_holds_up_others_only_briefly(town):
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @in_time_with((False,), (True,))
 async def test_a_waiter_that_gives_up_leaves_nothing_behind(town, cancelled):
     async with town.client("a") as holder, town.client("b") as other:
@@ -299,6 +305,7 @@ async def test_a_reservation_without_a_waiter_is_taken_at_once(town):
         assert await seconds_to_take(cache, timeout=0.05) < 0.05
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_mark_changes_neither_value_nor_expiry(town):
     """Holders of release 0.3.0 renew and release their locks by the value."""
@@ -324,6 +331,7 @@ async def test_a_lock_works_without_its_line(town, code):
         assert await seconds_to_take(other) < 1.6
 
 
+@pytest.mark.slow
 @in_time_with((FailureCode.FULL,), (FailureCode.UNAVAILABLE,))
 async def test_a_lock_is_deleted_if_its_reservation_is_refused(town, code):
     on_atomic(
@@ -365,6 +373,7 @@ def test_long_names_have_places_of_their_own():
 # ---------------------------------------------------------------------- nodes in trouble
 
 
+@pytest.mark.slow
 @in_time
 async def test_overloaded_nodes_are_asked_rarely(town):
     async with town.client("a") as cache:
@@ -375,6 +384,7 @@ async def test_overloaded_nodes_are_asked_rarely(town):
     assert 5 < decide.call_count < 25
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_release_is_repeated_until_nodes_accept_it(town):
     async with town.client("a") as cache:
@@ -428,6 +438,7 @@ async def test_releases_that_are_refused_are_repeated_within_the_retry_budget(to
     assert requests_by_kind(town)["DELETE"] - in_blocks <= 8 * RETRY_FLOOR_PER_S + 2
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_lost_lock_is_released_if_its_renewals_took_effect_without_an_answer(town):
     def renew_silently(node, message):

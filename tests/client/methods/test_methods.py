@@ -31,6 +31,7 @@ from tests.client.kit.remote import WORLDS
 from tests.kit.waiting import until
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_values_go_and_come(town):
     async with town.connect() as cache:
@@ -105,6 +106,7 @@ async def test_json_works_as_well(town):
         assert await cache.get(b"\xff") == b"\x00\xff"
 
 
+@pytest.mark.slow
 @in_both()
 async def test_many_requests_share_frames_and_one_connection_per_node(town):
     async with town.connect() as cache:
@@ -149,6 +151,7 @@ async def test_a_batch_error_names_what_was_done_and_what_not(town):
         assert set(caught.value.errors) == {"good", "bad"}
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS, value_max=100)
 async def test_bad_arguments_are_refused_before_anything_is_sent(town):
     async with town.connect() as cache:
@@ -226,6 +229,7 @@ async def test_a_cancelled_caller_leaves_nothing_behind(town):
         await cache.set("k", 1)
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS, count=1)
 async def test_the_deadline_is_kept_and_told(town):
     async with town.connect(timeout=20) as cache:
@@ -278,6 +282,7 @@ async def test_a_write_is_repeated_after_a_lost_connection(town):
         assert cache.statistics().resent_writes == 1
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS, count=1)
 async def test_no_node_is_unavailable_and_names_each_address(town):
     other = "nowhere:9"
@@ -387,6 +392,7 @@ async def test_bad_arguments_of_connect(seeds, options, error):
             pytest.fail("connected")
 
 
+@pytest.mark.slow
 def test_the_same_seed_gives_the_same_run():
     def trace() -> list[tuple[float, str]]:
         seen: list[tuple[float, str]] = []

@@ -18,6 +18,7 @@ def short_pages(monkeypatch):
     monkeypatch.setattr(listing, "LONG_PAGE_KEYS_MAX", 10)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("deleted", "cause", "raised", "effect"),
     [
@@ -68,6 +69,7 @@ async def test_clear_is_partial_if_the_cluster_ends_after_a_page(monkeypatch):
             assert caught.value.effect is effect
 
 
+@pytest.mark.slow
 @virtual()
 async def test_script_flush_says_that_scripts_may_be_deleted(monkeypatch):
     async def refused(*_):
@@ -81,6 +83,7 @@ async def test_script_flush_says_that_scripts_may_be_deleted(monkeypatch):
     assert answer.text.startswith("ERR the command was executed in part, so that some scripts")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("first", [Timeout, Unavailable])
 @virtual()
 async def test_a_lock_has_the_effect_of_all_attempts_to_take_it(monkeypatch, first):

@@ -73,6 +73,7 @@ def test_a_duplicate_refresh_or_one_over_the_limit_is_skipped():
     assert not refreshes.ask(flight_of(WAITING_MAX)), "one over the limit"
 
 
+@pytest.mark.slow
 @in_time
 async def test_each_refresh_runs_in_the_context_of_its_caller(town):
     tenant = ContextVar("tenant")

@@ -1,5 +1,6 @@
 """Locks whose release gets no answer are soon free all the same."""
 
+import pytest
 import trio
 
 from cluster.core.messages.operations import Atomic, AtomicKind
@@ -45,6 +46,7 @@ async def test_a_lock_is_free_soon_after_the_node_that_was_to_release_it_is_kill
             assert trio.current_time() - started < 0.5
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_another_node_releases_what_a_killed_one_did_not(town):
     """The clocks of these nodes stand still, so no lock expires."""
@@ -57,6 +59,7 @@ async def test_another_node_releases_what_a_killed_one_did_not(town):
                 pass
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_its_holder_goes_on_while_it_is_released_later(town):
     async with town.connect(*town.addresses) as cache:
@@ -88,6 +91,7 @@ async def test_the_next_load_is_not_delayed_by_a_node_killed_during_release(town
         assert trio.current_time() - started < 0.5
 
 
+@pytest.mark.slow
 @in_time
 async def test_a_lock_granted_after_its_caller_was_cancelled_is_released(town):
     """The node was paused, and another one got the release before the lock was taken."""

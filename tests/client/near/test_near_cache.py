@@ -76,6 +76,7 @@ async def test_one_key_named_twice_has_one_answer(town):
         assert await cache.get_many(["k", b"k"]) == {}
 
 
+@pytest.mark.slow
 @in_time
 async def test_another_ring_ends_what_nobody_tells_of_any_more(town):
     """A ring change drops entries whose node sends no more invalidations, even without requests."""
@@ -91,6 +92,7 @@ async def test_another_ring_ends_what_nobody_tells_of_any_more(town):
         assert (cache.statistics().near.ended_by_push, cache.statistics().near.misses) == (1, 1)
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_own_writes_are_there_at_once(town):
     async with town.connect(near=LONG_LEASE_S) as cache:
@@ -125,6 +127,7 @@ async def test_own_writes_are_there_at_once(town):
         assert misses(cache) == 1
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_some_reads_always_ask(town):
     async with town.connect(near=LONG_LEASE_S) as cache, town.connect() as other:
@@ -148,6 +151,7 @@ async def test_some_reads_always_ask(town):
             await cache.get("k", timeout=0)
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_after_a_write_that_failed_the_nodes_are_asked(town):
     async with town.connect(near=LONG_LEASE_S) as cache:
@@ -230,6 +234,7 @@ async def test_one_caller_renews_what_is_in_use_before_its_lease_ends(town):
         assert 10 <= reads(town) <= 13, "100 seconds, of which each lease is used for 8 to 10"
 
 
+@pytest.mark.slow
 @in_both(worlds=WORLDS)
 async def test_it_is_bounded_in_entries_and_in_bytes(town):
     async with town.connect(near=Near(lease=LONG_LEASE_S, entries=10)) as cache:
@@ -272,6 +277,7 @@ async def test_invalid_near_cache_options_are_refused(town):
     assert Near(lease=5).absent_s == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("run", "connect", "sleep", "turns"),
     [
@@ -309,6 +315,7 @@ def test_hits_let_other_tasks_have_their_turn(run, connect, sleep, turns):
         run(main) if run is trio.run else run(main())
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("world", ["trio", "asyncio", "threads"])
 def test_a_lease_ends_while_the_machine_sleeps(world, monkeypatch):
     slept_s = 0.0
@@ -415,6 +422,7 @@ def test_a_forked_process_has_one_of_its_own():
     assert done.stdout.strip() == "fine", done.stdout + done.stderr
 
 
+@pytest.mark.slow
 def test_threads_that_begin_together_all_follow_what_they_ask_for(monkeypatch):
     class SlowFeed(Feed):
         def __init__(self, *told):

@@ -159,6 +159,7 @@ def test_a_lease_that_counts_from_the_answer_is_found():
         play(SEEDS, kind=CountsFromTheAnswer)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("planted", [KeepsWhatComesLast, NeverEnds])
 def test_fills_that_overtake_writes_are_found(planted, monkeypatch):
     monkeypatch.setattr(near_cache, "NearStore", planted)
@@ -223,6 +224,7 @@ def test_once_a_node_was_heard_nothing_is_held_that_is_older():
     check_invalidations()
 
 
+@pytest.mark.slow
 def test_the_same_where_partitions_are_given_up(monkeypatch):
     monkeypatch.setattr(near_feed, "IN_VAIN_MAX", 1)
     check_invalidations()

@@ -204,6 +204,7 @@ def _small_log(monkeypatch):
     monkeypatch.setattr(change_log, "POLL_KEYS_MAX", 3)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "seeds",
     [1, pytest.param(15, marks=pytest.mark.swarm), pytest.param(500, marks=pytest.mark.nightly)],

@@ -132,6 +132,7 @@ def test_that_check_finds_planted_bugs(bug, monkeypatch):
         check_stopped_worker(STOPPED["put"], OUTDATING["put"])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_late_answers_held_locks_and_damage_only_cause_misses(seed):
     rng = random.Random(seed)

@@ -121,6 +121,7 @@ def test_the_advised_result_is_kept(refused, advice, advised):
     check_advice(refused, advice, *advised)
 
 
+@pytest.mark.slow
 def test_deeply_nested_objects_are_kept_in_a_list():
     chain = functools.reduce(lambda inner, _: Box(inner), range(2000), None)
 
@@ -307,6 +308,7 @@ async def name_of(database, user):
     RUNS.append((database, user))
 
 
+@pytest.mark.slow
 @in_time
 async def test_calls_below_another_decorator_are_kept_and_invalidated_as_the_manual_says(town):
     async with town.client("a") as cache:

@@ -69,6 +69,7 @@ async def all_at_once(functions):
     return results
 
 
+@pytest.mark.slow
 @in_time
 async def test_all_callers_get_objects_of_their_own_from_one_run(town):
     async with town.client("a") as one, town.client("b") as other:
@@ -160,6 +161,7 @@ def hidden(method):
     return call
 
 
+@pytest.mark.slow
 def test_methods_are_invalidated_through_their_objects():
     runs = []
     with nodes_beside() as town, blocking.connect(*town.addresses, timeout=PATIENCE_S) as cache:

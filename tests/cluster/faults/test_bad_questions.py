@@ -25,6 +25,7 @@ BAD = [
 ]
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(("topic", "arguments"), BAD)
 async def test_a_bad_question_is_refused_and_changes_nothing(topic, arguments):

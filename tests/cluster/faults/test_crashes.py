@@ -75,6 +75,7 @@ async def test_a_crash_before_the_ring_is_founded_delays_it_only(actor):
         await cluster.serving()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_hardly_notices_that_the_front_door_crashed():
     async with memory_cluster(1) as cluster, cluster.client() as cache:
@@ -125,6 +126,7 @@ async def test_a_crash_of_the_replicator_ends_the_node_with_a_clear_reason():
         assert cluster["n1"].node.boot > life.node.boot
 
 
+@pytest.mark.slow
 @virtual()
 async def test_requests_in_flight_when_the_replicator_crashes_are_never_acknowledged():
     async with memory_cluster(1) as cluster, cluster.client() as cache:

@@ -269,6 +269,7 @@ async def test_a_client_whose_token_is_replaced_goes_on(identities, new_id, end)
         assert set(counts.values()) == {100}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_whose_only_token_has_expired_raises_unauthorized(identities):
     ends = dt.datetime.fromtimestamp(WALL_START_MS / 1000 + 60, dt.UTC)
@@ -293,6 +294,7 @@ class Vouches:
         return {"id": token, "scopes": ["read", "write"]} if token in self.known else None
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("timeout_s", [2, 15])
 async def test_a_client_names_a_verifier_that_hangs(identities, monkeypatch, timeout_s):
@@ -416,6 +418,7 @@ def test_equal_seeds_give_equal_runs_with_identities_too(identities):
     assert run_virtual(traced, seed=5) == run_virtual(traced, seed=5)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_may_not_read_all_keys_gets_no_invalidations(identities):
     path = identities(
@@ -438,6 +441,7 @@ async def test_a_client_that_may_not_read_all_keys_gets_no_invalidations(identit
         assert await job.get("job:1") == "old", "its lease goes on"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_insists_takes_only_nodes_that_know_its_token(identities):
     path = identities(web=scopes("read", "write"))

@@ -266,6 +266,7 @@ async def test_a_first_node_that_comes_back_without_seeds_is_ready_with_its_keys
             assert await one.get("key") == "value"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_readiness_advises_no_restart_while_the_first_node_waits_for_others():
     async with empty_cluster() as cluster:

@@ -36,6 +36,7 @@ def answer(monkeypatch):
     return lambda seeds: monkeypatch.setattr(Registry, "seeds", staticmethod(seeds))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_nodes_meet_once_they_are_named_and_stay_when_they_no_longer_are(answer):
     async with empty_cluster() as cluster:
@@ -54,6 +55,7 @@ async def test_nodes_meet_once_they_are_named_and_stay_when_they_no_longer_are(a
         assert await cluster.reachable("n1") == ["n1", "n2"]
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(
     ("seeds", "said"),
@@ -83,6 +85,7 @@ async def test_the_last_answer_stays_while_the_source_fails(answer, seeds, said)
             await cache.set("key", 1, consistency=ALL)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_status_and_doctor_give_the_cause_until_the_source_works_again(answer):
     async with empty_cluster() as cluster:
@@ -130,6 +133,7 @@ async def test_a_call_that_hangs_is_left_behind(answer, mock_clock):
     may_return.set()
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(("count", "warns"), [(256, False), (257, True)])
 async def test_the_log_warns_of_addresses_that_are_ignored(answer, count, warns):

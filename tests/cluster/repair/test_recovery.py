@@ -188,6 +188,7 @@ async def test_members_are_shown_with_what_they_recover():
         assert {each["warming"] for each in body["members"]} == {0}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_new_node_judges_its_partitions_in_short_steps():
     """All at once would block the event loop for so long that the log warns of it."""

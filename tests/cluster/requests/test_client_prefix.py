@@ -142,6 +142,7 @@ async def test_exists_and_ttl_need_no_serializer_and_go_by_the_clock_of_the_node
         assert (await cache.exists("k"), await cache.ttl("k")) == (False, None)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_every_time_may_be_a_timedelta():
     assert Near(MINUTE, absent=MINUTE) == Near(60, absent=60)

@@ -45,6 +45,7 @@ async def without(cluster, node, method, *arguments):
         await cluster.wait_reachable(name, *cluster.names)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_keys_are_chosen_by_prefix_and_pattern():
     async with memory_cluster(1) as cluster, cluster.client() as cache:

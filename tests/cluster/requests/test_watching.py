@@ -143,6 +143,7 @@ def answer_once(states, record):
     states._read = other
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_early_invalidation_is_followed_up_and_an_expired_value_stays_away():
     async with memory_cluster(1, **QUIET) as cluster, cluster.client() as cache:
@@ -158,6 +159,7 @@ async def test_an_early_invalidation_is_followed_up_and_an_expired_value_stays_a
             await shown(states, 11)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("flags", [[], ["--json"]])
 @virtual()
 async def test_the_command_prints_a_line_for_each_state(flags):
@@ -178,6 +180,7 @@ async def test_the_command_prints_a_line_for_each_state(flags):
         assert (lines, err.getvalue()) == (["$'a\\n'", '["1"]'], "hypercache: no such key: k\n")
 
 
+@pytest.mark.slow
 def test_threads_and_asyncio_are_woken_by_a_change_and_by_the_end_of_their_client():
     async def on_loop(address):
         async with on_asyncio.connect(address, timeout=60) as cache:

@@ -75,6 +75,7 @@ async def test_nothing_is_missing_after_a_clean_shutdown_of_all_nodes():
         assert [cluster[name].counter(LOSSES) for name in NAMES] == [0, 0, 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_node_alone_finds_its_records():
     async with empty_cluster() as cluster:

@@ -54,6 +54,7 @@ def crashing(actor, kind, number=1):
     return patch.object(actor, "receive", crash)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_trace_shows_what_a_reply_has_waited_for():
     async with memory_cluster(1, data_dir="disk", fsync_interval_s=0) as cluster:
@@ -68,6 +69,7 @@ async def test_the_trace_shows_what_a_reply_has_waited_for():
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("lost", [1, 2, 3])
 @virtual()
 async def test_a_write_is_acknowledged_once_a_crashed_journal_has_saved_it(lost):
@@ -99,6 +101,7 @@ async def test_a_direct_read_begins_the_flush_that_it_waits_for():
         assert trio.current_time() - began_at < STRICT_PAUSE_S
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monkeypatch):
     monkeypatch.setattr(upkeep, "SEGMENT_BYTES", 20_000)
@@ -117,6 +120,7 @@ async def test_a_disk_that_is_replaced_after_a_full_segment_gets_everything(monk
         assert len((await on_disk(cluster, node.config)).records) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("actor", ["journal", "replicator"])
 @virtual()
 async def test_a_full_mailbox_holds_up_no_flush(actor):
@@ -128,6 +132,7 @@ async def test_a_full_mailbox_holds_up_no_flush(actor):
         assert len((await on_disk(cluster, node.config)).records) == len(VALUES)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("frozen", ["journal", "replicator"])
 @pytest.mark.parametrize("crashes", [False, True])
 @virtual()

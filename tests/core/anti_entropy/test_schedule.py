@@ -174,6 +174,7 @@ def test_a_peer_that_cannot_be_reached_is_not_compared_with():
     assert schedule.longest_gap_s(9.0) == 0.0
 
 
+@pytest.mark.slow
 @settings(deadline=None, max_examples=50)
 @given(st.integers(0, 10_000), st.integers(1, SESSIONS_MAX))
 def test_no_pair_waits_longer_than_the_interval_whatever_happens(seed, peers):
@@ -270,6 +271,7 @@ def run(schedule, until_s, sums):
     return sessions
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [3, 30, 300])
 def test_unchanged_peers_are_compared_in_turn_and_no_more_often_if_there_are_many(size):
     peers = [f"n{number}" for number in range(size + 1) if number != 2]

@@ -46,6 +46,7 @@ def test_probe_traffic_of_a_node_is_the_same_with_a_thousand_members():
         assert few / 1.3 < many < few * 1.3
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 @pytest.mark.parametrize("count", [3, 10])
 def test_idle_nodes_come_to_probe_at_the_same_moment(count, seed):
@@ -143,6 +144,7 @@ def test_a_split_of_any_length_heals(length_s):
     assert world.all_alive()
 
 
+@pytest.mark.slow
 def test_a_node_cut_off_from_all_accuses_and_is_accused_and_all_is_well_after():
     world = World(3)
     world.run(10)
@@ -254,6 +256,7 @@ def test_sampling_declares_no_live_member_dead_and_detects_a_dead_one():
     assert world.all_see(B, DEAD)
 
 
+@pytest.mark.slow
 def test_everything_is_the_same_again_with_the_same_seed():
     def run():
         world = World(5, seed=7)

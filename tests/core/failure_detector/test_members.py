@@ -93,6 +93,7 @@ def test_nothing_ever_goes_back(news, last):
     assert all(after >= before[node] for node, after in precedences(members).items())
 
 
+@pytest.mark.slow
 @given(st.integers(0, COUNTER_MAX - 1), st.sampled_from([SUSPECT, DEAD, LEFT]))
 def test_a_node_refutes_any_accusation_with_a_higher_counter(counter, state):
     members = table()
@@ -237,6 +238,7 @@ def test_the_more_agree_the_shorter_a_suspicion():
     assert among_three.ends_at == 4.0, "too few others could agree"
 
 
+@pytest.mark.slow
 @given(st.lists(st.floats(0.0, 3.0), max_size=20))
 def test_own_time_leaves_out_what_was_overslept(late):
     clock, now = OwnTime(), 100.0

@@ -36,6 +36,7 @@ def test_a_covered_token_is_known_by_its_hash_alone(token, transcript):
         assert token.encode() not in shown
 
 
+@pytest.mark.slow
 @given(tokens, tokens, transcripts)
 def test_another_token_is_not_taken_for_it(token, other, transcript):
     if token != other:

@@ -35,6 +35,7 @@ def go_on(upkeep, table, records):
     return again
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("changed", [100, 10_000, 40_000])
 @pytest.mark.parametrize("size", [133, 10_033])
 def test_the_old_and_the_new_segments_take_two_and_a_half_times_the_table(size, changed):
@@ -60,6 +61,7 @@ def test_the_old_and_the_new_segments_take_two_and_a_half_times_the_table(size, 
     assert peak_bytes < 2.5 * records * size
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("records", "size"), [(20, 8 << 20), (100, 1 << 20), (500, 1 << 20)])
 def test_a_few_large_values_take_no_more(records, size):
     table, upkeep, last_segment, peak_bytes = Sparse(records), Upkeep({1: 0}), 1, 0

@@ -342,6 +342,7 @@ def random_event(rng, directory):
             return directory.accepted(node, boot, address)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(20))
 def test_outputs_stay_consistent_with_the_directory_under_random_events(seed):
     """An actor that only follows the outputs has the same list of peers, and no dead connection."""

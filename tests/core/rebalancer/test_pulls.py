@@ -195,6 +195,7 @@ def test_keys_that_all_sources_hold_are_pulled_about_once_despite_a_slow_one(slo
     assert world.pulls.counters.keys < 1.1 * 20_000
 
 
+@pytest.mark.slow
 def test_writes_acknowledged_by_two_owners_during_a_pull_all_arrive():
     world = World(page_bytes=2000)
     for source in world.sources.values():
@@ -251,6 +252,7 @@ def test_digests_of_what_is_warm_or_not_wanted_any_more_are_forgotten():
     assert dict(zip(asked.partitions, asked.roots, strict=True)) == {3: 33, 4: 0}
 
 
+@pytest.mark.slow
 def test_pages_are_cut_and_go_on_where_they_ended():
     world = World(page_bytes=64)
     world.sources["n2"].put(*texts(500))
@@ -285,6 +287,7 @@ def test_two_sources_that_have_begun_the_same_partition_do_not_wait_for_each_oth
     assert len(world.table) == len(keys)
 
 
+@pytest.mark.slow
 def test_a_partition_whose_source_dies_between_two_pages_is_pulled_from_the_others():
     world, keys = one_partition_in_pages(5)
     world.pulls.peer_down("n2")
@@ -294,6 +297,7 @@ def test_a_partition_whose_source_dies_between_two_pages_is_pulled_from_the_othe
     assert len(world.table) == len(keys)
 
 
+@pytest.mark.slow
 def test_a_partition_that_its_source_withholds_after_a_page_is_pulled_from_the_others():
     world, keys = one_partition_in_pages(5)
     n2 = world.sources["n2"]
@@ -306,6 +310,7 @@ def test_a_partition_that_its_source_withholds_after_a_page_is_pulled_from_the_o
     assert len(world.table) == len(keys)
 
 
+@pytest.mark.slow
 def test_a_silent_source_is_asked_again_and_one_that_is_away_is_waited_for():
     world = World()
     world.begin("n2")
@@ -356,6 +361,7 @@ def test_owners_that_are_recovering_too_give_what_they_have_once_all_are_there()
     assert len(world.table) == 20
 
 
+@pytest.mark.slow
 def test_a_source_that_was_recovering_is_asked_again_later():
     world = World(nodes=5, replicas=5)
     world.sources["n2"] = Source("n2", world.view, warm=False)
@@ -516,6 +522,7 @@ def test_a_key_that_has_come_again_is_no_place_to_go_on_from_though_another_pull
     assert ask(source, [0], other.after, removals=other.removals).keys == partition_keys[20:]
 
 
+@pytest.mark.slow
 def test_a_pull_is_whole_though_a_key_was_forgotten_and_came_again_between_two_pages():
     world = World(page_bytes=300)
     partition = world.view.partition_of(b"k0")
@@ -577,6 +584,7 @@ def test_of_what_is_the_same_nothing_is_sent():
     assert source.answer(with_one).refused == FailureCode.INVALID
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page_bytes", [1 << 20, 100])
 def test_where_little_differs_a_sixteenth_of_the_partition_is_sent(page_bytes):
     source, other = Source("n2", view_of(3)), Source("n3", view_of(3))
@@ -609,6 +617,7 @@ def test_a_partly_read_partition_continues_even_if_its_digest_matches():
     assert source.answer(TransferRead(1, [0], [root], first, 1 << 20)).keys == rest
 
 
+@pytest.mark.slow
 def test_no_answer_looks_at_more_digests_than_its_bound():
     source = Source("n2", view_of(3))
     source.put(*texts(20_000))
@@ -626,6 +635,7 @@ def test_no_answer_looks_at_more_digests_than_its_bound():
     assert answers >= 20_000 // (ROOTS_LOOKED_MAX + max(sizes))
 
 
+@pytest.mark.slow
 def test_only_what_is_named_is_built_anew():
     """Bursts of writes leave digests stale. The request has a root only for partition 3."""
     source = Source("n2", view_of(3))
@@ -658,6 +668,7 @@ def evicting_source(count=600):
     return source
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page_bytes", [1, 3_000, 256 * 1024])
 @pytest.mark.parametrize("is_same", [False, True])
 def test_every_partition_comes_with_its_watermarks_once_in_pages_of_any_size(page_bytes, is_same):
@@ -682,6 +693,7 @@ def test_every_partition_comes_with_its_watermarks_once_in_pages_of_any_size(pag
     assert pages > 1 or page_bytes > 3_000
 
 
+@pytest.mark.slow
 def test_a_partition_that_gets_its_first_watermark_between_two_pages_is_sent_whole():
     """The requesting node would evict the keys of the sixteenths that the first page left out."""
     source, other = evicting_source(0), evicting_source(0)
@@ -702,6 +714,7 @@ def test_a_partition_that_gets_its_first_watermark_between_two_pages_is_sent_who
     assert came == {*keys[:-1]}
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("page_bytes", [1, 300, 1 << 20])
 def test_promises_come_with_the_first_page_of_their_partition(page_bytes):
     """Not with a later one: a promise may be fulfilled before the transfer of the partition

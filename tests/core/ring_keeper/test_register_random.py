@@ -173,6 +173,7 @@ def test_rings_follow_each_other_in_many_schedules():
     assert sum(play(seed) for seed in range(100, 600)) > 1_600
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "rule",
     [left_out.who_starts_reads_first, left_out.promises_bind, left_out.the_latest_ring_is_proposed],

@@ -68,6 +68,7 @@ def later_rings(members):
     return [changing, cancel(changing), begin(cancel(changing), [member("b")])]
 
 
+@pytest.mark.slow
 @FEW
 @given(st.permutations(2 * later_rings("abc") + later_rings("abd")))
 def test_in_any_order_only_ever_later_rings_of_its_own_cluster_are_adopted(heard):
@@ -86,6 +87,7 @@ def test_two_sides_of_a_cut_never_both_have_a_majority_whoever_joins(members, si
     assert not (is_majority(ring, side) and is_majority(ring, set("abcdef") - side))
 
 
+@pytest.mark.slow
 @FEW
 @given(MEMBERS, PEERS)
 def test_a_change_is_proposed_only_if_most_members_are_reachable(members, peers):
@@ -99,6 +101,7 @@ def test_a_change_is_proposed_only_if_most_members_are_reachable(members, peers)
         assert not node.core.take_effects()
 
 
+@pytest.mark.slow
 @FEW
 @given(PEERS)
 def test_a_ring_is_adopted_once_all_reachable_members_accept_or_most_and_time_is_up(voters):

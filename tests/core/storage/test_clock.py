@@ -154,6 +154,7 @@ def test_no_client_can_push_a_node_to_where_a_peer_that_lags_refuses_it():
         assert lagging.observe(pushed.tick(10_000), 10_000 - 249) is None
 
 
+@pytest.mark.slow
 @given(st.integers(0, (1 << 64) - 1))
 def test_a_stamp_of_a_client_does_not_tell_its_session(session_id):
     """With a session's id, another client could connect as that session and get its answers."""

@@ -40,6 +40,7 @@ def state_of(table):
     )
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_a_table_that_dropped_partitions_is_as_if_it_never_had_them(seed):
     rng = random.Random(seed)

@@ -20,6 +20,7 @@ EDGES = [sign * (1 << bits) + by for bits in (5, 7, 8, 15, 16, 31, 32) for sign 
          for by in (-1, 0, 1)]  # fmt: skip
 
 
+@pytest.mark.slow
 @given(st.integers(INTEGER_MIN, INTEGER_MAX))
 @example(INTEGER_MIN)
 @example(INTEGER_MAX)
@@ -43,6 +44,7 @@ def test_bodies_that_hold_none(body):
     assert integer_of_body(body) is None
 
 
+@pytest.mark.slow
 @given(st.integers(INTEGER_MIN, INTEGER_MAX))
 @example(INTEGER_MIN)
 @example(INTEGER_MAX)

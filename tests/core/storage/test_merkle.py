@@ -245,6 +245,7 @@ def test_a_tombstone_or_expiring_record_sets_has_news_at_once(record):
     assert not table.digests.has_news
 
 
+@pytest.mark.slow
 def test_loading_records_is_no_burst():
     table = RecordTable()
     for batch in range(40):
@@ -265,6 +266,7 @@ def test_partitions_with_few_records_are_built_in_slices_too():
     assert 0 < before - table.digests.stale < 1_250 / REBUILD_RECORDS + 1
 
 
+@pytest.mark.slow
 def test_digests_requested_in_a_burst_are_built_in_slices_and_then_exact():
     table = RecordTable()
     digests = table.digests

@@ -89,6 +89,7 @@ def test_the_order_at_one_stamp():
         assert r.merge(lower, higher) == higher
 
 
+@pytest.mark.slow
 @given(stamps, bodies, expiries)
 def test_a_record_returns_the_stamp_body_and_expiry_it_was_made_with(stamp, body, expiry_ms):
     record = r.make(stamp, body, expiry_ms)
@@ -101,6 +102,7 @@ def test_a_record_returns_the_stamp_body_and_expiry_it_was_made_with(stamp, body
     assert r.body_of(_kept(record, 1)) == body
 
 
+@pytest.mark.slow
 @given(records)
 def test_every_record_of_the_order_is_well_formed(record):
     assert r.check(record, VALUE_MAX) is record
@@ -233,6 +235,7 @@ def test_many_records_are_checked_like_each_of_them(given):
         assert r.check_many(given, VALUE_MAX) == bounds
 
 
+@pytest.mark.slow
 @given(st.binary(max_size=60))
 def test_any_bytes_are_refused_or_a_record_whose_fields_can_be_read(data):
     try:

@@ -74,6 +74,7 @@ def test_a_cursor_of_no_scan_is_refused(cursor):
         scan(RecordTable(PARTITIONS), cursor)
 
 
+@pytest.mark.slow
 def test_the_largest_records_are_found_in_slices():
     table = RecordTable(PARTITIONS)
     sizes = {b"%05d" % number: number * 7919 % 10_007 for number in range(10_000)}
@@ -93,6 +94,7 @@ def test_the_largest_records_are_found_in_slices():
     assert slices > 1
 
 
+@pytest.mark.slow
 def test_a_scan_filters_by_a_part_of_the_keys():
     table = RecordTable(PARTITIONS)
     keys = [b"%05d" % number for number in range(30_000)]

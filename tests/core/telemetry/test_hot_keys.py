@@ -16,6 +16,7 @@ def play(frames, seconds, owners=1):
     return keys
 
 
+@pytest.mark.slow
 def test_a_hot_key_among_many_is_found_with_its_rate():
     frames = [[b"hot"] if at % 4 == 0 else [b"cold:%d" % at] for at in range(40_000)]
     keys = play(frames, 100.0)
@@ -32,6 +33,7 @@ def test_keys_that_are_loaded_once_in_large_batches_are_not_hot():
     assert [each.key for each in play(frames, 60.0).top(60.0, 20)] == [b"warm"]
 
 
+@pytest.mark.slow
 def test_a_client_that_uses_keys_in_turn_has_all_of_them_noted():
     keys = play([[b"%d" % (at % EVERY)] for at in range(64_000)], 100.0)
     rates = {each.key: each.reads_per_s for each in keys.top(100.0, 100)}
@@ -71,6 +73,7 @@ def test_old_uses_are_forgotten_and_two_are_no_storm():
     assert keys.top(800.0, 9) == []
 
 
+@pytest.mark.slow
 def test_memory_is_bounded():
     keys = HotKeys()
     for at in range(10_000):

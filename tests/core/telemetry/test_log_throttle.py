@@ -51,6 +51,7 @@ def test_subjects_without_end_take_no_memory_and_no_lines():
     assert lines.suffix("new", 61.0) == "", "what was not heard of for a minute made room"
 
 
+@pytest.mark.slow
 def test_where_all_matter_no_new_subject_is_left_out():
     lines = LogThrottle(all_matter=True)
     said = [lines.suffix(f"line {number}", 1.0) for number in range(2 * SUBJECTS_MAX)]

@@ -132,6 +132,7 @@ async def test_without_identities_releases_that_know_none_get_in():
         assert (old.welcome.seal, node.welcome.seal) == (b"", b"")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_session_cannot_be_resumed_by_another_identity():
     more = '[anonymous]\nscopes = ["read"]'
@@ -386,6 +387,7 @@ async def test_answers_to_an_earlier_connection_stand_for_none_of_this_one():
             assert "not known here" in ending
 
 
+@pytest.mark.slow
 async def test_attempts_are_limited_and_a_token_that_is_right_gets_in_all_the_same():
     async with served(identities=known()) as (node, get):
 
@@ -409,6 +411,7 @@ async def test_attempts_are_limited_and_a_token_that_is_right_gets_in_all_the_sa
         assert counted.labels("too_many").value == 1
 
 
+@pytest.mark.slow
 async def test_orders_and_refusals_are_written_down_without_keys_and_tokens(log):
     async with served(identities=known()) as (_, get):
         for who, path, method in (
@@ -430,6 +433,7 @@ async def test_orders_and_refusals_are_written_down_without_keys_and_tokens(log)
     assert not any(secret in str(log) for secret in ("a-key", "a-token"))
 
 
+@pytest.mark.slow
 async def test_an_order_names_the_trace_that_it_is_part_of(log):
     trace_id = "0af7651916cd43dd8448eb211c80319c"
     traced = f"traceparent: 00-{trace_id}-b7ad6b7169203331-01\r\n"
@@ -459,6 +463,7 @@ async def test_a_revoked_client_receives_no_more_events():
     assert b"after" not in replies[0].body
 
 
+@pytest.mark.slow
 async def test_a_wrong_token_is_logged_separately_from_a_missing_one(log):
     async with served(identities=known()) as (_, get):
         for headers in ("", "", "Authorization: Bearer wrong\r\n", "Authorization: Bearer bad\r\n"):
@@ -468,6 +473,7 @@ async def test_a_wrong_token_is_logged_separately_from_a_missing_one(log):
     assert "this token is not known" in said[1]
 
 
+@pytest.mark.slow
 async def test_strangers_are_not_told_why_a_node_does_not_serve(log):
     async with served(identities=known()) as (node, get):
         node.control.events.end()
@@ -483,6 +489,7 @@ async def test_strangers_are_not_told_why_a_node_does_not_serve(log):
         assert f"{refusals} 0".encode() in metrics.body, "a probe is no attempt to get in"
 
 
+@pytest.mark.slow
 async def test_a_topic_that_somebody_makes_up_is_not_written_down(log):
     forged = "x\naudit: allowed who=ops"
     async with served(identities=known()) as (node, _):
@@ -529,6 +536,7 @@ class Vouches:
         return {"id": token, "scopes": ["read"]} if token in self.names else None
 
 
+@pytest.mark.slow
 async def test_a_verifier_knows_tokens_that_stand_in_no_file(log):
     identities = known("writer")
     identities.verifier = verifier = Vouches(["ada"])

@@ -31,6 +31,7 @@ def metric(cluster, name, *labels):
     return family.labels(*labels).value
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_largest_transaction_makes_room_and_does_nothing():
     async with redis_cluster(1, **SMALL) as cluster:
@@ -44,6 +45,7 @@ async def test_the_largest_transaction_makes_room_and_does_nothing():
         assert (metric(cluster, "bytes"), metric(cluster, "losses_total", "transaction")) == (0, 1)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_transaction_beyond_the_budget_is_discarded_and_the_next_one_runs():
     async with redis_cluster(1, **SMALL) as cluster:
@@ -57,6 +59,7 @@ async def test_a_transaction_beyond_the_budget_is_discarded_and_the_next_one_run
         assert metric(cluster, "bytes") < 2 * len(VALUE), "only the page of the key is left"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_has_lost_its_watch_executes_nothing():
     async with redis_cluster(1, **SMALL) as cluster:
@@ -70,6 +73,7 @@ async def test_a_client_that_has_lost_its_watch_executes_nothing():
         assert [await watcher("EXEC"), await watcher("EXISTS key")] == [None, 0]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_subscriptions_count_until_their_client_leaves():
     async with redis_cluster(1, **SMALL) as cluster:
@@ -83,6 +87,7 @@ async def test_subscriptions_count_until_their_client_leaves():
         assert services_of(cluster).access_control.kept.size == 0
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_budget_is_what_the_records_leave():
     """Of 296 MiB that are planned, the node needs 144. A record takes 1.375 times its size."""
@@ -109,6 +114,7 @@ async def test_without_a_limit_clients_get_half_of_what_is_free_above_the_reserv
         assert budget.size_bytes() == expected_mib * MIB
 
 
+@pytest.mark.slow
 @virtual()
 async def test_one_subscriber_cannot_take_all_of_a_large_budget(monkeypatch):
     monkeypatch.setattr(channels, "WAITING_BYTES_MAX", 25_000)
@@ -122,6 +128,7 @@ async def test_one_subscriber_cannot_take_all_of_a_large_budget(monkeypatch):
         assert (listener.why_cut_off, kept.size) == (channels.TOO_SLOW, 0)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_subscriber_that_leaves_is_not_cut_off_and_gets_its_last_error():
     async with ports(1) as (cluster, connect):

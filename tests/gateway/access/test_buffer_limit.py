@@ -131,6 +131,7 @@ async def test_what_can_wait_takes_half_of_the_budget_at_most_and_reservations_m
     assert kept.size == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 @virtual()
 async def test_the_budget_is_kept_and_counts_shared_bytes_once(seed):

@@ -119,6 +119,7 @@ def test_a_verifier_that_names_no_time_is_not_believed(expires):
         parse_verified({"id": "a", "scopes": ["read"], "expires": expires})
 
 
+@pytest.mark.slow
 @given(st.integers(0, len(PEER + TOKEN) + 30))
 def test_a_file_that_was_cut_off_is_refused_where_the_secret_stands_last(length):
     whole = TOKEN + 'scopes = ["read"]\n' + PEER
@@ -131,6 +132,7 @@ def test_a_file_that_was_cut_off_is_refused_where_the_secret_stands_last(length)
     assert rules.keys
 
 
+@pytest.mark.slow
 @given(st.text(max_size=300))
 def test_any_text_is_refused_in_one_line_or_understood(text):
     said = ""

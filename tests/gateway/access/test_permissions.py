@@ -155,6 +155,7 @@ async def test_a_topic_missing_from_the_table_needs_all_permissions():
                 assert not refused
 
 
+@pytest.mark.slow
 async def test_no_page_of_the_web_changes_anything():
     async with served() as (_, get):
         for each in ENDPOINTS:
@@ -187,6 +188,7 @@ def test_a_node_knows_its_own_page(scheme, host, others, is_own):
     assert names.is_own_page(scheme, headers) is is_own
 
 
+@pytest.mark.slow
 async def test_the_console_may_send_its_own_requests_and_no_others():
     """Its own requests get as far as the check of the body, which is invalid here: 400."""
     async with served() as (_, get):
@@ -230,6 +232,7 @@ def test_browsers_may_ask_by_names_that_nobody_on_the_web_can_have(host, others,
     assert not names.foreign("http", program)
 
 
+@pytest.mark.slow
 async def test_no_page_of_the_web_reads_by_a_name_of_its_own():
     browser = "".join(f"{name}: {value}\r\n" for name, value in BROWSER.items())
     last = "GET /healthz HTTP/1.1\r\nHost: x\r\nConnection: close\r\n\r\n"
@@ -252,6 +255,7 @@ async def test_no_page_of_the_web_reads_by_a_name_of_its_own():
         assert await status(get.address, "/cluster/members", evil + shown) == 200
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("site", "mode", "dest", "status"),
     [

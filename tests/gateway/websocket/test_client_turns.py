@@ -85,6 +85,7 @@ async def test_a_large_frame_takes_several_turns_each_after_the_one_before_was_t
         assert max(map(len, batches)) <= TURN_WORK // REQUEST_WORK
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("slow_cycles")
 @virtual()
 async def test_a_quiet_client_does_not_wait_for_the_turns_of_another():
@@ -96,6 +97,7 @@ async def test_a_quiet_client_does_not_wait_for_the_turns_of_another():
         assert ids_by_batch(world)[-1] == [999]
 
 
+@pytest.mark.slow
 @pytest.mark.usefixtures("slow_cycles")
 @virtual()
 async def test_a_burst_that_takes_nearly_all_of_its_time_is_served_whole():

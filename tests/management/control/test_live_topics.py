@@ -70,6 +70,7 @@ async def test_large_keys_are_found_in_all_partitions():
         assert again == body, "an answer is used for a minute"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_search_for_large_keys_goes_on_in_the_next_request():
     """Neither request has time for all slices. A size is key, value and a header of 17 bytes."""
@@ -85,6 +86,7 @@ async def test_a_search_for_large_keys_goes_on_in_the_next_request():
         assert body["keys"][0]["key"] == "largest"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_search_for_large_keys_begins_again_if_the_last_request_was_long_ago():
     async with fake_node() as node:

@@ -337,6 +337,7 @@ def test_the_way_to_restart_depends_on_the_replicas(replicas, command):
     assert release.advice.endswith(f"hypercache {command}")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_random_outages_are_told_apart(seed):
     rng = random.Random(seed)

@@ -142,6 +142,7 @@ def test_a_disk_that_has_become_slow_is_named(slow_steps, is_named):
     assert (found.headline == "Node n2 has a slow disk") == is_named
 
 
+@pytest.mark.slow
 async def test_people_get_one_line_for_the_checks_that_have_passed():
     world = three_nodes()
     world.environment = {"HYPERCACHE_TARGET": "n1:1"}

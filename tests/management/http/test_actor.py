@@ -123,6 +123,7 @@ def test_a_decision_about_the_ring_may_take_longer_than_other_requests():
     assert time_limit("plan", 2.0) == 2.0
 
 
+@pytest.mark.slow
 async def test_pages():
     async with served() as (node, get):
         assert (await get("/healthz")).json == {"status": "ok"}
@@ -290,6 +291,7 @@ async def test_refusals(path, status, error, part):
             assert part in reply.json["message"]
 
 
+@pytest.mark.slow
 async def test_no_cache_repeats_how_things_were():
     async with served() as (_, get):
         for path in ("/healthz", "/readyz", "/metrics", "/cluster/members", "/nowhere"):
@@ -380,6 +382,7 @@ async def test_a_node_ends_by_a_post_that_no_web_page_can_send():
         assert node.world.drained.is_set()
 
 
+@pytest.mark.slow
 async def test_a_question_without_answer_is_a_504():
     async with served(timeout_s=0.5) as (node, get):
         node.world.mute = True
@@ -387,6 +390,7 @@ async def test_a_question_without_answer_is_a_504():
         assert (reply.status, reply.json["error"]) == (504, "Timeout")
 
 
+@pytest.mark.slow
 async def test_a_body_that_never_comes_is_a_504_and_keeps_nobody_out(monkeypatch):
     monkeypatch.setattr(app, "REQUESTS_MAX", 1)
     monkeypatch.setattr(http_exchange, "DISCARD_SILENCE_S", 0.1)
@@ -404,6 +408,7 @@ async def test_a_page_that_fails_costs_one_response():
         assert (await get("/healthz")).status == 200
 
 
+@pytest.mark.slow
 async def test_too_many_requests_are_refused_and_monitoring_goes_on(monkeypatch):
     monkeypatch.setattr(app, "REQUESTS_MAX", 1)
     monkeypatch.setattr(app, "WAIT_S", 0.1)

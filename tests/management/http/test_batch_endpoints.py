@@ -133,6 +133,7 @@ async def test_only_the_first_page_waits_for_an_owner_that_hangs():
         assert (await listed(ask))[1] == set()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_identity_lists_only_its_own_keys():
     async with asked(1, known("some", "all")) as (_, cache, ask):
@@ -144,6 +145,7 @@ async def test_an_identity_lists_only_its_own_keys():
         assert (await ask("/v1/cache", token="none"))[0] == 401
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("query", ["cursor=x", "cursor=fffff.", "cursor=9/0.", "limit=0", "a=b"])
 @virtual()
 async def test_a_bad_argument_of_a_list_is_refused(query):
@@ -185,6 +187,7 @@ async def test_rows_from_get_many_can_be_stored_with_set_many():
         assert await cache.get("text") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_answer_has_room_for_so_many_bytes_of_values(monkeypatch):
     """Eleven values of 90 bytes fit into 1000."""
@@ -198,6 +201,7 @@ async def test_an_answer_has_room_for_so_many_bytes_of_values(monkeypatch):
         ] * 9
 
 
+@pytest.mark.slow
 @virtual()
 async def test_few_values_are_read_together_until_they_prove_small(monkeypatch):
     """A read has 8 keys at first. After small values that doubles, up to 32."""
@@ -216,6 +220,7 @@ async def test_few_values_are_read_together_until_they_prove_small(monkeypatch):
         assert counts == [8, 8, 4, 8, 16, 32, 32, 12]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "body", "said"),
     [

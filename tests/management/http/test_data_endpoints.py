@@ -32,6 +32,7 @@ async def pages(*levels):
         yield town, cache, get
 
 
+@pytest.mark.slow
 async def test_a_value_goes_and_comes():
     async with pages() as (town, cache, get):
         put = await get("/v1/cache/a%2Fb?ttl=60&consistency=all", "PUT", body=b"\x00\xff")
@@ -51,6 +52,7 @@ async def test_a_value_goes_and_comes():
         assert Consistency.ONE in {message.level for message in town.requests(Read)}
 
 
+@pytest.mark.slow
 async def test_a_browser_gets_values_as_plain_text_and_never_as_a_download():
     """Otherwise a web page could tell a download from an error, and so find out which keys
     exist.
@@ -141,6 +143,7 @@ TEXTS = [
 ]
 
 
+@pytest.mark.slow
 async def test_a_text_is_read_by_its_charset():
     async with pages() as (_, cache, get):
         for charset, body, text in TEXTS:
@@ -157,6 +160,7 @@ NESTED = b"\xdd\x00\x0f\xff\xff" * 200
 NO_MSGPACK = (b"\xc1", b"", b"\x01\x02", b"\x81\x90\x01", b"\x91" * 900, NESTED, b"\xa1\xff")
 
 
+@pytest.mark.slow
 async def test_invalid_msgpack_is_refused_without_large_allocations():
     async with pages() as (town, _, get):
         for body in NO_MSGPACK:
@@ -302,6 +306,7 @@ async def test_conditions_of_each_method():
             assert await cache.get(key) == after.get(method, b"old" if held else None), case
 
 
+@pytest.mark.slow
 async def test_each_format_has_a_tag_of_its_own():
     async with pages() as (_, cache, get):
         stamp = await cache.set("k", {"visits": 7})
@@ -329,6 +334,7 @@ async def test_each_format_has_a_tag_of_its_own():
             assert (await get("/v1/cache/k", method, headers)).status in (200, 204), headers
 
 
+@pytest.mark.slow
 async def test_a_put_names_a_tag_only_for_the_body_that_it_got():
     async with pages() as (_, _, get):
         for kind, body, has_tag in (
@@ -347,6 +353,7 @@ async def test_a_put_names_a_tag_only_for_the_body_that_it_got():
                 assert (shown.body == body) is has_tag
 
 
+@pytest.mark.slow
 async def test_conditions():
     async with pages() as (_, cache, get):
         absent = "If-None-Match: *\r\n"
@@ -394,6 +401,7 @@ async def test_expire_sets_and_removes_the_end_of_a_key():
         ]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("path", "method", "headers", "body", "status", "part"),
     [
@@ -451,6 +459,7 @@ async def test_refusals(path, method, headers, body, status, part):
         assert town.requests(Write) == []
 
 
+@pytest.mark.slow
 async def test_without_a_cluster_it_is_unavailable_and_management_works():
     async with served() as (_, get):
         for _ in range(2):
@@ -459,6 +468,7 @@ async def test_without_a_cluster_it_is_unavailable_and_management_works():
         assert (await get("/healthz")).status == 200
 
 
+@pytest.mark.slow
 async def test_data_does_not_keep_management_out(monkeypatch):
     monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 0)
     monkeypatch.setattr(app, "WAIT_S", 0.1)
@@ -468,6 +478,7 @@ async def test_data_does_not_keep_management_out(monkeypatch):
         assert (await get("/healthz")).status == 200
 
 
+@pytest.mark.slow
 async def test_the_aliases_of_the_roadmap_are_ordinary_writes():
     async with pages() as (town, cache, get):
         put = await get("/internal/set?key=a%2Fb&ttl=60&consistency=all", "POST", body=b"tea")

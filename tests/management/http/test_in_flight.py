@@ -42,6 +42,7 @@ async def in_flight(usages, requests):
     await until(lambda: sum(each.requests for each in usages._by_name.values()) == requests)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "limit", ["requests_max = 2", f"request_bytes_max = {2 * VALUE_MAX}"], ids=["requests", "bytes"]
 )
@@ -74,6 +75,7 @@ async def test_a_request_that_waits_too_long_gets_429_with_the_reason(monkeypatc
         assert (await get("/v1/cache/k")).body == b"v"
 
 
+@pytest.mark.slow
 async def test_uploads_that_never_end_leave_places_for_others(monkeypatch):
     monkeypatch.setattr(app, "DATA_REQUESTS_MAX", 4)
     monkeypatch.setattr(app, "WAIT_S", 60)

@@ -107,6 +107,7 @@ def test_a_msgpack_body_is_accepted_exactly_if_it_can_be_decoded(body):
     assert (taken(body) is not None) == is_readable(body)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("item", [b"\x01", b"\x81\x01\x01"])
 async def test_others_have_their_turn_while_a_large_value_is_looked_at(item):
     """The body is a msgpack list of integers, or of maps with one entry."""

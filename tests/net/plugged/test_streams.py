@@ -114,6 +114,7 @@ async def test_a_method_that_is_not_async_is_named():
         await round_trip(world, "n1:1")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("how", AT_ONCE)
 async def test_a_listener_is_asked_again_after_a_failure(how, log):
     world = broken("accept", how)
@@ -125,6 +126,7 @@ async def test_a_listener_is_asked_again_after_a_failure(how, log):
     assert f"Door.accept {SAID[how]}" in log[0]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_link", [False, True])
 @pytest.mark.parametrize(
     ("method", "how"),

@@ -141,6 +141,7 @@ def test_damage_is_always_noticed(name):
     assert fates_of(lambda table: table.corrupt("a", "b", 1), b"")[0].parts[0].frame
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("name", ["msgpack", "json"])
 def test_frames_that_two_rules_damage_never_arrive_with_other_content(name):
     # Seed 961458 of the swarm: the second rule restored the first byte, but not the flipped bits.

@@ -152,6 +152,7 @@ async def test_send_now_delivers_without_a_checkpoint(pair):
     assert await right.receive_some() == b"hello"
 
 
+@pytest.mark.slow
 async def test_the_rest_of_a_partial_send_goes_before_later_data(pair):
     left, right = pair
     data = bytes(range(256)) * 65_536

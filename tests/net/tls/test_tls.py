@@ -71,6 +71,7 @@ async def meet(certificates, trust, host="127.0.0.1"):
     return told, errors, names
 
 
+@pytest.mark.slow
 async def test_both_sides_prove_who_they_are(office):
     node, peer = (
         office.files("n1"),
@@ -180,6 +181,7 @@ async def test_certificates_of_the_manual(tmp_path):
     assert await meet(Certificates(files, "none"), strict(files.ca)) == ("", [], [()])
 
 
+@pytest.mark.slow
 async def test_an_authority_that_does_not_say_what_its_key_is_for(tmp_path):
     files = of_the_manual(tmp_path, without="-addext keyUsage=critical,keyCertSign,cRLSign")
     certificates = Certificates(files, "none")
@@ -357,6 +359,7 @@ def test_a_name_that_is_no_text_is_a_reason_to_refuse_a_certificate():
         _ = session.certificate
 
 
+@pytest.mark.slow
 def test_a_key_with_a_passphrase_is_refused_and_nobody_asked(office, tmp_path):
     files, sealed = office.files(), tmp_path / "sealed.key"
     command = ["openssl", "rsa", "-aes256", "-passout", "pass:secret", "-in", files.key]

@@ -4,6 +4,7 @@ import select
 import socket
 from contextlib import asynccontextmanager
 
+import pytest
 import trio
 import trio.testing
 
@@ -78,6 +79,7 @@ async def test_to_flush_after_the_end_says_that_it_has_ended():
     assert not connection.has_unsent
 
 
+@pytest.mark.slow
 async def test_a_flush_that_takes_too_long_ends_the_connection(monkeypatch):
     async with behind() as (connection, _):
         monkeypatch.setattr(stream, "SEND_TIMEOUT_S", 0.2)
@@ -86,6 +88,7 @@ async def test_a_flush_that_takes_too_long_ends_the_connection(monkeypatch):
     assert (flushed, received) == (ConnectionLost, ConnectionLost)
 
 
+@pytest.mark.slow
 async def test_closing_while_it_flushes_raises_nothing():
     async with behind() as (connection, _), trio.open_nursery() as nursery:
         nursery.start_soon(outcome, connection.flush)
@@ -95,6 +98,7 @@ async def test_closing_while_it_flushes_raises_nothing():
     assert closed is None
 
 
+@pytest.mark.slow
 async def test_a_ping_while_it_flushes_does_no_harm():
     async with behind() as (connection, other), trio.open_nursery() as nursery:
         nursery.start_soon(outcome, connection.flush)

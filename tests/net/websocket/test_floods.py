@@ -144,6 +144,7 @@ async def send_for_ever(stream):
         pass
 
 
+@pytest.mark.slow
 async def test_half_a_message_is_not_waited_for_for_ever(monkeypatch):
     monkeypatch.setattr("cluster.net.websocket.connection.REST_WITHIN_S", 0.2)
     transport, witness = WebSocketTransport(LIMITS), Witness()

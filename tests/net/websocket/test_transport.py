@@ -144,6 +144,7 @@ async def test_half_open_handshakes_hold_up_nobody(transport):
             await stream.aclose()
 
 
+@pytest.mark.slow
 async def test_half_open_handshakes_end():
     transport = WebSocketTransport(attrs.evolve(LIMITS, handshake_timeout_s=0.2))
     async with listening(transport, echo) as address:
@@ -282,6 +283,7 @@ async def test_broken_framing_ends_only_that_connection(transport, errors, junk)
     assert [type(error) for error in errors] == [BadFrame]
 
 
+@pytest.mark.slow
 async def test_closing_connections_do_not_count_against_the_connection_limit(transport):
     """These clients do not answer the close frame, so the server waits for them."""
     served = []
@@ -311,6 +313,7 @@ async def test_text_messages_are_refused(transport):
     assert b"binary" in farewell
 
 
+@pytest.mark.slow
 async def test_a_dialled_server_that_never_answers_or_hangs_up(transport):
     with trio.fail_after(TEST_TIMEOUT_S):
         async with trio.open_nursery() as nursery:

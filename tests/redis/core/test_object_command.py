@@ -29,6 +29,7 @@ async def in_every_way(say, subcommand):
     return alone
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 16])
 @virtual()
 async def test_the_answers(database):

@@ -98,6 +98,7 @@ async def rest_of(stream):
     return b"".join([chunk async for chunk in stream])
 
 
+@pytest.mark.slow
 async def test_malformed_input_ends_its_connection_with_the_error_of_redis():
     async with port() as connect, await connect() as good:
         for data, error in (
@@ -273,6 +274,7 @@ async def test_a_large_command_takes_room_until_it_is_whole(monkeypatch):
         assert answers == b"+OK\r\n:900\r\n"
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_authenticate_in_time_is_disconnected(monkeypatch):
     async with port(identities=known()) as connect, await connect() as good:
         await good.send_all(b"AUTH all\r\n")

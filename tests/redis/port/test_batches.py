@@ -23,6 +23,7 @@ def failing(say, outcomes):
     say.services.store.finish = finish
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_command_with_many_keys_lets_others_have_their_turn():
     async with redis_cluster(1) as cluster:
@@ -45,6 +46,7 @@ async def test_a_key_that_cannot_be_read_is_not_answered_as_absent():
         assert (await say("MGET list lost")).startswith("-CLUSTERDOWN down (chain ")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("outcomes", "answer"),
     [
@@ -125,6 +127,7 @@ async def test_the_first_owner_of_a_key_executes_commands_without_its_client():
             assert cluster["n1"].counter("hypercache_dist_connections", kind="client") == clients
 
 
+@pytest.mark.slow
 @virtual()
 async def test_picks_of_the_same_millisecond_differ():
     async with redis_cluster(1) as cluster:

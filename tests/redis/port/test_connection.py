@@ -682,6 +682,7 @@ async def test_a_script_takes_out_the_members_that_it_has_seen():
         assert await say("SMEMBERS s") == frozenset(members) - frozenset(taken)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 16])
 @virtual()
 async def test_the_order_of_a_set_in_an_answer_does_not_depend_on_the_hash_seed(database):

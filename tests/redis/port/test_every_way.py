@@ -227,6 +227,7 @@ async def test_limited_tokens_are_refused_the_same_commands(way, database):
         await check("writer", None if way is in_scripts else "w")  # any script can read
 
 
+@pytest.mark.slow
 @in_both_databases
 @virtual()
 async def test_a_script_that_handles_a_limit_keeps_its_writes_before_an_own_error(database):

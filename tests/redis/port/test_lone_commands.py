@@ -75,6 +75,7 @@ async def at_once(links, lines):
     return found
 
 
+@pytest.mark.slow
 @virtual()
 async def test_plain_commands_need_no_task_of_their_own(taken):
     async with ports(1) as (_, connect):
@@ -321,6 +322,7 @@ async def test_an_error_ends_only_its_connection(monkeypatch):
         assert sum("ZeroDivisionError" in line for line in cluster.log) >= 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_identities_and_passwords_count_as_for_other_commands(taken):
     async with ports(1) as (cluster, connect):
@@ -347,6 +349,7 @@ async def test_identities_and_passwords_count_as_for_other_commands(taken):
         assert (await say(link, "GET own:k")).text.startswith("NOAUTH")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_first_command_after_a_password_has_the_limits_of_a_known_client():
     async with ports(1) as (cluster, connect):

@@ -49,6 +49,7 @@ async def test_a_client_that_reads_its_answers_is_slowed_down_and_never_closed()
         nursery.cancel_scope.cancel()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_half_of_the_room_is_filled_while_commands_are_executed():
     """A known client has one chunk taken and five read ahead. Of a stranger, none is read ahead."""

@@ -63,6 +63,7 @@ async def test_messages_are_published_once_and_after_the_write():
         assert all(held >= n for n, held in messages)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_publish_in_a_script_is_refused_if_forbidden_too_large_or_depended_on():
     async with redis_cluster(1, rules()) as cluster:
@@ -80,6 +81,7 @@ async def test_publish_in_a_script_is_refused_if_forbidden_too_large_or_depended
         assert len(heard) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_run_has_its_own_time_and_chance():
     async with redis_cluster(1) as cluster:
@@ -113,6 +115,7 @@ async def test_a_loaded_script_is_known_to_all_nodes_and_is_no_key_of_a_database
         assert (await say("EVALSHA", name, b"0")).startswith("-NOSCRIPT"), "it has another SHA-1"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_clients_that_only_read_do_not_change_the_scripts_of_the_cluster():
     async with redis_cluster(1, rules()) as cluster:
@@ -151,6 +154,7 @@ async def test_scripts_in_a_transaction_are_found_and_publish_after_its_writes()
         assert len(heard) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_writes_that_answer_much_are_all_stored_or_refused():
     swap = b"redis.call('GETSET', KEYS[1], ARGV[1]) redis.call('GETSET', KEYS[1], 'b') "
@@ -167,6 +171,7 @@ async def test_writes_that_answer_much_are_all_stored_or_refused():
         assert await say("GET k") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_script_alone_says_what_became_of_its_writes():
     adds = b"redis.call('INCR', KEYS[1]) "

@@ -51,6 +51,7 @@ async def test_a_node_without_a_quorum_is_no_master():
         assert await say(await connect("n2"), question) == ["n2", "6379"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_refused_watch_lets_nothing_run():
     async with ports(1) as (_, connect):

@@ -9,6 +9,7 @@ from actors.testing import virtual
 from tests.cluster.kit.memory_cluster import memory_cluster
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("code", "state"), [(errno.ENOSPC, "full"), (errno.EIO, "failing")])
 @virtual()
 async def test_the_story_has_one_line_for_a_failure_and_one_for_its_end(code, state):

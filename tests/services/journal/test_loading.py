@@ -387,6 +387,7 @@ async def test_a_journal_beyond_the_limit_loses_its_oldest_values_and_no_older_o
     )
 
 
+@pytest.mark.slow
 async def test_markers_of_earlier_evictions_push_out_no_value():
     values = [
         (b"%d" % at, r.make(stamp(at * READINGS_PER_MS, BOOT), b"\x01" + bytes(1000)))

@@ -195,6 +195,7 @@ async def test_a_large_ordered_message_waits_only_once():
         assert sent == [1, 1, 2, 2, 1, 1]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_data_for_a_slow_peer_is_dropped_while_the_outbox_is_full(monkeypatch):
     monkeypatch.setattr(outbox, "SLICE_BYTES", 1000)
@@ -259,6 +260,7 @@ async def test_without_a_connection_messages_are_dropped_and_counted():
         assert world.traffic.dropped.value == 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_it_dials_until_somebody_is_there_at_most_so_often():
     async with linked(listening=False) as (world, nursery):
@@ -273,6 +275,7 @@ async def test_it_dials_until_somebody_is_there_at_most_so_often():
         await world.peers.wait_for(lambda m: isinstance(m, LinkUp), timeout_s=2 * REDIAL_MAX_S)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_end_of_the_connection_is_told_and_it_dials_again():
     async with linked() as (world, _):
@@ -283,6 +286,7 @@ async def test_the_end_of_the_connection_is_told_and_it_dials_again():
         assert "the other side is gone" in down.reason
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_refusal_is_logged_once_however_often_it_is_repeated():
     def refuse(hello, mine):
@@ -301,6 +305,7 @@ async def test_a_refusal_is_logged_once_however_often_it_is_repeated():
         assert world.log[1:] == [("info", f"{PEER} answers, and accepts this node")]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_wrong_secret_does_not_use_up_the_attempts_of_its_address(monkeypatch):
     monkeypatch.setattr(Link, "_cause_of", lambda *_: DialCause.SECRET)

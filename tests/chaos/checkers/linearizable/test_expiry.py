@@ -75,6 +75,7 @@ def looks(value, *, is_there):
     return calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("life", LIVES)
 @pytest.mark.parametrize("is_there", [True, False])
 def test_a_value_goes_neither_early_nor_late(life, is_there):

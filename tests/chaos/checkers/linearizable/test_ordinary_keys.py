@@ -89,6 +89,7 @@ def test_a_version_that_a_quorum_has_returned_works_as_a_condition(level, broken
     assert kinds(judge(make)) == broken
 
 
+@pytest.mark.slow
 def test_a_burst_of_many_clients_is_decided_within_few_states():
     """The budget is enough to accept the burst, and to reject it once a lost write is appended."""
     operations = MixedStore(random.Random(1), clients=24, mix=PLAIN, unknown=0).history(150)

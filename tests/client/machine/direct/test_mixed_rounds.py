@@ -34,6 +34,7 @@ class OfNine(Caller):
         return [key for _, message in self.got(kind) for key in message.keys]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("is_batch", [True, False])
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.ALL])
 def test_each_node_gets_one_message(level, is_batch):
@@ -56,6 +57,7 @@ def test_each_node_gets_one_message(level, is_batch):
     assert caller.direct.handed_over == 0
 
 
+@pytest.mark.slow
 def test_through_a_coordinator_a_batch_goes_to_one_node():
     caller = OfNine(direct=False)
     written = caller.set(*(b"key%d" % number for number in range(1000)))
@@ -64,6 +66,7 @@ def test_through_a_coordinator_a_batch_goes_to_one_node():
     assert len({node for node, _ in caller.got(Write)}) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("why", ["level", "node", "near cache"])
 def test_each_key_goes_to_an_owner_where_that_matters(why):
     caller = OfNine(direct=False)
@@ -80,6 +83,7 @@ def test_each_key_goes_to_an_owner_where_that_matters(why):
     )
 
 
+@pytest.mark.slow
 def test_only_keys_without_a_quorum_go_to_a_coordinator_and_silent_owners_get_hints():
     caller, silent = OfNine(), {"n2", "n3"}
     for node in silent:
@@ -111,6 +115,7 @@ def test_calls_with_little_time_succeed_unless_their_own_owners_are_silent(metho
     assert method == "set" or {each.silent_node for each in failed} <= silent
 
 
+@pytest.mark.slow
 def test_only_keys_of_a_silent_owner_are_read_by_a_coordinator():
     caller = OfNine()
     caller.set(*KEYS)

@@ -71,6 +71,7 @@ def test_an_idle_client_that_learns_of_a_ring_hands_no_write_to_a_silent_owner(p
     assert write.outcome == "ok"
 
 
+@pytest.mark.slow
 def test_a_write_is_handed_over_after_all_clocks_were_set_back():
     """Seed 5100251 of the swarm: two owners refuse the stamp, and the third is late."""
     steps = "set n1 x Q 1; rewind 60000; get c1 x; hold c1 n3; set c1 x Q 2; wait 300; get n2 x"
@@ -325,6 +326,7 @@ def test_an_owner_that_sends_a_known_value_agrees_with_those_that_do_not(old):
     assert (again.known, again.outcomes, caller.direct.handed_over) == (whole[0], whole, 0)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("nodes", [3, 5])
 def test_repeated_batches_at_one_reach_the_owners_that_decide_on_eviction(nodes):
     keys = [b"key %d" % number for number in range(6)]

@@ -130,6 +130,7 @@ def test_an_answer_that_crosses_the_inquiry_is_no_loss():
     assert world.core.statistics().lost_requests == 0
 
 
+@pytest.mark.slow
 def test_inquiries_that_find_nothing_become_rare():
     world, node, key = start(lambda _: None, has_lost=False, names=("n2",))
     for _ in range(100):
@@ -139,6 +140,7 @@ def test_inquiries_that_find_nothing_become_rare():
     assert len(node.inquiries) <= INQUIRIES_SAVED_MAX + 100 * INQUIRIES_PER_S
 
 
+@pytest.mark.slow
 def test_losses_beyond_any_budget_are_made_up_for():
     world, node, key = start(None, has_lost=True, names=("n2",))
     for losses in range(200):

@@ -67,6 +67,7 @@ def test_an_eviction_marker_for_the_highest_boot_carries_into_the_clock():
     assert rec.stamp_of(marker) == stamp((NOW_MS << COUNTER_BITS) + 1, EVICTED_ABOVE - 1)
 
 
+@pytest.mark.slow
 @given(records, st.integers(1, (1 << 47) - 1))
 def test_no_touch_brings_a_record_back_that_was_ended(held, expiry_ms):
     touched = rec.prolonged(held, expiry_ms)
@@ -74,6 +75,7 @@ def test_no_touch_brings_a_record_back_that_was_ended(held, expiry_ms):
     assert rec.merge(touched, marker) == marker
 
 
+@pytest.mark.slow
 @given(records, st.integers(1, EVICTED_ABOVE - 1), st.integers(1, (1 << 47) - 1))
 def test_an_eviction_marker_wins_over_the_same_write_with_another_expiry(held, times, expiry_ms):
     changed = above(held, times) + record(1, expiry_ms=expiry_ms)[16:]
@@ -247,6 +249,7 @@ def test_a_newer_write_wins_over_an_eviction_that_has_not_heard_of_it():
         assert rec.value_of(held["n2"]) == rec.value_of(held["n3"]) == b"new"
 
 
+@pytest.mark.slow
 def test_a_node_with_less_room_than_others_ends_what_they_leave_to_it():
     """Only n2 has a limit, and it is made to decide for no partition. It still evicts for all."""
     cluster = Cluster(3)
@@ -423,6 +426,7 @@ def test_the_only_full_node_makes_room_although_all_values_are_popular():
     assert not is_due(evictors["n1"])
 
 
+@pytest.mark.slow
 def test_no_draw_for_writes_that_wait_has_only_the_popular_values_of_the_node():
     """The node decides for more values than one draw takes."""
     cluster, evictors, popular, _ = only_full_node(25 * LIMIT, 500, 3_400)
@@ -435,6 +439,7 @@ def test_no_draw_for_writes_that_wait_has_only_the_popular_values_of_the_node():
     assert set(popular) <= live(node)
 
 
+@pytest.mark.slow
 def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
     table = make_table(1024, 1 << 20, evicts=True)
     keys = [b"key %d" % number for number in range(30)]
@@ -443,6 +448,7 @@ def test_a_draw_finds_all_values_of_a_table_whose_partitions_are_mostly_empty():
     assert draw.some(range(1024), 128).keys() == set(keys)
 
 
+@pytest.mark.slow
 def test_tiny_values_are_not_all_ended_for_want_of_little():
     cluster = Cluster(3)
     evictors = limited(cluster, LIMIT)

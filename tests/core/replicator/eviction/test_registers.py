@@ -104,6 +104,7 @@ def full():
     return cluster
 
 
+@pytest.mark.slow
 def test_counters_end_at_all_owners_and_begin_anew(full):
     cluster = full
     cluster.make_room()
@@ -120,6 +121,7 @@ def test_counters_end_at_all_owners_and_begin_anew(full):
     assert integer_of_body(rec.body_of(seen)) == 1
 
 
+@pytest.mark.slow
 def test_no_more_end_than_there_is_room_for_what_is_left_of_them(full):
     """The remains of evicted counters take as much memory as the counters did, so nothing is
     gained.
@@ -152,6 +154,7 @@ def test_counters_that_are_there_go_on_in_a_node_without_room():
     assert integer_of_body(rec.body_of(seen)) == 2
 
 
+@pytest.mark.slow
 def test_without_a_majority_only_ordinary_records_end():
     cluster = FullCluster()
     cluster.count(range(FITS // 2))
@@ -284,6 +287,7 @@ def test_an_increment_that_is_quicker_is_kept(full, seed):
         )
 
 
+@pytest.mark.slow
 def test_few_are_under_way_at_a_time(full):
     cluster = full
     cluster.cut = {(one, other) for one in cluster.nodes for other in cluster.nodes}

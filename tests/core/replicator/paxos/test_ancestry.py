@@ -67,6 +67,7 @@ def test_an_ancestor_older_than_any_deadline_is_left_out():
     assert latest_of({old}, ancestry) == UNKNOWN
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(5))
 def test_it_is_short_and_never_wrong(seed):
     """Boots propose at random, and learn the outcomes of their attempts only when they ask."""

@@ -33,6 +33,7 @@ def test_a_read_brings_nothing_to_an_owner_that_has_promised_since():
     assert is_ballot(asked.table.get(KEY)), "the value was written as a register instead"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("owners", [1, 2, 3])
 def test_a_write_at_all_is_answered_however_many_owners_there_are(owners):
     cluster = RegisterCluster(3, replication_factor=owners)
@@ -106,6 +107,7 @@ def test_a_timed_out_read_does_not_turn_another_key_into_a_register():
     assert not is_ballot(asked.table.get(key))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("quiet_s", "found"), [(12.0, VALUE), (5.0, body_of_integer(1))])
 def test_a_write_at_one_joins_the_register_that_it_meets_late(quiet_s, found):
     """The register wins if it may be as new: a successor's stamp is up to 10 s behind the clock."""

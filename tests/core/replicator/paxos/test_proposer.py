@@ -50,6 +50,7 @@ def total(cluster, name):
 # --------------------------------------------------------------------------- rounds and lines
 
 
+@pytest.mark.slow
 def test_the_first_write_takes_two_rounds_the_next_ones_take_one():
     cluster = RegisterCluster()
     took = []
@@ -88,6 +89,7 @@ def asked(cluster):
     return [to for _, to, (_, message) in cluster.sent if isinstance(message, RegisterPrepare)]
 
 
+@pytest.mark.slow
 def test_a_read_asks_no_more_owners_than_it_needs():
     cluster = RegisterCluster()
     increment(cluster, "n1")
@@ -100,6 +102,7 @@ def test_a_read_asks_no_more_owners_than_it_needs():
     assert turns == ["n2", "n2"], "the one that has accepted the latest write, too"
 
 
+@pytest.mark.slow
 def test_a_read_asks_the_other_owners_at_once_if_the_first_do_not_agree():
     cluster = RegisterCluster()
     increment(cluster, "n1")
@@ -113,6 +116,7 @@ def test_a_read_asks_the_other_owners_at_once_if_the_first_do_not_agree():
         cluster.nodes[behind].table.apply(KEY, held)
 
 
+@pytest.mark.slow
 def test_a_read_asks_the_other_owners_when_the_first_take_long():
     cluster = RegisterCluster()
     increment(cluster, "n1")
@@ -180,6 +184,7 @@ def test_coordinators_that_duel_need_no_owner_that_is_gone(is_known):
     assert sums == list(range(1, 101))
 
 
+@pytest.mark.slow
 def test_keys_of_one_request_that_have_other_owners():
     cluster = RegisterCluster(5)
     keys = [b"k%d" % number for number in range(40)]
@@ -190,6 +195,7 @@ def test_keys_of_one_request_that_have_other_owners():
     assert [value(each) for each in read(cluster, "n5", keys)] == [1] * 40
 
 
+@pytest.mark.slow
 def test_answers_that_are_cut_at_different_places_leave_no_key_out():
     cluster = RegisterCluster(5)
     for name in ("n2", "n3", "n4", "n5"):
@@ -213,6 +219,7 @@ def test_answers_that_are_cut_at_different_places_leave_no_key_out():
 # --------------------------------------------------------------------------- what fails
 
 
+@pytest.mark.slow
 def test_without_a_quorum_of_promises_nothing_is_done():
     cluster = RegisterCluster()
     cluster.cut = {("n1", "n2"), ("n1", "n3")}
@@ -231,6 +238,7 @@ def test_without_a_quorum_of_promises_nothing_is_done():
     assert read(cluster, "n1") == [None]
 
 
+@pytest.mark.slow
 def test_an_unanswered_proposal_times_out_but_may_take_effect():
     cluster = RegisterCluster()
     increment(cluster, "n1")
@@ -243,6 +251,7 @@ def test_an_unanswered_proposal_times_out_but_may_take_effect():
     assert [value(each) for each in read(cluster, "n2")] == [2], "they had it"
 
 
+@pytest.mark.slow
 def test_an_owner_that_was_recovering_is_asked_again():
     """Its first accept had no vote; now it votes, and another owner is unreachable."""
     cluster = RegisterCluster()
@@ -256,6 +265,7 @@ def test_an_owner_that_was_recovering_is_asked_again():
     assert value(cluster.reply(request).records[0]) == 2
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("kind", "body", "name"),
     [
@@ -278,6 +288,7 @@ def test_an_error_names_the_operation_as_its_caller_does(kind, body, name):
         assert cluster.reply(request).message.startswith(f"{name} at LINEARIZABLE")
 
 
+@pytest.mark.slow
 def test_incr_says_what_is_held_instead_and_what_to_do():
     cluster = RegisterCluster()
     cluster.write("n1", {KEY: b"five"})
@@ -317,6 +328,7 @@ def test_a_full_coordinator_says_so_if_a_second_owner_is_full():
     assert "nothing was done, as n1 holds" in reply.message
 
 
+@pytest.mark.slow
 def test_a_completed_operation_does_not_fail_for_lack_of_room_in_the_reply():
     class Small(RegisterCluster):
         settings = {"reply_bytes_max": 100}  # noqa: RUF012 - read only
@@ -339,6 +351,7 @@ def test_a_completed_operation_does_not_fail_for_lack_of_room_in_the_reply():
 # --------------------------------------------------------------------------- ordinary records
 
 
+@pytest.mark.slow
 def test_a_read_does_not_tell_what_nobody_chose():
     """n2 is about to write a value made from its own replica, which would replace that of n3."""
     cluster = RegisterCluster()
@@ -364,6 +377,7 @@ def test_a_read_does_not_tell_what_nobody_chose():
     assert set(map(value, held)) == {told}
 
 
+@pytest.mark.slow
 def test_an_ordinary_read_changes_no_level():
     cluster = RegisterCluster()
     cluster.write("n1", {KEY: b"v"}, Level.ONE)
@@ -375,6 +389,7 @@ def test_an_ordinary_read_changes_no_level():
 # --------------------------------------------------------------------------- locks and memory
 
 
+@pytest.mark.slow
 def test_a_lock_has_one_holder_and_tokens_that_grow():
     """In each turn all nodes try to lock. Only the winner's stamp, its token, releases the lock.
 
@@ -405,6 +420,7 @@ def test_a_lock_has_one_holder_and_tokens_that_grow():
         assert cluster.reply(release).stamps[0] > token
 
 
+@pytest.mark.slow
 def test_many_new_keys_at_one_moment_take_turns(monkeypatch):
     """Otherwise owners would be full of promises for different keys, and no key would get a
     quorum.
@@ -430,6 +446,7 @@ def stuck_and_others(cluster):
     return stuck, [key for key in keys if not away & set(cluster.view.owners_of(key))]
 
 
+@pytest.mark.slow
 def test_completed_steps_hold_few_values(monkeypatch):
     monkeypatch.setattr(open_steps, "KEPT_BYTES_MAX", 5_000)
     cluster = RegisterCluster(5)
@@ -476,6 +493,7 @@ def contended(cluster, node, *keys, read=False, level=LINEARIZABLE):
     return cluster.reply(request).contended
 
 
+@pytest.mark.slow
 def test_a_client_is_told_which_keys_were_taken_over_from_another_coordinator():
     cluster = RegisterCluster()
     assert contended(cluster, "n1", b"a", b"b") == [], "nobody had them"
@@ -486,6 +504,7 @@ def test_a_client_is_told_which_keys_were_taken_over_from_another_coordinator():
     assert total(cluster, "register_contended") == 3
 
 
+@pytest.mark.slow
 def test_a_key_not_written_recently_is_not_reported_as_contended():
     cluster = RegisterCluster()
     contended(cluster, "n1", b"a")

@@ -105,6 +105,7 @@ def written():
     return body_of(cluster.reply(read).records[0])
 
 
+@pytest.mark.slow
 def test_a_recovered_promise_keeps_an_ordinary_write_from_being_lost():
     assert written() == b"\x01new"
     with promises_are_forgotten(["promised"]):  # only the highest is reported

@@ -30,6 +30,7 @@ def read(cluster, node, level=Level.QUORUM):
     return value_of(cluster.reply(request).records[0])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [Level.QUORUM, Level.LINEARIZABLE])
 @pytest.mark.parametrize("is_swept", [False, True])
 def test_the_later_expiry_of_a_cut_off_owner_loses(level, is_swept):
@@ -169,6 +170,7 @@ def test_a_reader_stops_giving_way_when_a_write_waits_behind_it():
     assert value_of(cluster.held(KEY)["n1"]) == b"next"
 
 
+@pytest.mark.slow
 def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypatch):
     monkeypatch.setattr("cluster.core.replicator.paxos.sealing_places.SEALING_MAX", 10)
     cluster = RegisterCluster()
@@ -183,6 +185,7 @@ def test_a_read_that_misses_its_deadline_leaves_seals_for_the_next_one(monkeypat
     assert failures == [60, 20, 0], "each read has time to seal 40 more of the 100 keys"
 
 
+@pytest.mark.slow
 def test_a_write_does_not_wait_for_the_seals_of_other_keys(monkeypatch):
     monkeypatch.setattr("cluster.core.replicator.paxos.sealing_places.SEALING_MAX", 1)
     cluster = RegisterCluster()

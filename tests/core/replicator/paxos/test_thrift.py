@@ -100,6 +100,7 @@ def test_many_at_once_go_to_all():
     assert not sent(cluster, ReplicaWrite), "nobody lacks anything"
 
 
+@pytest.mark.slow
 def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
     cluster, took = written(), []
     cluster.cut = {("n1", "n2")}
@@ -123,6 +124,7 @@ def test_another_owner_is_asked_when_one_is_silent_and_first_from_then_on():
     assert asked_to_accept(cluster) == ["n2"], "it is quick again"
 
 
+@pytest.mark.slow
 def test_a_refusal_makes_the_coordinator_ask_the_next_owner_at_once():
     """The owner that is asked has promised a higher ballot to another coordinator."""
     cluster = written()
@@ -180,6 +182,7 @@ def test_an_owner_far_behind_is_asked_at_once_and_the_excess_is_reported(monkeyp
     assert values(cluster) == dict.fromkeys(cluster.nodes, b"5")
 
 
+@pytest.mark.slow
 def test_a_node_that_stops_keeps_nothing_back():
     cluster = written()
     write(cluster, b"1")
@@ -191,6 +194,7 @@ def test_a_node_that_stops_keeps_nothing_back():
     assert values(cluster) == dict.fromkeys(cluster.nodes, b"1")
 
 
+@pytest.mark.slow
 def test_a_read_by_who_lacks_the_latest_write_finds_it():
     """Every node finds the write within three round trips, even n3, which has not got it yet."""
     for level in (Level.QUORUM, Level.LINEARIZABLE, Level.ALL):

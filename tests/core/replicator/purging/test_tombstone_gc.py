@@ -323,6 +323,7 @@ def test_a_node_that_is_no_owner_keeps_what_it_has():
     assert not owner.purges_key(SETTLED_MS)
 
 
+@pytest.mark.slow
 def test_work_is_done_in_slices():
     owner = Owner(view_of(1))
     keys = [b"%d" % number for number in range(5000)]
@@ -339,6 +340,7 @@ def test_work_is_done_in_slices():
     assert slices > 20
 
 
+@pytest.mark.slow
 def test_forgetting_counts_within_a_slice_and_a_partition_is_gone_through_in_several():
     owner = Owner()
     keys = [b"%d" % number for number in range(100_000)]

@@ -93,6 +93,7 @@ def test_a_batch_is_one_message_for_each_node_with_the_keys_that_it_owns(level):
     assert (cluster.missed, cluster.doubtful) == ([], [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("make", "kind"), [(write_of, ReplicaWrite), (read_of, ReplicaRead)])
 def test_single_requests_share_the_messages_and_each_node_sees_only_its_chains(make, kind):
     """A chain is the trace id of a request. Its lower 32 bits are the request id."""
@@ -154,6 +155,7 @@ def test_a_batch_fails_only_for_the_keys_without_a_quorum(method, level):
     assert sorted(KEYS[each.index] for each in cluster.reply(request).failures) == sorted(stuck)
 
 
+@pytest.mark.slow
 def test_silent_owners_get_hints_for_their_keys_and_failed_keys_are_compared():
     cluster = twelve_nodes()
     stuck = silence(cluster)
@@ -248,6 +250,7 @@ def test_the_answer_of_a_node_that_has_restarted_since_does_not_count():
     assert cluster.nodes["n1"].coordinator.counters.reads_apart == len(keys_asked_of_n6)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("level", "silent"), [(Level.QUORUM, SILENT), (Level.ALL, {"n2"})])
 def test_a_key_whose_replicas_differ_does_not_wait_for_keys_without_a_quorum(level, silent):
     cluster = twelve_nodes()

@@ -41,6 +41,7 @@ def repairs(cluster):
     return [m for _, _, m in cluster.sent if isinstance(m, ReplicaWrite)]
 
 
+@pytest.mark.slow
 def test_repairs_from_many_reads_are_sent_in_one_batch():
     cluster = behind(keys=50)
     for number in range(50):

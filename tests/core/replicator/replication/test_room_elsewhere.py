@@ -19,6 +19,7 @@ def fill(cluster, *names, room_bytes=500):
         node.coordinator.replicas.memory_limit = limit
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("level", [Level.ONE, Level.QUORUM, Level.LINEARIZABLE])
 @pytest.mark.parametrize("coordinator", ["n1", "n2"])
 def test_a_majority_with_room_is_enough(level, coordinator):

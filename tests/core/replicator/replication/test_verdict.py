@@ -53,6 +53,7 @@ def majorities(owners):
     return [set(each) for each in combinations(owners, len(owners) // 2 + 1)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("staying", "leaving", "joining"), SHAPES)
 def test_every_input(staying, leaving, joining):
     owners = tuple("abcdef"[: staying + leaving + joining])

@@ -34,6 +34,7 @@ def is_answered(cluster, request):
     return any(getattr(reply, "request_id", None) == request for _, reply in cluster.replies)
 
 
+@pytest.mark.slow
 def test_a_write_waits_until_there_is_room_and_is_done():
     cluster, evictors = full_cluster()
     request = cluster.write("n1", batch(3))
@@ -50,6 +51,7 @@ def test_a_write_waits_until_there_is_room_and_is_done():
     assert all(node.table.held_bytes <= LIMIT for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 def test_a_request_that_needs_no_more_memory_does_not_wait():
     cluster, _ = full_cluster()
     waits = cluster.write("n1", batch(3))
@@ -113,6 +115,7 @@ def test_a_write_that_would_fill_the_node_is_refused_at_once():
     assert reply.code is FailureCode.FULL
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("kind", [AtomicKind.ADD, AtomicKind.INCREMENT])
 def test_atomic_operations_wait_too(kind):
     cluster, evictors = full_cluster()

@@ -125,6 +125,7 @@ def test_a_read_whose_time_was_over_is_not_answered_again_by_the_write_back_of_i
     assert cluster.nodes["n1"].coordinator.pending == 0
 
 
+@pytest.mark.slow
 def test_a_stale_owner_that_was_asked_is_repaired_in_the_background():
     cluster = Cluster(3)
     newest = rec.make(stamp(START_MS << COUNTER_BITS, 1), b"\x01new")
@@ -524,6 +525,7 @@ def test_a_repeated_piece_of_an_answer_is_not_taken_for_the_next_one():
     assert sum(record is not None for record in reply.records) > 5
 
 
+@pytest.mark.slow
 def test_rounds_that_are_done_do_not_pile_up_for_an_owner_that_is_away():
     cluster = Cluster(3)
     down(cluster, "n1", "n3")
@@ -629,6 +631,7 @@ def test_touch_never_shortens():
     assert cluster.held(b"k") == before
 
 
+@pytest.mark.slow
 def test_a_set_at_the_same_time_as_a_touch_always_wins():
     for seed in range(30):
         cluster = Cluster(3, seed)

@@ -73,6 +73,7 @@ def finish(cache, session, request_id):
     cache.end(session.session_id, request_id, outcome(request_id))
 
 
+@pytest.mark.slow
 def test_beyond_the_limit_the_oldest_outcomes_are_forgotten_and_counted():
     cache = ReplyCache()
     session = cache.get(SESSION)

@@ -80,6 +80,7 @@ def test_one_owner_ends_what_nobody_has_kept(is_held):
     assert all(node.coordinator.wake_at is None for node in cluster.nodes.values())
 
 
+@pytest.mark.slow
 def test_a_promise_held_by_only_one_owner_is_cleared_too():
     cluster = Deserting()
     cluster.write("n1", {KEY: b"old"})
@@ -91,6 +92,7 @@ def test_a_promise_held_by_only_one_owner_is_cleared_too():
     assert value(cluster, "n1", KEY) == b"\x01old"
 
 
+@pytest.mark.slow
 def test_only_so_many_are_ended_at_once():
     cluster = Deserting()
     keys = [b"k%d" % number for number in range(3 * AT_ONCE)]
@@ -105,6 +107,7 @@ def test_only_so_many_are_ended_at_once():
     assert set(cluster.open_promises().values()) == {0}
 
 
+@pytest.mark.slow
 def test_without_a_majority_it_is_tried_again_when_the_promise_is_as_old_as_before():
     cluster = Deserting()
     cluster.desert([KEY])
@@ -120,6 +123,7 @@ def test_without_a_majority_it_is_tried_again_when_the_promise_is_as_old_as_befo
     assert cluster.prepares - before < 1_000
 
 
+@pytest.mark.slow
 def test_a_promise_that_cannot_be_settled_does_not_block_others():
     """An example is a partition whose replica cannot recover while another owner is down."""
     cluster = Deserting()
@@ -137,6 +141,7 @@ def test_a_promise_that_cannot_be_settled_does_not_block_others():
         assert not free & node.coordinator.replicas.promises.open.keys()
 
 
+@pytest.mark.slow
 def test_owners_that_are_full_of_promises_for_different_keys_come_free(monkeypatch):
     """To clear a promise, an owner needs a promise of another owner, which has no room for it
     either.
@@ -158,6 +163,7 @@ def test_owners_that_are_full_of_promises_for_different_keys_come_free(monkeypat
     assert cluster.reply(request).failures == []
 
 
+@pytest.mark.slow
 def test_a_copy_that_comes_takes_the_place_of_a_promise():
     cluster = Deserting()
     cluster.desert([KEY])
@@ -173,6 +179,7 @@ def test_a_copy_that_comes_takes_the_place_of_a_promise():
     assert cluster.settled() == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("before", ["nothing", "deleted"])
 def test_a_write_at_level_one_wins_over_a_concurrent_settlement(before):
     cluster = Deserting()
@@ -194,6 +201,7 @@ def test_a_write_at_level_one_wins_over_a_concurrent_settlement(before):
     assert value(cluster, "n2", KEY) == b"\x01new"
 
 
+@pytest.mark.slow
 def test_ordinary_writes_go_on_meanwhile():
     cluster = Deserting()
     cluster.desert([KEY])

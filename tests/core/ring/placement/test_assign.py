@@ -30,6 +30,7 @@ def spread(counts, expected):
     return max(counts.values()) / expected, min(counts.values()) / expected
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("count", [3, 5, 10, 32])
 @pytest.mark.parametrize("seed", range(ID_SETS))
 def test_replicas_and_primaries_are_balanced(count, seed):
@@ -42,6 +43,7 @@ def test_replicas_and_primaries_are_balanced(count, seed):
     assert emptiest >= 0.94
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(ID_SETS))
 def test_a_fourth_member_moves_only_what_it_gets(seed):
     """A join must move the replicas that the new member gets, and it moves no others."""
@@ -93,6 +95,7 @@ def test_a_leaver_of_four_makes_only_the_missing_replicas_move():
     assert moves(before, before) == []
 
 
+@pytest.mark.slow
 def test_the_order_of_members_does_not_matter():
     members = [Member(f"n{n}", weight=1.0 + n % 3, zone=f"z{n % 4}") for n in range(9)]
     table = place(members)
@@ -122,6 +125,7 @@ def test_no_release_moves_partitions_unnoticed():
     assert fingerprint(place(uneven, 256, 5)) == "fdb5b93f25f68611"
 
 
+@pytest.mark.slow
 def test_a_large_table_is_made_in_short_steps():
     """Each step handles one member, or some of the partitions."""
     members = [Member(f"large-{n}") for n in range(100)]
@@ -148,6 +152,7 @@ def test_replicas_and_primaries_are_counted():
     assert table.primaries() == dict(Counter(row[0] for row in sorted(table.rows)))
 
 
+@pytest.mark.slow
 def test_a_heavy_member_gets_its_part():
     members = [*ids(3, 8), Member("heavy", weight=2.0)]
     replicas = place(members).replicas()
@@ -156,6 +161,7 @@ def test_a_heavy_member_gets_its_part():
     assert all(load == pytest.approx(fair, rel=0.06) for load in replicas.values())
 
 
+@pytest.mark.slow
 def test_replicas_stand_in_distinct_zones():
     members = [Member(f"n{n}", zone=f"z{n % 3}") for n in range(7)]
     zone_of = {member.id: member.zone for member in members}

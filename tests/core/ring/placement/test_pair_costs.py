@@ -14,6 +14,7 @@ from cluster.core.slices import run_all
 PARTITIONS = 256
 
 
+@pytest.mark.slow
 @settings(max_examples=60, deadline=None)
 @given(st.integers(0, 10**6), st.floats(0.01, 100.0), st.floats(0.0, 5.0))
 def test_all_that_costs_less_than_a_limit_is_found(number, weight, limit):
@@ -23,6 +24,7 @@ def test_all_that_costs_less_than_a_limit_is_found(number, weight, limit):
     assert found.items() <= set(enumerate(all_costs))
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("weights", [[1.0] * 100, [0.01, 100.0] * 30, [1.0] * 4])
 def test_in_the_end_all_is_known(weights):
     members = [Member(f"n{number}", weight) for number, weight in enumerate(weights)]

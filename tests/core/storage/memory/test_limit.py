@@ -158,6 +158,7 @@ def test_without_a_limit_there_is_no_room_and_nothing_is_counted():
     assert make_memory_limit(table, 5, evicts=False).bytes_max == 5
 
 
+@pytest.mark.slow
 def test_counts_are_exact_after_many_writes():
     table, rng = RecordTable(256), random.Random(3)
     for hlc in range(1, 3000):

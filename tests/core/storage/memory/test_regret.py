@@ -39,12 +39,14 @@ class Site:
             self.table.remove(key)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_pages_of_a_new_version_are_computed_at_most_three_times(seed):
     site = Site(seed)
     assert sum(site.miss_rate(version=1) for _ in range(12)) <= 3
 
 
+@pytest.mark.slow
 def test_a_scan_leaves_the_popular_pages():
     site = Site(0)
     for version in (1, 2, 3):

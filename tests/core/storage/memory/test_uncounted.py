@@ -34,6 +34,7 @@ def counted_anew(table):
     return bytes_by_has_value[True], bytes_by_has_value[False], deleted
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("uncounted_bytes_max", [0, 2_000, 1 << 20])
 def test_counts_and_growth_are_exact_after_every_change(uncounted_bytes_max):
     rng = random.Random(1)
@@ -56,6 +57,7 @@ def test_counts_and_growth_are_exact_after_every_change(uncounted_bytes_max):
         assert table.held_bytes == values + max(0, markers - uncounted_bytes_max)
 
 
+@pytest.mark.slow
 def test_a_table_keeps_its_own_setting_when_it_takes_over_a_journal():
     loaded = RecordTable(256)
     loaded.apply(b"key", rec.tombstone(stamp(1, 1)))

@@ -180,6 +180,7 @@ async def test_a_refused_upload_is_readable_for_whoever_sends_first(path):
             assert await client.request("PUT", "/upload", body=b"12345") == (200, b'{"size":5}')
 
 
+@pytest.mark.slow
 async def test_a_refusal_is_delivered_even_if_the_body_is_too_large_to_discard(monkeypatch):
     monkeypatch.setattr("cluster.management.http.server.http_exchange.DISCARD_BYTES_MAX", 100_000)
     async with serving() as served:
@@ -268,6 +269,7 @@ async def test_an_exception_in_an_http_library_ends_only_one_connection_or_strea
         assert (await say(served, request("/refuse", "GET", CLOSE))).startswith(b"HTTP/1.1 400")
 
 
+@pytest.mark.slow
 async def test_a_client_that_does_not_read_its_response_is_dropped(monkeypatch):
     monkeypatch.setattr(server, "UNTAKEN_S", 0.1)
     monkeypatch.setattr(http2, "UNTAKEN_S", 0.1)
@@ -283,6 +285,7 @@ async def test_a_client_that_does_not_read_its_response_is_dropped(monkeypatch):
                 client.over |= {e.stream_id for e in events if isinstance(e, h2.events.StreamReset)}
 
 
+@pytest.mark.slow
 async def test_a_stop_waits_for_no_slow_reader(monkeypatch):
     monkeypatch.setattr(server, "GRACE_S", 0.1)
     running = HttpServer(Pages().app(), Registry())
@@ -327,6 +330,7 @@ def clock():
     return trio.testing.MockClock(autojump_threshold=0.05)
 
 
+@pytest.mark.slow
 async def test_a_stopping_server_answers_active_clients_once_more_and_closes(monkeypatch, clock):
     monkeypatch.setattr(http_connection, "AT_WORK_S", 0.5)
     monkeypatch.setattr(server, "AT_WORK_S", 0.5)
@@ -418,6 +422,7 @@ async def test_a_stop_ends_idle_connections_at_once(monkeypatch, clock):
             assert trio.current_time() == began
 
 
+@pytest.mark.slow
 async def test_requests_that_outlast_the_grace_period_of_a_stop_get_504(monkeypatch):
     monkeypatch.setattr(server, "GRACE_S", 0.1)
     async with serving() as served, h2_client(served.address) as client:
@@ -498,6 +503,7 @@ async def test_a_client_that_says_goaway_gets_what_it_has_asked_for():
         await served.wait_for(lambda: served.ended("done") == 2)
 
 
+@pytest.mark.slow
 async def test_errors_of_a_connection_that_a_stop_cuts_off_end_it_alone(monkeypatch):
     def broken(*_):
         raise RuntimeError("planted")
@@ -511,6 +517,7 @@ async def test_errors_of_a_connection_that_a_stop_cuts_off_end_it_alone(monkeypa
         await served.wait_ended("failed")
 
 
+@pytest.mark.slow
 async def test_a_stream_that_takes_nothing_ends_though_others_go_on(monkeypatch):
     monkeypatch.setattr(http2, "UNTAKEN_S", 0.3)
     async with serving() as served, h2_client(served.address) as client:
@@ -672,6 +679,7 @@ async def test_a_client_that_takes_back_every_request_is_dismissed():
         ]
 
 
+@pytest.mark.slow
 async def test_others_have_their_turn_between_the_requests_of_one_connection():
     ticks_at_request, ticks = [], []
 
@@ -777,6 +785,7 @@ async def test_addresses_that_are_not_ascii_are_taken_as_they_are_meant():
             assert body == b"/%C3%A9?key=%E6%97%A5"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("data", "status", "part"),
     [
@@ -803,6 +812,7 @@ async def test_a_malformed_request_gets_an_error_status_and_a_reason(
         assert part in json.loads(answer.partition(b"\r\n\r\n")[2])["message"]
 
 
+@pytest.mark.slow
 async def test_silent_connections_end(monkeypatch):
     monkeypatch.setattr(http_connection, "KEEP_ALIVE_S", 0.3)
     async with serving() as served:

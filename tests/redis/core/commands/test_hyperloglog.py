@@ -15,6 +15,7 @@ def elements(count):
     return [b"%d" % number * (number % 7 + 1) for number in range(count)]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("added", "counted", "length", "checksum"),
     [

@@ -12,6 +12,7 @@ def test_nothing_that_arrives_late_changes_what_was_committed():
     assert states > 10_000
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("mistake", MISTAKES)
 def test_each_rule_is_needed(mistake):
     _, way_to_broken_state = explore(mistake)

@@ -17,6 +17,7 @@ CHANGES = b"setbit k %d 1", b"append k %d", b"setrange k %d x", b"bitfield k inc
 READS = b"getbit k %d", b"getrange k 0 %d", b"bitfield_ro k get u8 %d"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size_bytes", [SIZE_BYTES, 6_000_000])
 @pytest.mark.parametrize("line", CHANGES + READS)
 def test_a_pipeline_takes_one_commit(monkeypatch, line, size_bytes):

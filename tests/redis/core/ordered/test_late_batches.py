@@ -70,6 +70,7 @@ def test_a_write_that_its_node_has_read_as_absent_stays_so(monkeypatch, restarts
     assert answers_to(world, "n3", GET) == [None]
 
 
+@pytest.mark.slow
 def test_a_write_that_was_left_out_of_a_copy_and_read_as_absent_stays_so(monkeypatch):
     def take(leader, node, batch, real=DatabaseLeader.take):
         if len(batch.transactions) < 2 or "ending" in write:
@@ -182,6 +183,7 @@ def test_a_pop_is_not_undone_because_its_commit_was_long(monkeypatch):
     assert answers_to(world, "n2", [b"llen", b"q"]) == [0]
 
 
+@pytest.mark.slow
 def test_a_commit_that_waits_for_many_checkpoints_keeps_few_pages(monkeypatch):
     def add(cache, *page, real=PageCache.add):
         real(cache, *page)

@@ -32,6 +32,7 @@ def at_once(world, commands, database=16):
     return calls
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("databases", [[16], [16, 17, 18]])
 def test_each_database_makes_sixteen_commits_for_a_checkpoint(monkeypatch, databases):
     world = world_with(monkeypatch)
@@ -93,6 +94,7 @@ def test_two_thousand_keys_expire_within_0_6_seconds_under_load(monkeypatch):
         at_once(world, [PUSH] * CLIENTS)
 
 
+@pytest.mark.slow
 def test_full_owners_stop_producers_soon_and_delay_no_checkpoint(monkeypatch):
     """Once owners have no room, pushes are refused, but workers move tasks and keys expire."""
     world = world_with(monkeypatch)

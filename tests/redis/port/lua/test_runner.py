@@ -123,6 +123,7 @@ def test_a_limit_is_known_by_what_happened_and_not_by_words():
     assert run("pcall(string.rep, 'x', 10^9) return 1") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "source",
     [

@@ -78,6 +78,7 @@ async def test_a_backup_goes_on_at_the_next_leader():
             assert await at(cluster, "n2", "ordered", ReadPages(16, [root]))
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_export_frees_its_pages_at_its_end_and_repeats_its_last_answer():
     async with ordered(1) as (cluster, connect):

@@ -48,6 +48,7 @@ def words(lines):
     return [line.encode().split() for line in lines.split("; ")]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_clients_are_told_to_repeat_only_what_was_not_done(monkeypatch):
     """Clients repeat a pipeline after LOADING, so it ends with ERR if it may have written."""
@@ -74,6 +75,7 @@ async def test_clients_are_told_to_repeat_only_what_was_not_done(monkeypatch):
         assert await client("GET n") == b"1"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_commands_of_a_worker_do_not_wake_the_task_of_its_connection():
     async with redis_cluster(1) as cluster:
@@ -90,6 +92,7 @@ async def test_the_commands_of_a_worker_do_not_wake_the_task_of_its_connection()
         assert not (await client.many(*words("MULTI; INCR n; EXEC")))[-1], "WATCH still counts"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_transaction_that_was_executed_needs_no_room_to_be_queued(monkeypatch):
     value = bytes(LARGE_BYTES)  # so the task of the connection has to answer
@@ -122,6 +125,7 @@ async def test_commands_that_share_a_transaction_are_executed_once_whatever_thei
             assert counted(cluster, "transactions_total") < before + len(clients)
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_pop_ends_when_its_actor_crashes():
     async with ordered(1) as (cluster, connect):
@@ -134,6 +138,7 @@ async def test_a_pop_ends_when_its_actor_crashes():
         assert await say(link, "INCR n") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 16])
 @pytest.mark.parametrize(
     ("still_s", "leaves", "length"), [(6, True, 0), (6, False, 1), (0, True, 1)]
@@ -203,6 +208,7 @@ def test_a_sentinel_names_the_host_of_the_certificate(host, named):
     assert resp_advertised(config, {PortKind.ALL: f"{host}:6379"}) == {"resp": f"{named}:6379"}
 
 
+@pytest.mark.slow
 @virtual()
 async def test_client_kill_closes_connections_that_idle_wait_or_listen():
     async with redis_cluster(1, rules()) as cluster:
@@ -227,6 +233,7 @@ async def test_client_kill_closes_connections_that_idle_wait_or_listen():
                 await each.receive()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_refusal_names_the_channel():
     async with redis_cluster(1, rules()) as cluster:
@@ -235,6 +242,7 @@ async def test_a_refusal_names_the_channel():
         assert "channel '/16.celery.pidbox'" in await client("PSUBSCRIBE own:a /16.celery.pidbox")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_info_and_metrics_count_hits_misses_and_commands():
     async with ordered(1) as (cluster, connect):

@@ -158,6 +158,7 @@ async def test_a_command_is_one_tree_of_spans(database):
             await link.close()
 
 
+@pytest.mark.slow
 @virtual()
 async def test_slowlog_shows_each_identity_its_part():
     """An entry has a number, a time, a duration, the command, and the client's address and name.
@@ -186,6 +187,7 @@ async def test_slowlog_shows_each_identity_its_part():
         assert [await some("SLOWLOG RESET"), await admin("SLOWLOG LEN")] == ["OK", 1]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_info_counts_commands_and_hits_and_knows_what_is_never_evicted():
     async with ordered(1) as (_, connect):

@@ -63,6 +63,7 @@ async def test_polls_that_find_nothing_commit_nothing(node):
         assert counted(cluster, "commits_total") == before
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("end", ["XGROUP DESTROY s g", "DEL s", "FLUSHDB", "PEXPIRE s 0"])
 @virtual()
 async def test_all_consumers_learn_that_their_group_is_gone(end):

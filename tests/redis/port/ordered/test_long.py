@@ -123,6 +123,7 @@ async def test_reads_in_a_loop_do_not_pass_all_rows(read):
         assert await ask(link, "EVAL", f"for i = 1, 50 do {write} assert({read}) end", 0) is None
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("delete", ["'del', 'a1'", "'flushdb'"])
 @virtual()
 async def test_keys_finds_a_key_whose_delete_was_undone(delete):

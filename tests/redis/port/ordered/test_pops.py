@@ -134,6 +134,7 @@ def delay_commands(monkeypatch, name, seconds):
     monkeypatch.setattr(_Term, "_run", slowly)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("has_slept", [False, True])
 @virtual()
 async def test_a_pop_takes_nothing_if_its_client_leaves_just_before_its_batch(
@@ -155,6 +156,7 @@ async def test_a_pop_takes_nothing_if_its_client_leaves_just_before_its_batch(
         assert await say(pusher, "LRANGE q 0 -1") == ["a"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("behind", [[], [["PING"]]])
 @virtual()
 async def test_an_element_comes_back_if_its_client_leaves_during_the_commit(monkeypatch, behind):
@@ -171,6 +173,7 @@ async def test_an_element_comes_back_if_its_client_leaves_during_the_commit(monk
         assert await say(pusher, "LRANGE q 0 -1") == ["a"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_element_comes_back_if_it_never_reaches_the_port(monkeypatch):
     async with ordered(1, resp_redeliver="all") as (_, connect):
@@ -209,6 +212,7 @@ async def test_a_write_that_gets_late_during_a_roll_call_needs_its_client(monkey
         assert await say(first, "GET count") is None
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_pop_is_sent_until_the_port_answers_a_roll_call(monkeypatch):
     async with ordered(1, resp_redeliver="none") as (_, connect):

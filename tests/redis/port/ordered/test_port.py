@@ -11,6 +11,7 @@ from tests.gateway.kit.identities import rules
 from tests.redis.port.talk import ORDERED_PORT, redis_cluster, talker
 
 
+@pytest.mark.slow
 @virtual()
 async def test_each_port_has_its_own_numbers():
     async with redis_cluster(1, **ORDERED_PORT) as cluster:
@@ -37,6 +38,7 @@ async def test_each_port_has_its_own_numbers():
         assert await general("BRPOP jobs 1") == [b"jobs", b"a"]
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize("lines", [["FLUSHALL"], ["MULTI", "FLUSHALL", "EXEC"]])
 async def test_flushall_spares_the_keys_that_the_port_does_not_have(lines):
@@ -60,6 +62,7 @@ async def test_a_sentinel_names_a_port_of_its_own_kind(spreads):
                 assert (await say("SENTINEL GET-MASTER-ADDR-BY-NAME mymaster"))[1] == number
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_identity_has_the_same_keys_at_both_ports():
     shop = (

@@ -87,6 +87,7 @@ async def test_a_backlog_outlives_its_leader_and_watching_reads_it_once_and_writ
             await say(await connect("n3"), "GET result1")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_series_are_few_and_name_only_keys_that_the_identity_may_read(monkeypatch):
     """The series with the empty name sums up all queues that have no series of their own."""

@@ -77,6 +77,7 @@ async def test_a_task_comes_back_if_its_record_is_refused_and_its_worker_goes_on
         assert await returned(other) == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_task_comes_back_if_its_node_is_too_busy_for_its_record():
     async with ordered(1) as (_, connect):
@@ -87,6 +88,7 @@ async def test_a_task_comes_back_if_its_node_is_too_busy_for_its_record():
         assert await returned(worker) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("pop", POPS)
 @virtual()
 async def test_a_task_comes_back_if_the_memory_for_clients_has_no_room_for_its_record(pop):
@@ -99,6 +101,7 @@ async def test_a_task_comes_back_if_the_memory_for_clients_has_no_room_for_its_r
         assert await returned(other) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("more", "left"), [((), 1), (("GET other",), 0)])
 @virtual()
 async def test_a_task_comes_back_if_its_record_is_too_large_but_not_for_other_commands(more, left):
@@ -201,6 +204,7 @@ async def test_only_the_last_task_returns_if_its_worker_leaves_as_a_node_crashes
         assert await returned(other) == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("which", "count"), [("kombu", 2), ("all", 0), ("none", 0)])
 @virtual()
 async def test_pops_that_could_lose_a_task_are_counted(which, count):

@@ -49,6 +49,7 @@ async def test_watch_sees_each_change_of_its_keys(change, is_executed):
         assert await say(two, "MULTI", "INCR m", "EXEC") == [1]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("before_s", "after_s", "answer"), [(0, 0.6, None), (0.6, 0, [1])])
 @virtual()
 async def test_an_expiry_is_a_change_only_after_watch(before_s, after_s, answer):
@@ -61,6 +62,7 @@ async def test_an_expiry_is_a_change_only_after_watch(before_s, after_s, answer)
         assert await say(link, "MULTI", "INCR n", "EXEC") == answer
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     "lines",
     [
@@ -162,6 +164,7 @@ async def test_a_transaction_that_is_too_large_does_nothing():
         assert await say(link, *["BITCOUNT large"] * 40, "INCR n") == 1
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("rest", "limit"),
     [
@@ -201,6 +204,7 @@ async def test_flushall_empties_both_kinds_of_databases(lines, selected):
         assert counted(cluster, "led") == 2
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_identity_reaches_only_its_keys_also_by_scripts():
     async with ordered(1) as (cluster, connect):

@@ -94,6 +94,7 @@ async def test_one_stale_owner_is_outvoted_without_a_listing():
         assert (await count(say), listed) == (300, [])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_a_remembered_count_is_that_of_a_scan(seed):
     rng = random.Random(seed)

@@ -84,6 +84,7 @@ async def test_a_stop_executes_a_pipeline_that_has_arrived_for_as_long_as_it_may
         assert (count == 50) == is_whole
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("size", [10, 500_000])
 @virtual()
 async def test_a_stop_gives_no_error_for_a_command_that_has_arrived_in_part(size):
@@ -123,6 +124,7 @@ async def test_a_job_comes_back_if_a_stop_closes_the_connection_that_has_taken_i
         assert await other("LRANGE q 0 -1") == [b"b"]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 16])
 @pytest.mark.parametrize("writes", [[3000], [1, 1, 1]], ids=["pipeline", "one by one"])
 @virtual()

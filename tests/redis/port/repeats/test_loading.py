@@ -18,6 +18,7 @@ async def selected(cluster):
     return client
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("lines", "errors", "code"),
     [
@@ -63,6 +64,7 @@ async def test_a_pipeline_that_arrives_in_parts_is_not_repeated_after_a_write(cu
             assert (await client("INCR n")).startswith("-LOADING")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_late_rest_of_a_pipeline_that_will_be_repeated_is_not_executed():
     async with redis_cluster(1) as cluster:

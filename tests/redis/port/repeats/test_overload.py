@@ -32,6 +32,7 @@ def keep_waiting(monkeypatch, cluster, wait_s):
     line.room = 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(("database", "code"), [(0, "TRYAGAIN"), (16, "LOADING")])
 @virtual()
 async def test_a_single_command_is_refused_after_half_of_its_time(monkeypatch, database, code):
@@ -47,6 +48,7 @@ async def test_a_single_command_is_refused_after_half_of_its_time(monkeypatch, d
         assert await say(link, "INCR n") == 1
 
 
+@pytest.mark.slow
 @virtual()
 async def test_no_part_of_a_pipeline_is_refused(monkeypatch):
     async with ports(1) as (cluster, connect):

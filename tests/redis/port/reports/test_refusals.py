@@ -94,6 +94,7 @@ async def test_each_refusal_counts_once():
         assert not cluster.logged("S3CR3T")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_cause_comes_from_the_leader_to_every_node():
     async with redis_cluster(2, value_max_bytes=2048) as cluster:
@@ -118,6 +119,7 @@ IN_SCRIPTS = {
 }
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 16])
 @virtual()
 async def test_a_script_cannot_hide_a_refusal(database):
@@ -167,6 +169,7 @@ def test_too_much_work_on_one_key_needs_an_ordered_database():
     assert refusal_of([b"EXEC"], TOO_MUCH) == RefusedCommand("wrong_database", "exec")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_strangers_do_not_count_and_names_are_limited():
     names = ["".join(x).encode() for x in itertools.product(string.ascii_lowercase, repeat=2)]

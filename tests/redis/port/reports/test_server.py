@@ -63,6 +63,7 @@ async def test_statistics_can_be_reset_and_keys_are_found():
         assert b"total_commands_processed:1\r" in await say("INFO stats")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_memory_of_a_key_is_its_share_of_that_of_the_node():
     async with redis_cluster(1, rules()) as cluster:
@@ -77,6 +78,7 @@ async def test_the_memory_of_a_key_is_its_share_of_that_of_the_node():
         assert await say("MEMORY HELP") == [b"MEMORY USAGE key [SAMPLES count]"]
 
 
+@pytest.mark.slow
 @virtual()
 async def test_the_list_of_clients():
     async with redis_cluster(1, rules()) as cluster:

@@ -151,6 +151,7 @@ def test_long_members_with_the_same_score_are_in_the_order_of_their_names():
         assert store("ZRANGEBYLEX k -", b"(" + name) == names[:at]
 
 
+@pytest.mark.slow
 def test_a_range_of_names_touches_only_its_rows():
     store = Store()
     store("ZADD k", *[word for each in range(1000) for word in (b"0", b"b%d" % each)], b"0", b"a")
@@ -199,6 +200,7 @@ def test_a_command_that_meets_a_limit_halfway_changes_nothing():
     assert max(map(len, store.dump())) < 300, "the keys of rows stay short"
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("cursor_bytes", [1, layout.CURSOR_BYTES])
 @pytest.mark.parametrize(
     ("scan", "add", "remove"),
