@@ -77,6 +77,7 @@ def test_filters(capsys, files, options, count):
     assert (status, len(lines)) == (0, count)
 
 
+@pytest.mark.slow
 def test_a_chain_is_found_in_every_form_that_is_shown(capsys, tmp_path):
     trace, chain = TraceLog("n1", prefix=1, clock=lambda: 0.0), 0x4DAC3450_0000004F
     short = 0x10  # found as hexadecimal 10 and as decimal 16

@@ -69,6 +69,7 @@ def test_the_ring_is_bounded_and_can_be_asked():
     assert len(trace) == 3
 
 
+@pytest.mark.slow
 def test_a_full_ring_holds_nothing_that_the_garbage_collector_has_to_visit():
     trace = log(capacity=5_000)
     gc.collect(0)
@@ -305,6 +306,7 @@ async def test_a_disk_that_runs_full_keeps_what_it_has_taken(tmp_path, monkeypat
         assert next(iter(reader)).kind == "note"
 
 
+@pytest.mark.slow
 async def test_a_pipe_that_nobody_reads_holds_nobody_up(tmp_path, monkeypatch, caplog):
     """A pipe without a reader is refused. If its reader takes nothing, the writer gives up."""
     path = tmp_path / "pipe"
@@ -405,6 +407,7 @@ def written(path, count):
         return list(reader)
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("module", [gzip, bz2, lzma])
 def test_a_compressed_file_is_read_whatever_its_name(tmp_path, module):
     path = tmp_path / "n1.trace.1"
@@ -440,6 +443,7 @@ def test_a_compression_that_python_cannot_unpack_is_named(tmp_path, monkeypatch,
         TraceReader(tmp_path / "f")
 
 
+@pytest.mark.slow
 def test_a_cut_anywhere_gives_the_records_before_it(tmp_path):
     trace = log()
     for _ in range(3):
@@ -460,6 +464,7 @@ def test_a_cut_anywhere_gives_the_records_before_it(tmp_path):
         assert len(found) == sum(end <= length for end in record_ends)
 
 
+@pytest.mark.slow
 def test_records_across_chunks_come_out_whole(tmp_path):
     trace = log(capacity=5000)
     for number in range(5000):

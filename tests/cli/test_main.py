@@ -99,6 +99,7 @@ def test_an_unknown_variable(monkeypatch, capsys):
     assert "HYPERCACHE_TARGETS" in capsys.readouterr().err
 
 
+@pytest.mark.slow
 def test_a_command_exits_3_when_the_connection_is_refused(capsys):
     with socket.socket() as closed:
         closed.bind(("127.0.0.1", 0))

@@ -68,6 +68,7 @@ def test_the_generated_text_is_that_of_the_code():
     assert list(stale_pages()) == [], "run `python -m docs.site.reference`"
 
 
+@pytest.mark.slow
 def test_the_markdown_has_the_whole_reference():
     def text(page):
         return (ROOT / f"docs/{page}.md").read_text().replace("`", "").replace("\n* ", "\n")

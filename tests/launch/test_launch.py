@@ -83,6 +83,7 @@ async def test_the_first_node_is_the_seed_of_the_others(command, tmp_path):
     assert printed == ["seeds", f"seeds {first}", f"seeds {first}"]
 
 
+@pytest.mark.slow
 async def test_output_is_kept_in_files(command, tmp_path):
     async with launch_cluster(1, command=command, log_dir=tmp_path / "logs") as cluster:
         [node] = cluster.nodes
@@ -90,6 +91,7 @@ async def test_output_is_kept_in_files(command, tmp_path):
     assert (tmp_path / "logs" / "n1.log").read_text() == "hello from n1\n"
 
 
+@pytest.mark.slow
 async def test_a_directory_of_its_own_goes_with_the_block(command):
     async with launch_cluster(1, command=command) as cluster:
         assert cluster.log_dir.is_dir()
@@ -103,23 +105,27 @@ async def test_a_directory_that_cannot_be_made_is_told(command, tmp_path):
             pytest.fail("it started")
 
 
+@pytest.mark.slow
 async def test_http_can_be_off(command):
     async with launch_cluster(1, command=command, binds=[("127.0.0.1:0", "off")]) as cluster:
         assert cluster.nodes[0].http == ""
 
 
+@pytest.mark.slow
 async def test_a_node_that_ends_at_once_is_told_with_its_last_lines(command):
     with pytest.raises(LaunchError, match=r"(?s)n1 ended with exit code 1 .*--frobnicate"):
         async with launch_cluster(2, command=command, options=("--mode", "broken")):
             pytest.fail("it started")
 
 
+@pytest.mark.slow
 async def test_a_node_that_ends_before_it_is_ready_is_told(command):
     with pytest.raises(LaunchError, match="exit code 7 before it was ready"):
         async with launch_cluster(1, command=command, options=("--mode", "dies-before-ready")):
             pytest.fail("it started")
 
 
+@pytest.mark.slow
 async def test_a_node_that_is_not_ready_in_time_is_told_and_ended(command, tmp_path):
     mode = ("--mode", "never-ready")
     with pytest.raises(LaunchError, match=r"n1 was not \w+ in time"):
@@ -146,6 +152,7 @@ async def test_kill_is_sigkill_and_restart_comes_back_at_the_same_address(comman
     assert not any(map(alive, [pid, *cluster.pids]))
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.platform != "linux", reason="others let nobody listen beside a keeper")
 async def test_the_port_of_a_node_that_is_away_is_given_to_nobody_else(command):
     async with launch_cluster(1, command=command) as cluster:
@@ -161,6 +168,7 @@ async def test_the_port_of_a_node_that_is_away_is_given_to_nobody_else(command):
     socket.create_server(place).close()
 
 
+@pytest.mark.slow
 async def test_terminate_waits_and_gives_the_exit_code(command):
     async with launch_cluster(1, command=command) as cluster:
         assert await cluster.nodes[0].terminate() == 0
@@ -178,6 +186,7 @@ async def stopped(pid):
             await trio.sleep(0.005)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(not Path("/proc/self").is_dir(), reason="looks at Linux's /proc")
 async def test_a_paused_node_stands_still_and_ends_all_the_same(command):
     async with launch_cluster(1, command=command) as cluster:
@@ -204,6 +213,7 @@ async def test_a_node_is_added_and_ended_with_the_others(command, tmp_path):
     assert (tmp_path / "n3.out").read_text().splitlines()[0] == f"seeds {' '.join(first_two)}"
 
 
+@pytest.mark.slow
 async def test_a_node_that_ignores_sigterm_is_killed_after_the_grace(command):
     async with launch_cluster(1, command=command, options=("--mode", "stubborn")) as cluster:
         assert await cluster.nodes[0].terminate(grace_s=0.05) == -signal.SIGKILL
@@ -233,6 +243,7 @@ async def test_a_cancelled_block_ends_the_nodes(command):
     assert not any(map(alive, cluster.pids))
 
 
+@pytest.mark.slow
 async def test_options_for_a_node_of_the_user_do_not_leak(tmp_path, monkeypatch):
     script = tmp_path / "node.py"
     script.write_text("import os, sys; sys.exit('seen: ' + str(sorted(os.environ)))")

@@ -13,6 +13,7 @@ from actors.calls import calls_in, explain, memory_as_source
 from tests.actors.kit.requests import PATH, Coordinator
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("seed", range(3))
 def test_good_requests_displace_nothing_and_are_not_kept(seed):
     node = Coordinator(seed)
@@ -24,6 +25,7 @@ def test_good_requests_displace_nothing_and_are_not_kept(seed):
     assert set(filter(node.is_kept, chains)) == node.notable
 
 
+@pytest.mark.slow
 def test_a_pinned_request_outlasts_slower_ones():
     """The request is pinned twice, and so stays until it is unpinned twice."""
     node = Coordinator()
@@ -39,6 +41,7 @@ def test_a_pinned_request_outlasts_slower_ones():
     assert not node.is_kept(chain)
 
 
+@pytest.mark.slow
 def test_a_bad_minute_does_not_displace_the_one_before():
     node = Coordinator()
     list(node.request(took_s=0.01))
@@ -94,6 +97,7 @@ def test_requests_that_never_ended_are_dropped_in_calm_times():
     assert not node.trace.kept.records_for([1])
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize(
     ("delays", "cause"),
     [

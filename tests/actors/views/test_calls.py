@@ -219,6 +219,7 @@ def test_any_mix_of_records_is_shown(tmp_path, capsys):
             assert story.show("--chain", "abc", view)
 
 
+@pytest.mark.slow
 def test_files_of_release_0_2_0_are_explained(capsys):
     files = sorted(Path(__file__).with_name("traces-0.2.0").iterdir())
     status, (_, row), _ = run(capsys, *files, "--slow", "1")

@@ -148,6 +148,7 @@ def test_an_effect_stands_below_its_cause_even_with_a_clock_that_is_behind(capsy
     ]
 
 
+@pytest.mark.slow
 def test_a_diagram_is_bounded_and_says_what_it_lacks(capsys, tmp_path):
     """First there are too many steps (two for each message), then too many long names of actors."""
     trace = log()

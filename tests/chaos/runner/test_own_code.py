@@ -55,6 +55,7 @@ async def scenario(world): ...
     assert load(written(text)).nodes == 2
 
 
+@pytest.mark.slow
 def test_the_real_client_is_enough_and_a_fault_without_hits_is_reported(run):
     code, out = run(
         "world.drop('*', '*', 1, message='Touch')",
@@ -78,6 +79,7 @@ def test_a_failure_names_the_place_in_the_application_and_the_call(run, written)
     assert "c1 incr visits: timeout after " in out
 
 
+@pytest.mark.slow
 def test_code_for_asyncio_is_pointed_to_the_fixture(run):
     code, out = run("import asyncio", "await asyncio.sleep(1)")
     assert (code, "hypercache_cluster" in out) == (EXIT_USAGE, True)
@@ -136,6 +138,7 @@ def test_hits_are_counted_and_marked_with_their_request_or_round(direct, tmp_pat
     assert [(r.actor, r.took) for r in marks("paused")] == [("n2", pytest.approx(0.25))]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("line", ["with pytest.raises(KeyError): pass", "sys.exit('no')"])
 def test_a_failure_that_is_no_exception_has_a_verdict(run, line):
     code, out = run("import pytest, sys", line)

@@ -212,6 +212,7 @@ def test_full_traces_change_nothing_about_a_run(written, tmp_path):
     assert {flow.lost for flow in full.flows if "n1" in (flow.source, flow.target)} > {""}
 
 
+@pytest.mark.slow
 def test_a_run_is_plain_data():
     async def scenario(world):
         async with world.client() as client:

@@ -71,6 +71,7 @@ def test_clients_that_go_on_during_settle_break_no_promise(scenario):
     assert (run.verdict, skipped_checks(run)) == (Verdict.HELD, [CALLS_GO_ON])
 
 
+@pytest.mark.slow
 def test_a_client_that_is_only_left_open_does_not_keep_the_silence_from_being_judged():
     async def scenario(world):
         async with world.cache(near=5) as cache:
@@ -121,6 +122,7 @@ def test_copies_of_a_key_of_the_application_have_to_become_equal():
     assert [(each.property, each.key) for each in run.violations] == [("convergence", "cart")]
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("sleep", ["of the world", "of trio"])
 def test_a_long_sleep_in_a_task_is_no_hang(sleep, monkeypatch):
     monkeypatch.setattr(watch, "STUCK_S", 6.0)
@@ -149,6 +151,7 @@ def test_the_timers_of_nodes_and_clients_do_not_hide_a_hang(monkeypatch):
     assert (run.verdict, run.error.partition(":")[0]) == (Verdict.NOT_LIVE, "Stuck")
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("place", ["task", "open load"])
 def test_an_assertion_beside_the_scenario_fails_the_run(place):
     async def check(*_):

@@ -32,6 +32,7 @@ ORDINARY = tuple(
 )
 
 
+@pytest.mark.slow
 def test_a_seed_always_draws_the_same_plan():
     assert [draw(seed) for seed in range(20)] == [draw(seed) for seed in range(20)]
     assert len({str(draw(seed)) for seed in range(20)}) == 20
@@ -115,6 +116,7 @@ def test_methods_and_arguments_are_those_of_the_world():
             assert is_method or step.method in (LATE_RENEWALS, FLOOD), step
 
 
+@pytest.mark.slow
 def test_the_sites_are_those_that_the_product_asks_for():
     asked = set()
     for path in sorted(Path("cluster").rglob("*.py")):
@@ -161,6 +163,7 @@ def test_two_plans_in_five_saturate_nodes_by_all_kinds_of_calls():
     assert kinds == {"values", "counters", "locks", "redis", "ordered"}
 
 
+@pytest.mark.slow
 def test_exactly_the_plans_with_a_redis_port_count():
     for plan in map(draw, range(20)):
         assert (plan.loads[-1].options == COUNTING) == ("resp" in plan.options)
@@ -354,11 +357,13 @@ def test_every_plan_has_bursts_and_most_have_one_on_a_key_of_a_node_that_is_away
     assert ways == {"direct", "coordinator", "redis"}
 
 
+@pytest.mark.slow
 def test_bursts_need_no_redis_port_if_that_kind_is_left_out():
     kinds = chosen_kinds("-redis,-ordered,-full_memory")
     assert not any("resp" in draw(seed, kinds).options for seed in range(30))
 
 
+@pytest.mark.slow
 def test_default_plans_have_one_or_two_shared_caches():
     hosts = {load.options.get("hosts") for seed in range(20) for load in draw(seed).loads}
     assert hosts == {None, 1, 2}

@@ -128,6 +128,7 @@ async def test_all_databases_and_types_are_copied_and_the_rest_is_named(monkeypa
         assert (ran.code, ran.out, ran.err) == (0, b"1 written\n", "")
 
 
+@pytest.mark.slow
 @virtual()
 @pytest.mark.parametrize(
     ("answers", "code", "text"),

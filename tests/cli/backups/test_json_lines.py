@@ -114,6 +114,7 @@ def test_a_bad_line_is_named_by_its_number_and_the_others_are_read(line, reason)
     assert reason in bad["line 2"]
 
 
+@pytest.mark.slow
 def test_reading_goes_on_at_the_end_of_any_part():
     lines = [b'{"key": "%d", "value": 1}\n' % number for number in range(2500)]
     data, count = b"".join(lines) + b"bad", 0
@@ -150,6 +151,7 @@ async def test_the_name_chooses_the_format_and_the_content_is_recognised(tmp_pat
         assert (await run(cluster, "import", tmp_path / "old.jsonl")).out == b"2500 written\n"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_path):
     file = tmp_path / "a.jsonl"
@@ -165,6 +167,7 @@ async def test_an_import_counts_bad_lines_and_refuses_damaged_compression(tmp_pa
         assert (await run(cluster, "import", file)).code == 0
 
 
+@pytest.mark.slow
 @pytest.mark.parametrize("database", [0, 2, "2", 16, "16"])
 @virtual()
 async def test_lines_are_taken_as_scripts_write_them_into_any_database(database):

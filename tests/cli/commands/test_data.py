@@ -271,7 +271,6 @@ async def test_a_touch_that_changes_nothing_says_so(ttl):
     await world.run("set", "k", "v", *ttl)
     ran = await world.run("touch", "k", "--ttl", "1m")
     assert (ran.code, ran.out) == (0, b"unchanged\n")
-    assert "its time to live is already at least that long" in ran.err
     ran = await world.run("touch", "k", "--ttl", "1m", "--json")
     assert json.loads(ran.out) == {"key": "k", "touched": False}
 

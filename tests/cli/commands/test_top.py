@@ -178,6 +178,7 @@ async def test_in_a_pipe_it_prints_a_row_for_each_node():
         assert silent["id"] == "n3"
 
 
+@pytest.mark.slow
 @virtual()
 async def test_without_an_answer_it_says_which_node_is_silent():
     async with memory_cluster(1) as cluster:

@@ -111,6 +111,7 @@ async def test_add_many(town):
         assert await cache.add_many({}) == {}
 
 
+@pytest.mark.slow
 @everywhere()
 async def test_no_increment_is_lost_and_no_update(town):
     async with town.connect() as cache:

@@ -329,6 +329,7 @@ class Chain(TypedDict):
     rest: "Chain | None"
 
 
+@pytest.mark.slow
 def test_a_plain_result_that_is_too_deep_to_check_is_learned_from_one_result():
     result = functools.reduce(lambda rest, _: {"rest": rest}, range(400), None)
     codec = codec_for(Chain)
@@ -476,6 +477,7 @@ def test_rows_are_kept_if_each_has_a_class_of_its_own_as_in_the_manual_of_sqlite
     assert repr(read(codec, write(codec, rows))) == repr(rows)
 
 
+@pytest.mark.slow
 @pytest.mark.skipif(sys.version_info >= (3, 14), reason="pydantic 1 does not support it")
 def test_models_of_pydantic_1_are_kept():
     source = "import pydantic.v1\nclass Item(pydantic.v1.BaseModel):\n a: int = 1\n b: int = 2\n"

@@ -117,6 +117,7 @@ async def test_a_request_that_hangs_holds_up_the_end_for_a_stated_time_only():
             assert cluster.logged("stopping anyway: no answer from /n1/replicator within 3 s")
 
 
+@pytest.mark.slow
 @virtual()
 async def test_a_client_that_takes_nothing_holds_up_the_end_for_a_stated_time_only():
     async with memory_cluster(1) as cluster, cluster.client() as cache:
