@@ -94,7 +94,7 @@ BENCHMARKS = {
     "hot-key": Benchmark(
         1, f"{MEASURE}.hot_key --python --writers 1 --readers 0", f"{MEASURE}.hot_key"
     ),
-    "overload": built_in(10, "--overload", render=tables.figures_by_prefix),
+    "overload": built_in(13, "--overload", render=tables.figures_by_prefix),
     "overload-haproxy": Benchmark(
         2,
         f"{MEASURE}.load.behind_haproxy redis queue restart slow --json",

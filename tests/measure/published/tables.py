@@ -43,7 +43,8 @@ def with_unit(text, figure):
 def result_of(figure):
     if figure["value"] is None:
         return "omitted"
-    text = with_unit(text_of(figure["value"] or 0), figure)
+    value = figure["value"]
+    text = with_unit(f"{value:.2g}" if abs(value) < 0.1 else text_of(value), figure)
     return f"**{text}**" if figure["met"] is False else text
 
 

@@ -4,13 +4,17 @@ import pytest
 
 from tests.measure.markdown import table, tables_in
 from tests.measure.published import pages, running, tables
-from tests.measure.published.registry import Benchmark
+from tests.measure.published.registry import BENCHMARKS, Benchmark
 
 
 @pytest.mark.parametrize("path", pages.UPDATES, ids=lambda path: path.name)
 def test_a_page_agrees_with_the_stored_results(path):
     text = path.read_text("utf-8")
     assert pages.UPDATES[path](text) == text, "run: python -m tests.measure.published render"
+
+
+def test_every_stored_result_belongs_to_a_benchmark():
+    assert {path.stem for path in running.RESULTS.iterdir()} == {*BENCHMARKS}
 
 
 def test_printed_tables_can_be_read_back():
