@@ -9,8 +9,8 @@ from typing import Final
 
 from cluster.core.messages.transfer import HEAVY_LOAD
 
-LIGHT_SHARE: Final = 0.02
-HEAVY_SHARE: Final = 0.06
+LIGHT_SHARE: Final = 0.01
+HEAVY_SHARE: Final = 0.025
 """The shares of time at which the load is 0 and `HEAVY_LOAD`. The whole node is several times as
 busy, since it also reads, decodes and writes the frames."""
 

@@ -19,7 +19,7 @@ def levels(rates, took_s):
 
 @pytest.mark.parametrize(
     ("rate", "took_s", "level"),
-    [(4, 0.0001, 0), (200, 0.0001, 50), (5000, 0.0001, 100), (4, 0.02, 100)],
+    [(20, 0.0003, 0), (80, 0.0001, 40), (120, 0.0002, 100), (5000, 0.0001, 100), (4, 0.02, 100)],
 )
 def test_the_level_follows_the_time_that_requests_take(rate, took_s, level):
     assert levels([rate], took_s) == [level]
