@@ -10,12 +10,13 @@ NODES = 3
 
 async def scenario(world: World) -> None:
     """Blackhole all connections under load; 8 s later, a write reaches every replica."""
-    async with world.workload(clients=3, keys=20, rate=30):
+    async with world.workload(clients=3, keys=20, rate=100):
         await world.sleep(1)
         world.blackhole("*", "*")
         await world.sleep(8)
         async with world.cache(direct=False) as cache:
             await cache.set("recovered", 1, consistency="ALL")
         world.heal()
+        await world.sleep(2)
     await world.settle(timeout=30)
     world.check_all()
