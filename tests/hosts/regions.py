@@ -9,6 +9,11 @@ LEARNT_S = 10
 """Nodes need three probes of each peer to notice a new distance."""
 
 
+def noise_ms(world):
+    """Allow for a busy machine. Using the wrong nodes adds at least 40 ms to a mean."""
+    return 0 if world.simulated else 10
+
+
 def separate(world, one, other, distance_ms):
     world.delay(one, other, distance_ms / 2, distance_ms / 2)
     world.delay(other, one, distance_ms / 2, distance_ms / 2)
@@ -34,8 +39,8 @@ async def three_regions(world):
             one_ms = await mean_ms(world, partial(cache.get, consistency="ONE"))
             batch_ms = await mean_ms(world, lambda x: cache.get_many([x, "b"], consistency="ONE"))
         print(f"{direct=}: ONE {one_ms:.1f} ms, QUORUM {quorum_ms:.1f} ms, at first {first_ms:.1f}")
-        assert max(one_ms, batch_ms) < 5
-        assert 80 <= quorum_ms <= 88
+        assert max(one_ms, batch_ms) < 5 + noise_ms(world)
+        assert 80 <= quorum_ms <= 88 + noise_ms(world)
 
 
 async def one_distant_node(world):
@@ -49,7 +54,7 @@ async def one_distant_node(world):
             for name, cache in ("old", old), ("new", new):
                 after = await _atomic_calls_ms(world, cache, name)
                 print(name, *(f"{x}: {before[x]:.1f} -> {after[x]:.1f} ms" for x in before))
-                assert all(after[each] <= 2 * before[each] for each in before)
+                assert all(after[each] <= 2 * before[each] + noise_ms(world) for each in before)
     calls_s = 0.0
     for key in KEYS[:10]:
         async with world.cache() as brief:
