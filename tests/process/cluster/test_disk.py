@@ -1,5 +1,6 @@
 """Node processes with `--data-dir` that are all killed at the same moment and start again."""
 
+import re
 import shutil
 
 import pytest
@@ -63,13 +64,15 @@ async def test_writes_acknowledged_before_the_last_interval_survive_a_cluster_cr
 
 
 async def _restart_with_an_old_copy(node, folder):
-    """Check that a node sets an outdated directory aside as `.old`, and begins a new journal."""
+    """Check that a node keeps the records of an old copy, since nothing was purged after it."""
     await node.kill()
     shutil.rmtree(folder / "n1")
     (folder / "copy").rename(folder / "n1")
+    logged = len(node.log_path.read_text())
     await node.restart(PATIENCE_S)
-    names = {each.name.rpartition(".")[2] for each in (folder / "n1").iterdir()}
-    assert names == {"lock", "old", "journal-0000000001"}
+    assert not list((folder / "n1").glob("*.old"))
+    loaded = re.findall(r" ([\d,]+) records loaded", node.log_path.read_text()[logged:])
+    assert int(loaded[-1].replace(",", "")) > 100
 
 
 async def test_a_directory_that_cannot_be_used_ends_the_start_with_one_line(tmp_path):
