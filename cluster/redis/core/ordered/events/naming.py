@@ -91,6 +91,8 @@ def read_keys(command: RedisCommand, words: Sequence[bytes]) -> Sequence[bytes]:
         return keys[:1]
     if name == "set":
         return keys if b"GET" in map(bytes.upper, words[3:]) else ()
+    if name == "bitfield":
+        return keys if {b"SET", b"INCRBY"}.isdisjoint(map(bytes.upper, words[2:])) else ()
     if name == "xread":  # Redis looks each key up twice
         return [*keys, *keys]
     is_read = not command.is_write or name in _READ_AND_WRITE

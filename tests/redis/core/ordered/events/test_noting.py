@@ -58,6 +58,10 @@ class NotingStore(Store):
         ),
         ("xgroup create a g 0 mkstream; xgroup delconsumer a g c", ""),
         ("setbit a 1 1; bitfield a set u8 0 3", "setbit a"),
+        ("bitfield set", "keymiss set"),
+        ("bitfield a overflow sat get u8 0", "keymiss a"),
+        ("bitfield a get u8 0 set u8 0 1", "new a, setbit a"),
+        ("bitfield a incrby u8 0 1", "new a, setbit a"),
         ("setbit a 1 1; bitop or b a c", "keymiss c, new b, set b"),
     ],
 )
