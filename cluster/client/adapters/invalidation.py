@@ -5,7 +5,6 @@ keys, and logs a warning.
 """
 
 import glob
-import os
 from collections.abc import Sequence
 
 from cluster.client.entry import Consistency
@@ -33,7 +32,7 @@ async def delete_all_results(cache: Cache, names: Sequence[str]) -> None:
         own = [key for key in keys if key.startswith(prefixes)]
         await cache.delete_many(own, consistency=_level_of(cache))
 
-    start = os.path.commonprefix(names).encode()  # noqa: RUF071 - these are no paths
+    start = _common_prefix(names).encode()
     pattern = f"*{glob.escape(names[0].rpartition('.')[2])}[(<]*"
     await cache._clear(start, pattern, None, delete_page)  # noqa: SLF001 - of this package
 
@@ -49,6 +48,13 @@ def _level_of(cache: Cache) -> Consistency | None:
     """A delete at ONE may miss the owners that decide whether a running load is stored."""
     is_weak = cache._consistency is Consistency.ONE  # noqa: SLF001 - of this package
     return Consistency.QUORUM if is_weak else None
+
+
+def _common_prefix(names: Sequence[str]) -> str:
+    prefix = names[0]
+    while not all(name.startswith(prefix) for name in names):
+        prefix = prefix[:-1]
+    return prefix
 
 
 def _prefixes(names: Sequence[str]) -> tuple[str, ...]:

@@ -16,6 +16,9 @@ from cluster.errors import ClusterError
 from tests.chaos.kit.playing import play
 from tests.kit.walk_through import check_walk_through
 
+# `--seeds` forks. The command has no threads, but a pytest worker does.
+pytestmark = pytest.mark.filterwarnings("ignore:.*multi-threaded.*fork:DeprecationWarning")
+
 EXIT_USAGE, EXIT_FAILED = 2, 5
 
 GUIDE = Path(__file__).parents[3] / "docs" / "chaos" / "scenarios.md"
