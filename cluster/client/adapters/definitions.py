@@ -48,7 +48,8 @@ _PARTS: Final[Mapping[type, tuple[str, ...]]] = {
 _WRAPT_PARTS: Final = ("__wrapped__", "_self_wrapper", "_self_enabled", "_self_instance")
 _BOOKKEEPING: Final = {
     "builtins": (
-        "__annotations_cache__", "__firstlineno__", "__module__", "__slotnames__", "_abc_impl",
+        "__annotations_cache__", "__classdictcell__", "__firstlineno__", "__module__",
+        "__slotnames__", "_abc_impl",
     ),
     "contextlib": ("gen",),
     "enum": ("_inverted_", "_value2member_map_"),
@@ -132,15 +133,28 @@ def _parts_of(value: Any) -> Iterable[Any]:
     if only_caches(value):
         return [value.__wrapped__]
     if kind is FunctionType:
-        used = [cell.cell_contents for cell in value.__closure__ or ()]
         module = imported_name(value.__globals__.get("__name__", "")) + script_of(value)
         code = text_of_code(value.__code__)
-        return [module, code, value.__defaults__, value.__kwdefaults__, used]
+        return [module, code, value.__defaults__, value.__kwdefaults__, list(_closure_of(value))]
     if issubclass(kind, type):
         return [name_of(value), kind, value.__bases__, _without_bookkeeping(kind, vars(value))]
     if kind in _PARTS or kind.__name__ in ("FunctionWrapper", "BoundFunctionWrapper"):
         return [getattr(value, name) for name in _PARTS.get(kind, _WRAPT_PARTS)]
     return _parts_of_object(value)
+
+
+def _closure_of(function: FunctionType) -> Iterator[Any]:
+    """Yield the values that a function uses from enclosing scopes.
+
+    Since Python 3.14, a function computes the annotations of a class. It holds the whole namespace
+    of that class, including the bookkeeping, but reads only the names in its code.
+    """
+    code = function.__code__
+    for variable, cell in zip(code.co_freevars, function.__closure__ or (), strict=True):
+        held = cell.cell_contents
+        if variable == "__classdict__":
+            held = {name: held[name] for name in code.co_names + code.co_freevars if name in held}
+        yield held
 
 
 def _parts_of_object(value: Any) -> list[Any]:
