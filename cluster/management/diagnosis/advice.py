@@ -306,9 +306,12 @@ def for_strays(situation: Situation) -> str:
     disks = " an empty --data-dir," if any(each.has_disk for each in situation.strays) else ""
     options = f"--seed {shlex.quote(home.address)},{disks} and no --bootstrap-expect"
     failing = [each.id for each in situation.strays if each.id in situation.failing_disks]
+    # These nodes may have answered through a relay, which `export` and `import` cannot use.
+    targets = ", ".join(node.target for node in (*holders.values(), home))
     steps = [
         f"clusters never merge, so abandon the cluster formed by {ids}",
         _freeing(failing) if failing else "",  # else an export cannot read ordered databases
+        f"work on a machine that can connect to {targets}" if exports else "",
         *(f"save its keys using {each}" for each in exports),
         f"only then stop {ids}, and start {them} with {options}",
         *(f"later, when all nodes are ready, run {each} --skip-existing" for each in imports),

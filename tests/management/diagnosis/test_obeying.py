@@ -4,6 +4,8 @@ The cluster has to get well, no command may be refused, and every acknowledged w
 in the end that some node still had when the operator came. `--seeds N` plays further nights.
 """
 
+from unittest.mock import AsyncMock
+
 import pytest
 import trio
 
@@ -89,6 +91,11 @@ async def a_second_cluster(night):
     await night.write()
 
 
+async def a_second_cluster_behind_a_relay(night):
+    await a_second_cluster(night)
+    await night.hide("n1")
+
+
 async def a_wrong_option(night):
     await night.begin(3, has_disks=False, is_by_hand=False)
     await night.write()
@@ -137,9 +144,9 @@ def starting_before_mending(patch):
 
 
 def giving_up_without_export(patch):
-    """Keep only the third step of the advice, which stops the nodes of the second cluster."""
+    """Keep only the fourth step of the advice, which stops the nodes of the second cluster."""
     whole = advice.for_strays
-    patch.setattr(advice, "for_strays", lambda it: whole(it).split("; ")[2])
+    patch.setattr(advice, "for_strays", lambda it: whole(it).split("; ")[3])
 
 
 NIGHTS = {
@@ -154,6 +161,7 @@ NIGHTS = {
     "faults",
     [
         *NIGHTS,
+        a_second_cluster_behind_a_relay,
         a_wrong_option,
         a_wrong_option_at_the_first_node,
         a_second_cluster_with_a_full_disk,
@@ -169,6 +177,13 @@ def test_harmful_advice_is_found(faults, monkeypatch):
     NIGHTS[faults](monkeypatch)
     _, lost = run_virtual(play, 1, faults, seed=1)
     assert lost
+
+
+def test_a_missing_warning_is_found(monkeypatch):
+    monkeypatch.setattr(advice, "keep_running", lambda _: "")
+    monkeypatch.setattr(Operator, "_first_finding", AsyncMock(return_value=None))  # ask all nodes
+    mistakes, _ = run_virtual(play, 1, a_cut_and_a_crash, seed=1)
+    assert "['n1', 'n2']" in mistakes[0]
 
 
 @virtual()

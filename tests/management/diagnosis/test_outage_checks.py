@@ -229,7 +229,8 @@ def test_the_keys_of_a_second_cluster_are_saved_before_it_is_given_up():
     alone = [{"id": "n3", "copies": 60, "primaries": 60}]
     asked = with_ring_of(outage(), "n3", epoch=3, digest="cc", lineage="bb", nodes=alone)
     [ring] = troubles(asked)
-    assert ring.advice.split("; ")[1:4] == [
+    assert ring.advice.split("; ")[1:5] == [
+        "work on a machine that can connect to n3:1, n1:1",
         "save its keys using hypercache export --target n3:1 n3.hc",
         "only then stop n3, and start it with --seed n1:1, and no --bootstrap-expect",
         (

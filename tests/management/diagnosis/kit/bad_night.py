@@ -111,7 +111,7 @@ class BadNight:
                     await cache.set(key, "paid")
                     self.written.append(key)
 
-    async def _held_by(self, name):
+    async def held_by(self, name):
         return {key for key in self.written if await self.cluster.ask(name, "record", key=key)}
 
     async def holders(self):
@@ -125,7 +125,7 @@ class BadNight:
         for name, life in self.cluster.lives.items():
             ring = await self.cluster.ask(name, "ring")
             given_up |= life.fenced | {each["id"] for each in ring["nodes"] if each["void"]}
-            held[name] = held.get(name, set()) | await self._held_by(name)
+            held[name] = held.get(name, set()) | await self.held_by(name)
         counted = {name: keys for name, keys in held.items() if name not in given_up}
         return {key: [x for x in counted if key in counted[x]] for key in self.written}
 
@@ -143,7 +143,7 @@ class BadNight:
         """Kill a node, whose disk may lack its last writes."""
         has_disk = self.cluster[name].node.config.data_dir is not None
         if has_disk and self.rng.random() < 0.5:
-            held = await self._held_by(name)
+            held = await self.held_by(name)
             await trio.sleep(SAVED_S)
             if name not in self.full_disks:
                 self._on_disk[name] = held

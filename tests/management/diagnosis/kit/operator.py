@@ -87,15 +87,19 @@ class Operator:
         await follow(finding["advice"], self)
 
     async def _check_warning(self, finding):
-        """The advice about a fault has to warn of each node that alone has some write."""
+        """The advice about a fault has to warn of each process that alone has some write."""
         is_fault = finding["check"] in ("every member reaches every other", "members answer")
         if not is_fault or self._targets != self._night.names or "from here" in finding["advice"]:
             return
         warning = re.search(r"do not stop (.*), which may hold the last", finding["advice"])
         warned = names_in(warning[1]) if warning else []
-        alone = {nodes[0] for nodes in (await self._night.holders()).values() if len(nodes) == 1}
-        seen = set(self._night.awake).difference(self._night.hidden)
-        if unwarned := sorted(alone.intersection(seen).difference(warned)):
+        holders = await self._night.holders()
+        unwarned = [
+            name
+            for name in sorted(set(self._night.awake).difference(self._night.hidden, warned))
+            if any(holders[key] == [name] for key in await self._night.held_by(name))
+        ]
+        if unwarned:
             self.mistakes.append(f"no warning names {unwarned}, which hold last replicas")
 
     # ------------------------------------------------------------------ what the words say
@@ -114,6 +118,10 @@ class Operator:
         for name in names_in(text):
             if f"n{name[1:]}" not in self._night.running:
                 self.mistakes.append(f"{name} does not run")
+        await self.connect_to(text)
+
+    async def connect_to(self, text):
+        for name in names_in(text):
             for fault in self._night.hidden.pop(f"n{name[1:]}", ()):
                 fault.stop()
 
@@ -162,6 +170,14 @@ class Operator:
         await self.stop(text)
         for name in names_in(text):
             await self._start(f"n{name[1:]}", options)
+
+    async def find_other_nodes(self):
+        await self.look_for(" ".join(self._night.names))
+        await self.start_if_exited("with the same options")
+
+    async def bootstrap(self, options, count):
+        if int(count) == len(self._night.names):
+            await self.stop_and_start(" ".join(self._night.cluster.lives), options)
 
     async def correct_options(self):
         if not self._night.misconfigured:
