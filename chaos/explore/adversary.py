@@ -91,6 +91,8 @@ class Adversary(Moves):
                 yield "connect", name
         if "quiet" not in self._troubles:
             yield from self.steps(self._pick((0, 0, 0, 1)))
+            if "contests" in self._troubles and self._chance(0.7, "refuse"):
+                yield from self._make_refuse()
             others = [] if "contests" in self._troubles else [self._miss, *self._patterns()]
             yield from self._pick([self._contest, self._contest, *others])()
         makers = [getattr(self, "_make_" + name, None) for name in self._troubles]
