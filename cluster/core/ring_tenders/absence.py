@@ -98,6 +98,8 @@ class Observation:
         compared: by node that shares partitions with it, the sum of their comparisons so far. Each
             counts with the share of the leaves that it has found equal.
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
+        baseline_bytes: for each node in `compared`, `marker_bytes` as recorded at its latest
+            comparison, or at the end of this node's recovery if that was later.
         is_full: whether it has lately refused a write for lack of memory.
         is_disk_behind: whether its journal lacks so much that comparisons with it would not count.
         is_too_small: whether it is undersized, and has lately refused records.
@@ -117,6 +119,7 @@ class Observation:
     is_recovering: bool = False
     compared: Mapping[NodeId, float]
     marker_bytes: int
+    baseline_bytes: Mapping[NodeId, int]
     is_full: bool = False
     is_disk_behind: bool = False
     is_too_small: bool = False
@@ -163,7 +166,7 @@ class _Peer:
         self.lacking = seen.lacking.get(node, 0)
         compared = seen.compared[node]
         if compared >= self.compared + COMPARED_MIN and not self.is_looping:
-            self.usual_bytes = seen.marker_bytes
+            self.usual_bytes = seen.baseline_bytes[node]
             self.compared = compared
             self.pressed = None
         self.usual_bytes = min(self.usual_bytes, seen.marker_bytes)
@@ -239,7 +242,10 @@ class AbsenceWatch:
         self._epoch = view.epoch
         # Markers that this node loads or pulls are no growth.
         nodes = (*seen.compared, *view.void) if not seen.is_recovering else ()
-        self._peers = {node: self._peers.get(node) or _Peer(seen.marker_bytes) for node in nodes}
+        self._peers = {
+            node: self._peers.get(node) or _Peer(seen.baseline_bytes.get(node, seen.marker_bytes))
+            for node in nodes
+        }
         for node, peer in self._peers.items():
             if node not in seen.compared:  # it is void, and may return before anything is purged
                 self._peers[node] = _Peer(min(peer.usual_bytes, seen.marker_bytes))

@@ -433,12 +433,15 @@ class PurgingStatus:
         marker_bytes: memory of its tombstones, expiry markers and retired registers.
         compared: by node that shares partitions with it, the sum of their comparisons since it
             does. Each counts with the share of the leaves that it has found equal.
+        baseline_bytes: for the same nodes, `marker_bytes` at their latest comparison, or when this
+            node last loaded or pulled replicas, whichever was later.
         is_disk_behind: whether its journal is far behind, or lacks the current ring.
         is_full: whether it has lately refused a write for lack of memory.
     """
 
     marker_bytes: int
     compared: dict[str, float]
+    baseline_bytes: dict[str, int]
     is_disk_behind: bool
     is_full: bool
 

@@ -139,6 +139,10 @@ class DigestAnswers:
         self._journal: Final = options.journal
         self._compared: dict[str, float] = {}
         """See `PurgingStatus.compared`."""
+        self._baseline_bytes: dict[str, int] = {}
+        """See `PurgingStatus.baseline_bytes`."""
+        self._voting: Final = voting
+        self._was_incomplete = True
         self._responder: Final = DigestResponder(
             settings.node_id,
             settings.boot,
@@ -191,6 +195,10 @@ class DigestAnswers:
         self.purge.set_view(view, self._time.wall_ms)
         peers = filter(self._responder.shared, (each.id for each in view.everyone()))
         self._compared = {node: self._compared.get(node, 0.0) for node in peers}
+        self._baseline_bytes = {
+            node: self._baseline_bytes.get(node, self._table.marker_bytes)
+            for node in self._compared
+        }
 
     def ask(
         self,
@@ -282,6 +290,13 @@ class DigestAnswers:
         limit = self._replicas.memory_limit
         return limit is not None and limit.stays_behind(self._time.now)
 
+    def follow_recovery(self) -> None:
+        """Add loaded and pulled markers to the baselines. Call this after each batch of changes."""
+        is_incomplete = bool(self._voting.incomplete or self._voting.recovering_count)
+        if is_incomplete or self._was_incomplete:
+            self._baseline_bytes = dict.fromkeys(self._compared, self._table.marker_bytes)
+        self._was_incomplete = is_incomplete
+
     def purging_status(self) -> PurgingStatus:
         """Return what waits to be purged, and for which comparisons."""
         journal = self._journal
@@ -290,7 +305,11 @@ class DigestAnswers:
         limit = self._replicas.memory_limit
         is_full = limit is not None and limit.has_lately_refused(self._time.now)
         return PurgingStatus(
-            self._table.marker_bytes, dict(self._compared), is_disk_behind, is_full
+            self._table.marker_bytes,
+            dict(self._compared),
+            dict(self._baseline_bytes),
+            is_disk_behind,
+            is_full,
         )
 
     def _purge_interval_s(self) -> float:
@@ -309,6 +328,8 @@ class DigestAnswers:
         if shared := self._responder.shared(told.node_id):
             equal = max(0.0, len(told.partitions) - len(told.except_leaves) / LEAVES)
             self._compared[told.node_id] += equal / len(shared)
+            if equal:
+                self._baseline_bytes[told.node_id] = self._table.marker_bytes
         self.purge.compared(
             told.node_id,
             told.at_ms,

@@ -390,6 +390,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._memory.refusals.value != self._memory.refusals_recorded:
             self._memory.record_refusals(ctx)
         self._parts.timers.arm(ctx)
+        self._parts.digests.follow_recovery()
         if self._table.digests.has_news:
             self._parts.digests.watch(ctx)
         if self._idle_waiters:

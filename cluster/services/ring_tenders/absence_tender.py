@@ -106,6 +106,7 @@ class AbsenceTender(Tender):
             is_recovering=bool(recovery.recovering),
             compared=purging.compared,
             marker_bytes=purging.marker_bytes,
+            baseline_bytes=purging.baseline_bytes,
             is_full=purging.is_full,
             is_disk_behind=purging.is_disk_behind,
             is_too_small=recovery.is_too_small,

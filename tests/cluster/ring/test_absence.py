@@ -12,6 +12,7 @@ from cluster.core.rebalancer import pulls, remote_source
 from cluster.core.ring_keeper.change_driver import STUCK_DISK_S
 from cluster.core.ring_tenders import absence
 from cluster.errors import ClusterError, StoreFull, Unavailable
+from cluster.services.ring_tenders import absence_tender, tender
 from tests.cluster.kit.memory_cluster import memory_cluster
 from tests.cluster.storage.test_memory import metric
 
@@ -110,6 +111,26 @@ async def test_the_others_purge_and_nothing_deleted_comes_back_with_the_node(how
             assert not cluster.disks["n3"].aside
         async with cluster.only("n3") as cache, cache.lock("lock", ttl=5) as lock:
             assert lock.token > token
+
+
+@pytest.mark.parametrize("after", ["startup", "a comparison"])
+@virtual()
+async def test_tombstones_count_as_growth_if_they_are_created_between_two_observations(
+    monkeypatch, after
+):
+    if after == "startup":
+        monkeypatch.setattr(tender, "LOOK_S", 30)
+    else:
+        monkeypatch.setattr(absence_tender, "CALM_LOOK_S", 60)
+    async with filled() as cluster:
+        if after == "a comparison":
+            await trio.sleep(45)
+        cluster.kill("n3")
+        async with cluster.client("n1", "n2") as cache:
+            await cache.delete_many(DELETED)
+        await trio.sleep(30)
+        await ring_becomes(cluster, "n3")
+        assert await metric(cluster, "members_void") == [1, 1]
 
 
 @virtual()

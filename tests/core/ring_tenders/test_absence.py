@@ -87,6 +87,7 @@ class Watcher:
             lacking=dict(lacking),
             compared={node: self.compared[node] for node in peers},
             marker_bytes=marker_bytes,
+            baseline_bytes=dict.fromkeys(peers, state.pop("baseline_bytes", marker_bytes)),
             **state,
         )
         self.now_s += 5
@@ -161,6 +162,16 @@ def test_no_member_is_blamed_for_what_hinders_all_comparisons(share, ratio, late
     for step in range(60):
         shares = {"n2": 1.0 if step < later else share, "n3": share * ratio}
         assert watcher.look(MARKER_BYTES_MAX * (step + 1), shares) is None
+
+
+@pytest.mark.parametrize(("baseline_bytes", "void"), [(399, ["n3"]), (400, None)])
+@pytest.mark.parametrize("was_recovering", [False, True])
+def test_growth_is_measured_from_the_recorded_baseline(was_recovering, baseline_bytes, void):
+    watcher = Watcher(ring())
+    watcher.look(0, is_recovering=was_recovering)
+    watcher.look(900, baseline_bytes=baseline_bytes)
+    due = watcher.due_within(LONG_S, 900, lost=["n3"])
+    assert (due and void_after(due)) == void
 
 
 def test_markers_that_a_node_loads_or_pulls_at_its_start_are_no_growth():

@@ -5,7 +5,6 @@ import trio
 
 from cluster.client import connect
 from cluster.launch import NodeProcess, launch_cluster
-from cluster.services.ring_tenders.absence_tender import CALM_LOOK_S
 from tests.process.cluster.test_rolling_upgrade import (
     LAST_RELEASE,
     ROOT,
@@ -144,7 +143,6 @@ async def test_the_last_release_follows_a_return_by_name_and_opens_the_disks_aft
             await cache.set_many(dict.fromkeys(LOGGED_OUT, "x"), consistency="ALL")
             await third.kill()
             await cache.set_many(SESSIONS)
-            await trio.sleep(2 * CALM_LOOK_S)  # tombstone growth counts from the next sample
             await cache.delete_many(LOGGED_OUT)
         await wait_until(has_void, second, "n3", patience_s=PURGE_S)
         await wait_until(has_void, first, "n3")
