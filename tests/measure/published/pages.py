@@ -6,15 +6,10 @@ from cluster.bench.growth.page import marks_of
 from tests.measure.markdown import number_in, table, tables_in
 from tests.measure.published.registry import BENCHMARKS
 from tests.measure.published.running import ROOT, outputs, stored
-from tests.measure.published.tables import cache_cells, printed
+from tests.measure.published.tables import cache_cells
 
 
 def caption(result):
-    if "published_in" in result:
-        return (
-            f"**Not measured again for this release.** These results are from {result['version']} "
-            f"on {result['cpu_count']} cores, as published in `{result['published_in']}`."
-        )
     versions = {"Python": result["python"], **result["programs"]}
     software = ", ".join(f"{name} {version}" for name, version in versions.items())
     cpu = result["cpu"].replace("(R)", "").replace(" Processor", "")
@@ -28,8 +23,7 @@ def caption(result):
 def section(name):
     result = stored(name)
     commands = "\n".join(each["command"] for each in result["runs"])
-    render = printed if "published_in" in result else BENCHMARKS[name].render
-    tables = [table(*each) for each in render(*outputs(name))]
+    tables = [table(*each) for each in BENCHMARKS[name].render(*outputs(name))]
     assert tables, f"the output of {name} contains no table"
     return "\n\n".join([f"```sh\n{commands}\n```", *tables, caption(result)])
 
