@@ -136,7 +136,10 @@ class Case:
         """Let the illness begin."""
         assert self._ill is None, "the node is well"
         event = self.world.event("fault", self.illness.text, self.sick, lasting=True)
-        self._ill = self.handicap(self.sick), self.illness.fault(self), event
+        handicap = self.handicap(self.sick)
+        if self.illness.has_two_ends:
+            handicap.other_end = self.peer
+        self._ill = handicap, self.illness.fault(self), event
         self.upset()
         if self.illness.needs_restart:
             await self.world.stop_node(self.sick)

@@ -21,6 +21,7 @@ from chaos.clients.loading_twice import load_twice
 from chaos.clients.locks import recorded_lock
 from chaos.clients.ordered.client import OrderedClient, Sending
 from chaos.clients.redis.client import PLAIN
+from chaos.simulated.watch import void_members
 from chaos.table.case import Case
 from cluster.core.values import Consistency
 from cluster.errors import BatchError, ClusterError
@@ -139,15 +140,17 @@ class ThinLoad:
     def _noting_failures(self, what: str, keys: Sequence[str] = _UNKNOWN_KEY) -> Iterator[None]:
         """Note the failure of the calls in a block, once for each key that it concerns."""
         began_s = self._world.now_s()
+        void = frozenset(void_members(self._world.cluster))
         try:
             yield
         except* ClusterError as group:
             error = _first(group)
             errors = error.errors if isinstance(error, BatchError) else dict.fromkeys(keys, error)
             span = began_s, self._world.now_s()
+            void |= void_members(self._world.cluster)
             for key, each in errors.items():
                 self.failures.append(
-                    UnservedCall(what, key, span, f"{type(each).__name__}: {each}")
+                    UnservedCall(what, key, span, f"{type(each).__name__}: {each}", void)
                 )
 
     # ------------------------------------------------------------------ rounds

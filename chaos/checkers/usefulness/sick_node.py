@@ -3,10 +3,13 @@
 A **handicap** is a time in which a node is not healthy. One handicap excuses no call, since each
 key has three replicas. Two excuse the calls that need both nodes. A node that only cannot save
 still serves ordinary keys, so these have to be served beside it and the sick node.
+
+A broken link is one handicap, but the cluster may exclude either of its ends. It costs a key at
+most one replica: that of the sick node, or else that of the other end while it is void.
 """
 
 import math
-from collections.abc import Mapping, Sequence
+from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
 import attrs
@@ -22,12 +25,16 @@ HANDICAPS_MAX: Final = 1
 
 @attrs.define
 class Handicap:
-    """A time in which a node is not healthy. With `serves_keys`, only its disk fails."""
+    """A time in which a node is not healthy. With `serves_keys`, only its disk fails.
+
+    If the fault is a broken link, `other_end` names the second node.
+    """
 
     node: str
     from_s: float
     until_s: float = math.inf
     serves_keys: bool = False
+    other_end: str = ""
 
 
 @attrs.frozen
@@ -39,12 +46,14 @@ class UnservedCall:
         key: its key; empty if it needs disks, or keys that the caller does not know.
         span: when it began and ended.
         error: the text of its error.
+        void: the members that were excluded when it began or ended.
     """
 
     what: str
     key: str
     span: Span
     error: str
+    void: frozenset[str] = frozenset()
 
 
 def check_calls(
@@ -76,11 +85,22 @@ def _broken_by(
     """Return the property that demands the success of a call; empty if none does."""
     current = [each for each in handicaps if _overlap(failure.span, (each.from_s, each.until_s))]
     if failure.key:
-        current = [each for each in current if each.node in owners[failure.key]]
+        current = list(_at_owners(current, owners[failure.key], failure.void))
     if len({each.node for each in current}) <= HANDICAPS_MAX:
         return HEALTHY_MAJORITY
     absent = {each.node for each in current if not each.serves_keys}
     return NO_WORSE_THAN_DEAD if failure.key and len(absent) <= HANDICAPS_MAX else ""
+
+
+def _at_owners(
+    handicaps: Sequence[Handicap], owners: Sequence[str], void: frozenset[str]
+) -> Iterator[Handicap]:
+    """Yield the handicaps that affect a key, each with the owner that it affects."""
+    for each in handicaps:
+        if each.node in owners:
+            yield each
+        elif each.other_end in owners and each.other_end in void:
+            yield attrs.evolve(each, node=each.other_end)
 
 
 def _overlap(span: Span, other: Span) -> bool:

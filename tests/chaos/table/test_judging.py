@@ -36,3 +36,25 @@ def test_a_failure_needs_an_upset_or_two_unhealthy_replicas(key, handicaps, upse
     """
     failure = UnservedCall("a write", key, (100.0, 102.0), "Timeout")
     assert [each.property for each in check_calls([failure], handicaps, upsets, OWNERS)] == violated
+
+
+@pytest.mark.parametrize(
+    ("owners", "void", "stopped", "must_succeed"),
+    [
+        ("n2 n3 n4", "n2", "n3", False),
+        ("n2 n3 n4", "", "n3", True),
+        ("n2 n3 n4", "n1", "n3", True),
+        ("n2 n3 n4", "n4", "n3", True),
+        ("n2 n3 n4", "n2", "n2", True),
+        ("n2 n3 n4", "n2", "n5", True),
+        ("n1 n2 n3", "n2", "n5", True),
+        ("n3 n4 n5", "n2", "n3", True),
+    ],
+)
+def test_a_broken_link_costs_one_replica_if_its_other_end_is_excluded(
+    owners, void, stopped, must_succeed
+):
+    handicaps = [Handicap("n1", 0.0, other_end="n2"), Handicap(stopped, 90.0)]
+    failure = UnservedCall("a write", "k", (100.0, 102.0), "Timeout", frozenset(void.split()))
+    found = check_calls([failure], handicaps, [], {"k": owners.split()})
+    assert [each.property for each in found] == [HEALTHY_MAJORITY] * must_succeed
