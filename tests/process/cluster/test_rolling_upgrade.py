@@ -30,7 +30,8 @@ RELEASE_WITH_QUEUES = "2d5185de"
 RELEASE_WITH_TYPES = "09a92d19"
 RELEASE_WITH_CLAIMS = "d251ea40"
 RELEASE_WITH_VOID_MEMBERS = "9ba68ede"
-LAST_RELEASE = "68fb1495"
+RELEASE_0_6 = "68fb1495"
+LAST_RELEASE = "2df046d5"
 CALLERS = 6
 TASK = b'{"properties": {"delivery_tag": "t"}}'
 QUEUE_DATABASE = 19
@@ -271,6 +272,7 @@ async def assert_this_release_imports(backup, node):
         pytest.param(RELEASE_WITH_TYPES, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_CLAIMS, marks=pytest.mark.nightly),
         pytest.param(RELEASE_WITH_VOID_MEMBERS, marks=pytest.mark.nightly),
+        pytest.param(RELEASE_0_6, marks=pytest.mark.nightly),
         LAST_RELEASE,
     ],
 )
