@@ -78,6 +78,6 @@ def test_a_moved_page_stays_only_where_a_release_leads(addresses):
 def test_released_addresses_lead_somewhere(addresses):
     assert ("docs/alerts/HyperCacheNodeDown.md", "") in addresses
     assert ("docs/redis.md", "Transactions") in addresses
-    assert ("docs/design.md", "") in addresses
+    assert ("docs/tutorial.md", "") in addresses
     missing = sorted(each for each in addresses if not is_there(*each))
     assert missing == [], 'leave a page there that is titled "Moved", and links to the new one'

@@ -11,7 +11,7 @@ import trio
 
 from cluster.client import connect
 from cluster.client.caching import cached
-from cluster.client.results.codec import ResultCodec
+from cluster.client.caching.results.codec import ResultCodec
 from cluster.client.values import ValueCodec, record_of
 from cluster.launch import launch_cluster
 from tests.measure.markdown import print_head, print_row

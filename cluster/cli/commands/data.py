@@ -190,7 +190,7 @@ def _decoded(value: Any) -> Any:
     """Decode a value that was read with `PassOn`. The output of a serializer stays as it is."""
     if type(value) is not Packed:
         return value
-    from cluster.client.results.display import displayed_value  # noqa: PLC0415 - not for strings
+    from cluster.client.display import displayed_value  # noqa: PLC0415 - not for strings
 
     return displayed_value(value)
 

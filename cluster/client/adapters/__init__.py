@@ -1,1 +1,1 @@
-"""The parts of which `caching`, `limiting`, `django` and `flask` are built."""
+"""The parts of `limiting`, `django` and `flask`, and `runtimes`, which `caching` also uses."""

@@ -5,11 +5,11 @@ from unittest.mock import patch
 
 from chaos.clients.cached_function import NAMED
 from cluster.client import caching
+from cluster.client.caching.results import annotations, forms, shapes
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.loading.caller_context import CallerContext
 from cluster.client.methods.loading.misses import Miss
 from cluster.client.methods.loading.single_flight import SingleFlight
-from cluster.client.results import annotations, forms, shapes
 from cluster.client.values import PassOn, ValueCodec, record_of
 from cluster.core.storage import scanning
 from cluster.redis.core.commands import cell

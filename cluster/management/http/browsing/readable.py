@@ -14,7 +14,7 @@ from typing import Any, Final
 
 import msgpack
 
-from cluster.client.results.display import displayed_value
+from cluster.client.display import displayed_value
 from cluster.client.values import Packed, ValueCodec
 from cluster.core.storage import record as rec
 from cluster.core.storage.integers import integer_of_body

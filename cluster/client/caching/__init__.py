@@ -1,0 +1,414 @@
+"""A decorator that caches the results of functions in the cluster.
+
+    from cluster.client.caching import cached
+
+    @cached(cache, ttl=300, refresh=60)
+    def report(user):
+        return build_report(user)
+
+One caller in the whole cluster calls the function, and the others wait for its result. If a result
+is requested in the last `refresh` seconds before it expires, the function is called again in the
+background, so that no caller waits for a result that is in use. `get_or_load` does all of this;
+this module adds keys that are made from the arguments, and results such as rows and models
+(`results`).
+
+A failing cache does not stop the function. The function is called directly if the cluster does not
+answer, or if no key can be made that distinguishes the call or the function from others. Callers
+get `Contended` only if `timeout` is set and another caller takes longer than that for the result.
+"""
+
+import functools
+import inspect
+from collections.abc import Callable, Coroutine, Iterable
+from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast, overload
+
+import attrs
+
+from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
+from cluster.client.caching.invalidation import delete_all_results, delete_results
+from cluster.client.caching.keys.cached_methods import CachedMethod, lacks_receiver, may_be_method
+from cluster.client.caching.keys.call_keys import CallKeys
+from cluster.client.caching.keys.names import name_of
+from cluster.client.caching.keys.wrappers import functions_inside
+from cluster.client.caching.results.codec import ResultCodec
+from cluster.client.methods import cache as _cache
+from cluster.client.methods.error_log import kind_of, warn
+from cluster.client.methods.loading.load_request import Loading
+from cluster.client.values import (
+    Duration,
+    Key,
+    check_timeout,
+    encode_key,
+    optional_seconds,
+    seconds_of,
+)
+from cluster.errors import ClusterError, Contended, InvalidKey, InvalidValue, WrongContext
+
+__all__ = ["CachedFunction", "cached"]
+
+P = ParamSpec("P")
+R_co = TypeVar("R_co", covariant=True)
+
+NAME_CHARS_MAX: Final = 200
+
+_NEEDS_ASYNC_CLIENT: Final = (
+    "is an async function, but its client is a blocking one: connect with cluster.client.asyncio "
+    "or cluster.client.trio"
+)
+_NEEDS_BLOCKING_CLIENT: Final = (
+    "is a plain function, but its client is an async one: connect with cluster.client.blocking. "
+    "If a decorator hides an async function, give it functools.wraps"
+)
+
+
+class CachedFunction(Protocol[P, R_co]):
+    """A function whose results are cached."""
+
+    key_of: Callable[..., Key]
+    """The key of a call, as in `cache.ttl(report.key_of(7))`. For a method, give `self` first."""
+    __wrapped__: Callable[..., Any]
+    """The function without the cache."""
+
+    def __call__(self, *args: P.args, **kwargs: P.kwargs) -> R_co:
+        """Return the cached result of a call, or call the function."""
+
+    @overload
+    def invalidate(  # type: ignore[overload-overlap]  # no plain function returns a coroutine
+        self: "CachedFunction[P, Coroutine[Any, Any, Any]]", *args: P.args, **kwargs: P.kwargs
+    ) -> Coroutine[Any, Any, None]: ...
+
+    @overload
+    def invalidate(self, *args: P.args, **kwargs: P.kwargs) -> None: ...
+
+    def invalidate(self, *args: Any, **kwargs: Any) -> Any:
+        """Delete the results of calls with equal arguments; await it if the function is async.
+
+        Calls already in progress will not store their results.
+
+        Raises:
+            ClusterError: the result may still be there, for instance after a `Timeout`.
+            TypeError: the function does not take these arguments.
+        """
+
+    @overload
+    def invalidate_all(  # type: ignore[overload-overlap]  # as above
+        self: "CachedFunction[P, Coroutine[Any, Any, Any]]",
+    ) -> Coroutine[Any, Any, None]: ...
+
+    @overload
+    def invalidate_all(self) -> None: ...
+
+    def invalidate_all(self) -> Any:
+        """Delete all results of the function; await it if the function is async.
+
+        Calls already in progress will not store their results. For a method, this covers all
+        instances. Like `clear`, it scans every key in the cluster.
+
+        Raises:
+            ClusterError: some results may still be there.
+            InvalidValue: the function has a `key` but no `name`, so its keys cannot be found.
+        """
+
+    @overload
+    def __get__(
+        self: "CachedFunction[P, Coroutine[Any, Any, Any]]",
+        instance: object,
+        owner: type | None = None,
+    ) -> "_AsyncMethod[R_co]": ...
+
+    @overload
+    def __get__(
+        self, instance: object, owner: type | None = None
+    ) -> "CachedFunction[..., R_co]": ...
+
+    def __get__(self, instance: object, owner: type | None = None) -> Any:
+        """Bind the function to an object, as a method."""
+
+
+class _AsyncMethod(CachedFunction[..., R_co], Protocol[R_co]):
+    """Type checkers cannot choose between the overloads once the parameters are `...`."""
+
+    async def invalidate(self, *args: Any, **kwargs: Any) -> None: ...  # type: ignore[override]
+
+    async def invalidate_all(self) -> None: ...  # type: ignore[override]
+
+
+def cached(
+    cache: CacheSource,
+    ttl: Duration | None,
+    *,
+    refresh: Duration = 0.0,
+    name: str | None = None,
+    ignore: Iterable[str] = (),
+    key: Callable[..., Key] | None = None,
+    store_if: Callable[[Any], object] | None = None,
+    timeout: Duration | None = None,
+) -> Callable[[Callable[P, R_co]], CachedFunction[P, R_co]]:
+    """Return a decorator that caches the results of a function in the cluster.
+
+    Results can be any nesting of plain values, tuples, named tuples, enums, dataclasses, attrs
+    classes and pydantic models. Name the classes in the return annotation, or each process must
+    call the function once before it can share such results.
+
+    Args:
+        cache: a client, or a function returning one if you connect later. Synchronous functions
+            need the blocking client, and async functions the client for their event loop.
+        ttl: seconds for which a result may be used; None: it never expires.
+        refresh: during the last `refresh` seconds of `ttl`, callers get the old result while it is
+            recomputed in the background; 0 disables this. The function must then avoid
+            request-scoped resources such as database sessions.
+        name: identifies the function in its keys, such as `"reports.sales"`. Functions with the
+            same name share results, whatever their module, decorators, closure or bound object.
+            At most 200 characters, without `(` or `<`. None: the identity is inferred.
+        ignore: parameters that the result does not depend on, such as `("self", "db")`. They are
+            left out of the key.
+        key: builds the key from arguments that are not plain data. With `name`, the key is
+            `name(key)`. Incompatible with `ignore`.
+        store_if: a synchronous predicate that selects the results to store, such as `lambda user:
+            user is not None`. By default, all are stored.
+        timeout: seconds to wait for another caller's computation before raising `Contended`
+            (default: a day). Another caller starts computing after 25 s, or after an explicit
+            `timeout` minus 5 s if that is longer.
+
+    Raises:
+        InvalidValue: an argument is invalid, or `ignore` names an unknown parameter.
+    """
+    ttl_s, refresh_s = optional_seconds(ttl), seconds_of(refresh)
+    if refresh_s and (ttl_s is None or not 0 <= refresh_s < ttl_s):
+        raise InvalidValue(f"refresh must be less than the ttl, {ttl_s!r} s, not {refresh_s!r}")
+    Loading("-", _nothing, ttl, 0.0)  # raises InvalidValue if the ttl is not allowed
+    wait_s = None if timeout is None else check_timeout(timeout)
+    ignored = (ignore,) if isinstance(ignore, str) else tuple(ignore)
+    fresh_s = ttl_s if ttl_s is None else ttl_s - refresh_s
+    options = _Options(fresh_s, refresh_s, wait_s, name, ignored, key, store_if)
+
+    def decorate(function: Callable[P, R_co]) -> CachedFunction[P, R_co]:
+        made: Any = _Results(function, cache, options)
+        if made.is_async:
+
+            @functools.wraps(function)
+            async def call(*args: P.args, **kwargs: P.kwargs) -> Any:
+                return await made.get(args, kwargs)
+
+            # Frameworks await only coroutine functions, as FastAPI does for background tasks.
+            async def invalidate(*args: P.args, **kwargs: P.kwargs) -> None:
+                await made.invalidate(args, kwargs)
+
+            async def invalidate_all() -> None:
+                await made.invalidate_all()
+        else:
+
+            @functools.wraps(function)
+            def call(*args: P.args, **kwargs: P.kwargs) -> Any:
+                return made.get(args, kwargs)
+
+            def invalidate(*args: P.args, **kwargs: P.kwargs) -> Any:  # type: ignore[misc]  # not async
+                return made.invalidate(args, kwargs)
+
+            invalidate_all = made.invalidate_all
+
+        vars(call).update(key_of=made.key_of, invalidate=invalidate, invalidate_all=invalidate_all)
+        is_method = may_be_method(function)
+        return cast("CachedFunction[P, R_co]", CachedMethod(call) if is_method else call)
+
+    return decorate
+
+
+@attrs.frozen
+class _Options:
+    """The checked arguments of `cached`."""
+
+    fresh_s: float | None
+    refresh_s: float
+    wait_s: float | None
+    name: str | None
+    ignore: tuple[str, ...]
+    key: Callable[..., Key] | None
+    store_if: Callable[[Any], object] | None
+
+    def __attrs_post_init__(self) -> None:
+        name: Any = self.name
+        store_if: Any = self.store_if
+        # A bracket ends the name in a key, so `invalidate_all` cannot reach another function.
+        is_text = type(name) is str and name.isprintable() and 0 < len(name) <= NAME_CHARS_MAX
+        if name is not None and (not is_text or "(" in name or "<" in name):
+            raise InvalidValue(
+                f"name must be a str of 1 to {NAME_CHARS_MAX} characters without ( or <, not "
+                f"{name!r:.80}"
+            )
+        if self.ignore and self.key is not None:
+            raise InvalidValue("give either `key` or `ignore`: `key` decides which arguments count")
+        if store_if is not None and (not callable(store_if) or _is_async(store_if)):
+            raise InvalidValue(
+                f"store_if must be a plain function of the result, not {store_if!r:.80}"
+            )
+
+
+def _is_async(function: Any) -> bool:
+    return any(map(inspect.iscoroutinefunction, (function, type(function).__call__)))
+
+
+class _Results:
+    """The cached results of one function."""
+
+    def __init__(self, function: Callable[..., Any], cache: CacheSource, options: _Options) -> None:
+        self.is_async = _is_async(function)
+        self._wraps_async = not self.is_async and any(map(_is_async, functions_inside(function)))
+        """A plain wrapper may return the coroutine or run it. The kind of client tells which."""
+        self._name = options.name or name_of(function)
+        self._function = function
+        self._cache = cache
+        self._options = options
+        self._codec = ResultCodec(function)
+        self._keys: CallKeys | None = None
+        self.key_of: Callable[..., Key]
+        if options.key is None:
+            self._keys = CallKeys(function, options.name, options.ignore)
+            self.key_of = self._keys.key_of
+        elif options.name is None:
+            self.key_of = options.key
+        else:
+            self.key_of = functools.partial(self._named_key, options.key)
+
+    def _named_key(self, key_of: Callable[..., Key], /, *args: Any, **kwargs: Any) -> Key:
+        key = key_of(*args, **kwargs)
+        named = b"%b(%b)" % (self._name.encode(), encode_key(key))
+        return named.decode() if isinstance(key, str) else named
+
+    def get(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Return the result of a call, or an awaitable of it if the function is async."""
+        client = self._client()
+        return run_with(client, functools.partial(self._get, args, kwargs, is_awaited(client)))
+
+    def invalidate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
+        """Delete the result of a call, or return an awaitable for that if the function is async."""
+        if lacks_receiver(self._function, args, kwargs, self._options.ignore):
+            raise TypeError(
+                f"{self._name}.invalidate does not know its object or class, since another "
+                "decorator hides it or it was taken from the class: pass that as the first argument"
+            )
+        return run_with(self._client(), functools.partial(self._delete, args, kwargs))
+
+    def invalidate_all(self) -> Any:
+        """Delete all results, or return an awaitable for that if the function is async."""
+        if self._keys is None and self._options.name is None:
+            raise InvalidValue(
+                f"{self._name}.invalidate_all cannot find the keys that `key` makes: add "
+                'name="..." to `cached`'
+            )
+        names = [self._name] if self._keys is None else self._keys.identity.aliases
+        return run_with(self._client(), functools.partial(delete_all_results, names=names))
+
+    def _client(self) -> Any:
+        """Return the client, or raise `WrongContext` if it does not suit the function."""
+        cache = cache_from(self._cache)
+        if is_awaited(cache) is not self.is_async and not self._wraps_async:
+            mismatch = _NEEDS_ASYNC_CLIENT if self.is_async else _NEEDS_BLOCKING_CLIENT
+            raise WrongContext(f"{self._name} {mismatch}")
+        return cache
+
+    async def _delete(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], cache: _cache.Cache
+    ) -> None:
+        try:
+            if self._keys is None:
+                keys = [self.key_of(*args, **kwargs)]
+            else:
+                keys = [*self._keys.keys_to_delete(*args, **kwargs)]
+        except InvalidKey as error:
+            warn(f"{self._name} has no result to invalidate: {error}")
+            return
+        try:
+            await delete_results(cache, keys, self._name)
+        except InvalidKey as error:  # such a call is never cached
+            warn(f"{self._name} has no result to invalidate for such arguments", error)
+
+    async def _get(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], is_async: bool, cache: _cache.Cache
+    ) -> Any:
+        """Return the cached result of a call, or load it. Without a cluster, just make the call."""
+
+        async def call() -> Any:
+            value = self._function(*args, **kwargs)
+            return await value if is_async and inspect.isawaitable(value) else value
+
+        async def load() -> Any:
+            try:
+                return await call()
+            except ClusterError as error:
+                raise _OwnError(error) from error  # the function has failed, not its cache
+
+        wanted = self._wanted(args, kwargs, load)
+        if wanted is None:
+            return await call()
+        try:
+            return await cache._loads.get(wanted)  # noqa: SLF001 - of this package
+        except _OwnError as raised:
+            own = raised
+        except (Contended, WrongContext):
+            raise
+        except ClusterError as error:
+            warn(f"{self._name} is called without its cache", error)
+            return await call()
+        raise own.error.with_traceback(own.trace)
+
+    def _wanted(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any], load: Callable[[], Any]
+    ) -> Loading | None:
+        """Return the cache request of a call; None if no key distinguishes it from others."""
+        try:
+            if self._keys is None:
+                key, group = self.key_of(*args, **kwargs), None
+            else:
+                key, group = self._keys.keys_to_load(*args, **kwargs)
+        except InvalidKey as error:
+            warn(f"{self._name} is called without its cache: {error}")
+            return None
+
+        async def refresh() -> Any:
+            self._check_key(key, args, kwargs)
+            value = await load()
+            self._check_key(key, args, kwargs)
+            return value
+
+        for loader in (load, refresh):
+            vars(loader)["__wrapped__"] = self._function  # names it in the log
+        try:
+            return Loading(
+                key,
+                load,
+                self._options.fresh_s,
+                self._options.refresh_s,
+                timeout_s=self._options.wait_s,
+                refresh_wait_s=0.0,
+                refresher=refresh,
+                codec=self._codec,
+                store_if=self._options.store_if,
+                group=group,
+            )
+        except InvalidKey as error:  # its text names the key's length, which varies
+            fix = "Return a short str, such as a digest, from `key`"
+            warn(f"{self._name} is called without its cache: {kind_of(error)} {fix}")
+            return None
+
+    def _check_key(self, key: Key, args: tuple[Any, ...], kwargs: dict[str, Any]) -> None:
+        """Refuse a refresh whose result would belong to another key."""
+        keys = self._keys
+        is_same = self.key_of(*args, **kwargs) == key  # though a `cached_property` may be filled
+        if not is_same and (keys is None or keys.keys_to_load(*args, **kwargs)[0] != key):
+            raise RuntimeError(
+                f"{self._name} has a different key in the background: its arguments were changed, "
+                "or its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"
+            )
+
+
+class _OwnError(Exception):
+    """Wraps a `ClusterError` that the cached function itself has raised, and not its cache."""
+
+    def __init__(self, error: ClusterError) -> None:
+        super().__init__(str(error))
+        self.error, self.trace = error, error.__traceback__
+
+
+async def _nothing() -> None:
+    """A loader that is never called."""

@@ -1,0 +1,287 @@
+"""Makes the keys of function calls: exact ones for reading, and coarse ones for invalidating.
+
+Two invariants hold:
+
+* Calls share a *result key* only if the function cannot tell them apart.
+* `keys_to_delete` has the result key or the *group key* of every call with equal arguments. A
+  result in a group is used only while the group key exists (`methods.loading.groups`).
+
+`report(7)` and `report(user=7)` are stored under `shop.report(7)`. They need no group, since any
+equal call can compute that key. `report(7.0)` is stored under `shop.report(7.0)`, in the group of
+`shop.report(7)`. So are the calls of a closure or script with that name, under keys with a suffix.
+
+A decorator may add, drop or change arguments. Unless it only passes them on (`wrappers`), each
+spelling of a call has its own result key, and the group depends on the values alone.
+"""
+
+from collections.abc import Callable, Collection, Iterable, Iterator, Sequence
+from contextlib import suppress
+from inspect import Parameter, unwrap
+from itertools import combinations, product
+from typing import Any, Final
+
+from cluster.client.caching.keys.definitions import digest
+from cluster.client.caching.keys.descriptions import Details, text_of
+from cluster.client.caching.keys.equality import canonical_text
+from cluster.client.caching.keys.identity import FunctionIdentity
+from cluster.client.caching.keys.names import parts_of
+from cluster.client.caching.keys.signatures import (
+    Arguments,
+    IgnoredParameters,
+    positional_names,
+    signature_of,
+    signature_of_wrapper,
+)
+from cluster.client.caching.keys.wrappers import functions_inside, hidden_functions_of
+from cluster.errors import InvalidKey
+
+TEXT_CHARS_MAX: Final = 200
+"""Longest text of the arguments in a key; a longer one is replaced by its digest."""
+FLAGS_MAX: Final = 3
+"""Arguments equal to 0 or 1 that may be booleans in a call without a group. Each doubles the keys
+that `invalidate` deletes.
+"""
+
+_FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
+_DEFAULTS_MAX_IN_0_6: Final = 8
+
+
+class CallKeys:
+    """Makes the keys of one function; `name` and `ignore` are those of `cached`.
+
+    Methods raise `InvalidKey` if an argument cannot be part of a key, and `TypeError` if the
+    function does not take the arguments.
+    """
+
+    def __init__(
+        self, function: Callable[..., Any], name: str | None = None, ignore: Collection[str] = ()
+    ) -> None:
+        self.identity: Final = FunctionIdentity(function, name)
+        self._is_named = name is not None
+        inner, self._first, self._options = parts_of(function)
+        shown = signature_of(inner)
+        self._wrapper = signature_of_wrapper(inner, shown)
+        if name:  # it also stands for the object of a bound method
+            ignore = [*ignore, *positional_names(shown)[: len(self._first)]]
+        self._ignored = IgnoredParameters(ignore, inner) if ignore else None
+        self._tail = f"; without {', '.join(sorted(ignore))}" if ignore and not name else ""
+        kept = [each for each in shown.parameters.values() if each.name not in ignore]
+        self._signature = shown.replace(parameters=kept)
+        self._positional = positional_names(self._signature)
+        is_opaque = self._wrapper is not None or hidden_functions_of(unwrap(inner))
+        self._defaults = _texts_of_defaults(inner) if is_opaque else None
+        """Set if it is unknown which parameter gets which argument."""
+        self._remaining_values: dict[int, tuple[Any, ...]] = {}
+        """The values of the remaining parameters, by the number of arguments given by position."""
+
+    def key_of(self, /, *args: Any, **kwargs: Any) -> str:
+        """Return the result key of a call, as it is before any `cached_property` is filled."""
+        key, _, _ = self._result_key(self._completed(self._first + args, kwargs))
+        return key
+
+    def keys_to_load(self, /, *args: Any, **kwargs: Any) -> tuple[str, str | None]:
+        """Return the result key of a call, and its group key if it needs one."""
+        call = self._completed(self._first + args, kwargs)
+        key, values, details = self._result_key(call)
+        if self.identity.flaw:
+            raise InvalidKey(self.identity.flaw)
+        try:
+            key += details.memo_suffix()
+        except InvalidKey as error:
+            raise InvalidKey(
+                f"a cached_property of an argument {error}. Use cached(..., key=...)"
+            ) from None
+        texts = self._canonical_texts(call, values)
+        if key in self._ungrouped_keys(self.identity.name, texts):
+            return key, None
+        return key, _group_key(self.identity.group_name, texts)
+
+    def keys_to_delete(self, /, *args: Any, **kwargs: Any) -> list[str]:
+        """Return the keys that invalidate a call and all equal ones.
+
+        Ignored arguments may be left out. If it is unclear whether they are, both calls count.
+        """
+        args = self._first + args
+        keys, errors = [], []
+        for reading in (args, *(self._ignored.readings_of(args) if self._ignored else ())):
+            try:
+                keys += self._keys_to_delete(self._completed(reading, kwargs))
+            except (TypeError, InvalidKey) as error:
+                errors.append(error)
+        if not keys:
+            raise errors[0]
+        return list(dict.fromkeys(keys))
+
+    def _keys_to_delete(self, call: Arguments) -> list[str]:
+        key, values, _ = self._result_key(call)
+        texts = self._canonical_texts(call, values)
+        keys = [key, *self._keys_of_release_0_6(call, values)]
+        for name in self.identity.aliases:
+            keys += [_group_key(name, texts), *self._ungrouped_keys(name, texts)]
+        return keys
+
+    def _key(self, name: str, text: str) -> str:
+        text += self._tail
+        return f"{name}({digest(text) if len(text) > TEXT_CHARS_MAX else text})"
+
+    def _result_key(self, call: Arguments) -> tuple[str, tuple[Any, ...], Details]:
+        """Return the key, the parameter values if they are known, and what the key leaves out."""
+        name = self.identity.name + self.identity.suffix()
+        values = self._values_of(*call) if self._wrapper is None else ()
+        with Details() as details:
+            if self._wrapper is None:
+                text = ", ".join(
+                    map(_text_of_argument, self._signature.parameters.values(), values)
+                )
+            else:
+                text, defaults, given = self._describe(*call)
+                named = max(0, self._count_positional(given) - len(call[0]))
+                text += _text_of_spelling(named, [each for each in defaults if each in given])
+        suffix = "" if self._is_named else details.script_suffix()
+        return self._key(name, text) + suffix, values, details
+
+    def _canonical_texts(self, call: Arguments, values: Iterable[Any]) -> list[str]:
+        """Return what all equal calls have in common."""
+        args, kwargs = call
+        try:
+            if self._defaults is None:
+                return list(map(canonical_text, values))
+            return sorted(set(map(_unquoted_text, (*args, *kwargs.values()))) - self._defaults)
+        except RecursionError:
+            raise InvalidKey("an argument is nested too deeply. Use cached(..., key=...)") from None
+
+    def _ungrouped_keys(self, name: str, texts: list[str]) -> Iterator[str]:
+        """Yield the result keys that follow from the canonical texts of a call."""
+        if self._defaults is None:
+            flags = [at for at, text in enumerate(texts) if text in _FLAGS][:FLAGS_MAX]
+            choices = [_FLAGS[text] if at in flags else [text] for at, text in enumerate(texts)]
+            yield from (self._key(name, ", ".join(each)) for each in product(*choices))
+
+    def _keys_of_release_0_6(self, call: Arguments, values: Iterable[Any]) -> Iterator[str]:
+        """Yield the keys under which clients of 0.6.0 read a call. They know no groups."""
+        if self._is_named or self._ignored:
+            return
+        name = self.identity.name + self.identity.code_suffix
+        if self._wrapper is None:
+            yield self._key(name, ", ".join(map(text_of, values)))
+            return
+        text, defaults, given = self._describe(*call)
+        most = len(defaults) if len(defaults) <= _DEFAULTS_MAX_IN_0_6 else 0
+        for count in range(most + 1):
+            for spelled_out in combinations(defaults, count):
+                leading = self._count_positional(given.difference(defaults).union(spelled_out))
+                for named in range(leading + 1):
+                    yield self._key(name, text + _text_of_spelling(named, spelled_out))
+
+    def _completed(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
+        """Return the arguments that count; by position those that a wrapper takes either way."""
+        kwargs = self._options | kwargs
+        if self._wrapper is not None:
+            bind = self._wrapper.bind_partial if self._ignored else self._wrapper.bind
+            call = bind(*args, **kwargs)
+            args, kwargs = call.args, call.kwargs
+        return self._ignored.remove(args, kwargs) if self._ignored else (args, kwargs)
+
+    def _values_of(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> tuple[Any, ...]:
+        """Return the value of each parameter. Binding is slow, so its outcome is remembered."""
+        if not kwargs and len(args) in self._remaining_values:
+            return args + self._remaining_values[len(args)]
+        call = self._signature.bind(*args, **kwargs)
+        is_remembered = not kwargs and len(args) == self._count_positional(set(call.arguments))
+        call.apply_defaults()
+        values = tuple(call.arguments.values())
+        if is_remembered:
+            self._remaining_values[len(args)] = values[len(args) :]
+        return values
+
+    def _describe(
+        self, args: tuple[Any, ...], kwargs: dict[str, Any]
+    ) -> tuple[str, list[str], set[str]]:
+        """Describe a call of a wrapper.
+
+        Returns:
+            The text of its arguments, the parameters that have their default value, and those that
+            it gives.
+        """
+        try:
+            call = self._signature.bind(*args, **kwargs)
+        except TypeError:  # only the wrapper knows what they mean
+            return self._text_as_given(args, kwargs), [], set()
+        given = set(call.arguments)
+        call.apply_defaults()
+        parameters = self._signature.parameters.values()
+        texts = {
+            each.name: _text_of_argument(each, call.arguments[each.name]) for each in parameters
+        }
+        defaults = [each.name for each in parameters if _is_default(each, texts[each.name])]
+        return ", ".join(texts.values()), defaults, given
+
+    def _count_positional(self, given: set[str]) -> int:
+        """Return how many of these parameters a call can give by position."""
+        missing = (at for at, name in enumerate(self._positional) if name not in given)
+        return next(missing, len(self._positional))
+
+    def _text_as_given(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> str:
+        kinds = [each.kind for each in self._signature.parameters.values()]
+        names = list(kwargs) if Parameter.VAR_KEYWORD in kinds else sorted(kwargs)
+        by_name = {name: kwargs[name] for name in names}
+        return f"*{_text_of_argument(None, args)}, **{_text_of_argument(None, by_name)}"
+
+
+def _group_key(name: str, texts: list[str]) -> str:
+    return f"{name}({digest(str(texts))}):group"
+
+
+def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
+    """Return the text of an argument, or raise `InvalidKey` with the fix."""
+    try:
+        return text_of(value)
+    except InvalidKey as error:
+        why = str(error)
+    except RecursionError:
+        why = "contains itself, or is nested too deeply"
+    if parameter is None or parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
+        raise InvalidKey(f"an argument {why}. Use cached(..., key=...)")
+    name = parameter.name
+    raise InvalidKey(
+        f'the argument {name!r} {why}. Use cached(..., ignore=("{name}",)) if the result '
+        "does not depend on it, or else cached(..., key=...)"
+    )
+
+
+def _unquoted_text(value: Any) -> str:
+    """Return a canonical text in which "7" equals 7: a decorator may convert URL parameters."""
+    return canonical_text(value).strip("'")
+
+
+def _texts_of_defaults(function: Any) -> set[str]:
+    """Return the canonical texts of all defaults of a function and its decorators."""
+    texts = set()
+    for layer in functions_inside(function):
+        for parameter in signature_of(layer, follow_wrapped=False).parameters.values():
+            with suppress(InvalidKey, RecursionError):  # no cached call spells out such a default
+                text_of(parameter.default)
+                texts.add(_unquoted_text(parameter.default))
+    return texts
+
+
+def _text_of_spelling(named: int, spelled_out: Sequence[str]) -> str:
+    """Return how a call differs from the usual spelling; empty if it does not.
+
+    Args:
+        named: how many arguments it gives by name although it could give them by position.
+        spelled_out: the parameters to which it gives their default value.
+    """
+    parts = [f"{named} by name", *spelled_out] if named else spelled_out
+    return f"; {', '.join(parts)}" if parts else ""
+
+
+def _is_default(parameter: Parameter, text: str) -> bool:
+    """Whether the text of an argument is that of its default."""
+    if parameter.default is Parameter.empty:
+        return False
+    try:
+        with Details():
+            return text_of(parameter.default) == text
+    except InvalidKey:  # the argument has a text, so it is another value
+        return False

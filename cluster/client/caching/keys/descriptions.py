@@ -1,0 +1,428 @@
+"""Describes values, classes and functions by texts that are the same in every process.
+
+Equal values have different texts if a function can tell them apart: by their class, their
+attributes, the order of a dict, or the zone of a time. Only identity and the order of a set are
+left out, since they differ from process to process, too.
+
+Programs of two releases share a cluster during a deploy. So the texts of plain values never change,
+and each program can invalidate the results of the other. Texts with braces, `class{parts}`, stand
+for values that release 0.3.0 took for one another. It wrote no braces, so they meet no old result.
+"""
+
+import enum
+import functools
+import inspect
+import math
+from collections import OrderedDict, defaultdict
+from contextlib import suppress
+from contextvars import ContextVar
+from pathlib import PosixPath, PurePath, WindowsPath
+from types import BuiltinMethodType, FunctionType, MemberDescriptorType, ModuleType
+from typing import Any, Final, Self
+
+from cluster.client.caching.keys.definitions import (
+    changes_no_result,
+    digest,
+    fingerprint_of_definition,
+    only_caches,
+    text_of_code,
+)
+from cluster.client.caching.keys.hashes import ATTRS_HASH
+from cluster.client.caching.keys.names import (
+    first_holder,
+    imported_name,
+    instance_dict,
+    is_class_identified_by_name,
+    is_identified_by_name,
+    layers_of,
+    name_of,
+)
+from cluster.client.caching.keys.scripts import script_of
+from cluster.errors import InvalidKey
+
+_CLASSES_REMEMBERED: Final = 1024
+_PLAIN: Final = (str, int, float, bytes)
+_EXACT: Final = frozenset((type(None), bool, *_PLAIN))
+_CONTAINERS: Final = (list, tuple, set, frozenset, dict)
+NAMED_TYPES: Final = frozenset(
+    (
+        "datetime.date", "datetime.datetime", "datetime.time", "datetime.timedelta",
+        "decimal.Decimal", "fractions.Fraction", "ipaddress.IPv4Address", "ipaddress.IPv6Address",
+        "ipaddress.IPv4Interface", "ipaddress.IPv6Interface", "uuid.UUID",
+    )
+)  # fmt: skip
+"""Types whose `str` describes a value completely, apart from the zone and fold of a time. They are
+given by name, as few programs import all of them.
+"""
+_STAND_INS: Final = frozenset(
+    ("asyncpg.pgproto.pgproto.UUID", "freezegun.api.FakeDate", "freezegun.api.FakeDatetime")
+)
+"""Subclasses that libraries return in place of their base. They count as it, as in values."""
+_ZONE_NAMES: Final = {
+    "zoneinfo.ZoneInfo": "key",
+    "pytz.tzinfo.BaseTzInfo": "zone",
+    "dateutil.tz.tz.tzfile": "_filename",
+}
+"""Classes of zones from the time zone database, and the attribute that names the zone."""
+_DECLARED: Final = ("__dataclass_fields__", "__attrs_attrs__", "__pydantic_fields_set__")
+"""Attributes that dataclasses, attrs and pydantic add to classes whose objects consist of their
+fields.
+"""
+_details: Final = ContextVar["Details | None"]("details", default=None)
+
+
+class Details:
+    """Collects what the texts made in a `with` block leave out, though a result may depend on it.
+
+    Attributes:
+        memos: the filled `cached_property` values of each object, which may have been assigned,
+            and the attributes that a closure reads from a function or logger.
+        scripts: the paths of the scripts that define the classes.
+    """
+
+    __slots__ = ("_token", "memos", "scripts")
+
+    def __enter__(self) -> Self:
+        self.memos: list[dict[str, Any]] = []
+        self.scripts: set[str] = set()
+        self._token = _details.set(self)
+        return self
+
+    def __exit__(self, *_error: object) -> None:
+        _details.reset(self._token)
+
+    def memo_suffix(self) -> str:
+        """Return a key suffix for the memos, if there are any; or raise `InvalidKey`."""
+        return f"<{fingerprint_of_definition(self.memos)}>" if any(self.memos) else ""
+
+    def script_suffix(self) -> str:
+        """Return a key suffix for the scripts, if there are any."""
+        return f"<{digest(str(sorted(self.scripts)))}>" if self.scripts else ""
+
+
+class TooEarly(InvalidKey):
+    """A function uses another one that is not defined yet, but will be before the first call."""
+
+
+def text_of(value: Any) -> str:
+    """Return a text that describes a value completely, so that no other value has it.
+
+    Only the type is inspected, not the attributes: proxies such as `flask.current_app` pretend to
+    be another object, and may raise when their attributes are read.
+
+    Raises:
+        InvalidKey: the type is not known.
+    """
+    kind = type(value)
+    if kind in _EXACT:
+        return _text_of_plain(value, kind)
+    if kind in _CONTAINERS:  # checked early, as they may be large and nested
+        return _text_of_items(value, kind)
+    if issubclass(kind, enum.Enum):
+        return _text_of_member(value)
+    if issubclass(kind, type):
+        return f"type[{text_of_class(value)}]"
+    if issubclass(kind, PurePath):
+        text = f"Path[{str(value)!r}]"
+        is_plain = kind in (PosixPath, WindowsPath)
+        return text if is_plain else _text_of_object(value, text, base=PosixPath)
+    return _text_by_base(value, kind)
+
+
+def _text_by_base(value: Any, kind: type) -> str:
+    """Return the text of a value that has a known class among its base classes.
+
+    Raises:
+        InvalidKey: none of them is known.
+    """
+    bases = bases_of(kind)
+    for name, base in bases.items():
+        if name in NAMED_TYPES:
+            return _text_of_named(value, base)
+    if "numpy.datetime64" in bases or "numpy.timedelta64" in bases:
+        return _text_of_object(value, str(value), str(value.dtype))
+    if "numpy.generic" in bases and type(plain := value.item()) in _EXACT:
+        return _text_of_object(value, text_of(plain))
+    for base in bases.values():
+        if base in _PLAIN:
+            return _text_of_object(value, _text_of_plain(value, base))
+        if base in _CONTAINERS:
+            return _text_of_object(value, _text_of_items(value, base), *_hidden_parts(value))
+    if any(hasattr(kind, mark) for mark in _DECLARED):
+        check_state_is_visible(kind)
+        return _text_of_object(value)
+    raise _no_text(kind)
+
+
+def check_state_is_visible(kind: type) -> None:
+    """Raise `InvalidKey` if a base class such as `deque` has data that is in no attribute."""
+    constructors = (vars(base).get("__new__") for base in kind.__mro__[:-1])
+    if any(type(each) is BuiltinMethodType for each in constructors):
+        raise _no_text(kind)
+
+
+def _no_text(kind: type) -> InvalidKey:
+    return InvalidKey(f"of type {kind.__name__} cannot be part of a key")
+
+
+def bases_of(kind: type) -> dict[str, type]:
+    """Return a class and its base classes by their full names, the nearest first."""
+    return {f"{base.__module__}.{base.__qualname__}": base for base in kind.__mro__}
+
+
+def _text_of_plain(value: Any, base: Any) -> str:
+    """Return the text of a value as an object of this plain type."""
+    if base is float and math.isnan(value) and math.copysign(1.0, value) < 0:
+        return "float{-nan}"
+    try:
+        return str(base.__repr__(value))
+    except ValueError:  # Python limits the decimal digits of an integer
+        return f"int{{{value:x}}}"
+
+
+def _text_of_items(value: Any, base: Any) -> str:
+    """Return the text of a value as a container of this built-in type."""
+    if base is dict:
+        # An `OrderedDict` keeps its order apart from the dict that it is derived from.
+        pairs = OrderedDict.items(value) if isinstance(value, OrderedDict) else dict.items(value)
+        inner = ", ".join(f"{text_of(key)}: {text_of(held)}" for key, held in pairs)
+        return f"dict{{{inner}}}" if len(pairs) > 1 else f"dict[{inner}]"
+    texts = map(text_of, base.__iter__(value))
+    inner = ", ".join(sorted(texts) if base in (set, frozenset) else texts)
+    return f"frozenset{{{inner}}}" if base is frozenset else f"{base.__name__}[{inner}]"
+
+
+def _hidden_parts(container: Any) -> list[str]:
+    """Return texts for the state of a container that is neither an item nor an attribute."""
+    if isinstance(container, defaultdict):
+        return [text_of_used(container.default_factory, [container])]
+    if hasattr(type(container), "n_sequence_fields"):  # such as the zone of a `time.struct_time`
+        return [text_of(container.__reduce__()[1])]
+    return []
+
+
+def _text_of_member(member: enum.Enum) -> str:
+    """Return the text of a member of an enumeration; with its value, unless its name implies it."""
+    kind = type(member)
+    is_declared = kind.__members__.get(member.name) is member
+    inner = repr(member.name) if is_declared else text_of((member.name, member.value))
+    return f"{text_of_class(kind)}{{{inner}}}"
+
+
+def _text_of_named(value: Any, base: Any) -> str:
+    """Return the text of a value whose class is, or is derived from, one of `NAMED_TYPES`."""
+    kind = type(value)
+    is_base = kind is base or f"{kind.__module__}.{kind.__qualname__}" in _STAND_INS
+    written = str(value) if is_base else base.__str__(value)
+    if hasattr(base, "tzinfo") and (value.tzinfo is not None or value.fold):
+        text = f"{base.__name__}{{{written}, {_text_of_zone(value.tzinfo)}, {value.fold}}}"
+    else:
+        text = f"{base.__name__}[{written}]"
+    # The text of a subclass may say more, such as the nanoseconds of a time of pandas.
+    return text if is_base else _text_of_object(value, text, repr(str(value)), base=base)
+
+
+def _text_of_zone(zone: Any) -> str:
+    """Return what distinguishes a time zone from others that have the same offset at the moment.
+
+    Raises:
+        InvalidKey: its rules are hidden, as in a `ZoneInfo` that was read from a nameless file.
+    """
+    if zone is None:
+        return "None"
+    kind: type = type(zone)
+    bases = bases_of(kind)
+    if "datetime.timezone" in bases:
+        return repr(zone.tzname(None))
+    for base, attribute in _ZONE_NAMES.items():
+        if base in bases and (name := getattr(zone, attribute, None)):
+            return f"{base}{{{name!r}}}"
+    has_rules_in_attributes = inspect.isfunction(inspect.getattr_static(kind, "utcoffset"))
+    if not has_rules_in_attributes and zone.utcoffset(None) is None:
+        raise _no_text(kind)
+    return _text_of_object(zone)
+
+
+def _text_of_object(value: Any, *parts: str, base: type = object) -> str:
+    """Return a text of an object's class, some parts, and its attributes.
+
+    Args:
+        value: the object.
+        parts: describe it as an object of a base class.
+        base: that class, if it has slots. They are left out, since some are filled on first use.
+    """
+    state: Any = object.__getstate__(value)
+    in_dict, in_slots = state if type(state) is tuple else (state, {})
+    attributes = {name: held for name, held in in_slots.items() if not hasattr(base, name)}
+    attributes.update(in_dict or {})
+    kind: type = type(value)
+    attributes = _without_memos(kind, attributes)
+    texts = [*parts, text_of_state(attributes)] if attributes else parts
+    return f"{text_of_class(kind)}{{{', '.join(texts)}}}"
+
+
+def _without_memos(kind: type, attributes: dict[str, Any]) -> dict[str, Any]:
+    """Return the attributes of an object as they are before its first use."""
+    memos = {name: attributes[name] for name in sorted(attributes) if _is_memo(kind, name)}
+    if details := _details.get():
+        details.memos.append(memos)
+    kept = {name: held for name, held in attributes.items() if name not in memos}
+    if ATTRS_HASH in kept:
+        kept[ATTRS_HASH] = None
+    return kept
+
+
+def _is_memo(kind: type, name: str) -> bool:
+    """Whether an attribute is no field, and a descriptor like `cached_property` has its name."""
+    for base in kind.__mro__:
+        if name in vars(base):
+            defined = type(vars(base)[name])
+            is_computed = hasattr(defined, "__get__") and defined is not MemberDescriptorType
+            return is_computed and not _is_field(kind, name)
+    return False
+
+
+def _is_field(kind: type, name: str) -> bool:
+    of_attrs = [field.name for field in getattr(kind, "__attrs_attrs__", ())]
+    of_pydantic = getattr(kind, "model_fields", ())
+    return name in (*getattr(kind, "__dataclass_fields__", ()), *of_attrs, *of_pydantic)
+
+
+def text_of_state(state: Any) -> str:
+    """Return the text of attributes, as `object.__getstate__` gives them, sorted by name."""
+    if state is None:
+        return "None"
+    if type(state) is tuple:
+        return f"tuple[{', '.join(map(text_of_state, state))}]"
+    pairs = sorted(f"{text_of(name)}: {text_of(held)}" for name, held in state.items())
+    return f"dict[{', '.join(pairs)}]"
+
+
+def text_of_class(kind: type) -> str:
+    """Return the full name of a class, and a fingerprint if other classes may have that name.
+
+    Raises:
+        InvalidKey: it needs a fingerprint, and has none.
+    """
+    name = f"{imported_name(kind.__module__)}.{kind.__qualname__}"
+    if (details := _details.get()) and (script := script_of(kind)):
+        details.scripts.add(script)
+    generic = vars(kind).get("__pydantic_generic_metadata__", {})
+    named = generic.get("origin") or kind
+    if not is_class_identified_by_name(named):
+        name += _suffix_of_class(named)
+    # Pydantic makes `Page[User]` on first use, and its name does not say where `User` is from.
+    arguments = generic.get("args", ())
+    near = ("builtins", kind.__module__)
+    texts = ", ".join(
+        text_of(each) if isinstance(each, type) else fingerprint_of_definition(each)
+        for each in arguments
+    )
+    is_clear = all(isinstance(each, type) and each.__module__ in near for each in arguments)
+    return name if is_clear and "<" not in texts else f"{name}<{texts}>"
+
+
+@functools.lru_cache(_CLASSES_REMEMBERED)
+def _suffix_of_class(kind: type) -> str:
+    try:
+        return f"<{fingerprint_of_definition(kind)}>"
+    except InvalidKey as error:
+        raise InvalidKey(
+            f"needs the class {kind.__name__}, which cannot be imported by its name and {error}"
+        ) from None
+
+
+def text_of_used(value: Any, above: list[Any]) -> str:
+    """Return a text for a value that a function uses, which may be another function.
+
+    Args:
+        value: the value that is used.
+        above: the functions that use the value, outermost first; the value may use them as well.
+    """
+    for depth, each in enumerate(above):
+        if value is each:
+            return f"#{depth}"
+    kind = type(value)
+    if issubclass(kind, ModuleType):
+        return imported_name(value.__name__)
+    if changes_no_result(kind):
+        return "-"
+    if only_caches(value):
+        return text_of_used(value.__wrapped__, above)
+    if kind is not FunctionType:
+        return text_of(value)
+    return _text_of_function(value, above)
+
+
+def _text_of_function(function: FunctionType, above: list[Any]) -> str:
+    """Return a function's name, and what distinguishes it from others of that name."""
+    name = name_of(function) + script_of(function)
+    if is_identified_by_name(function):
+        return name + mark_of_redefinition(function)
+    return f"{name}{_texts_of_body(function, above)}"
+
+
+def mark_of_redefinition(function: Any) -> str:
+    """Return what distinguishes a function from an earlier one of its global name.
+
+    Raises:
+        InvalidKey: there is such a one, and no text describes this one completely.
+    """
+    if not inspect.isfunction(inspect.unwrap(function)):
+        return ""
+    first = first_holder(function)
+    if first is function:
+        return ""
+    try:
+        text = _text_of_definition(function)
+    except InvalidKey as error:
+        raise InvalidKey(f"the name {function.__name__} is defined again, and {error}") from None
+    with suppress(InvalidKey):
+        if _text_of_definition(first) == text:
+            return ""
+    return f"<{digest(text)}>"
+
+
+def _text_of_definition(function: Any) -> str:
+    """Return a text for the code and the variables of a function and of its wrappers."""
+    layers = layers_of(function)
+    texts = [
+        _texts_of_body(layer, layers) if type(layer) is FunctionType else text_of(layer)
+        for layer in layers
+        if not only_caches(layer)
+    ]
+    return str(texts)
+
+
+def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
+    """Return texts for the code of a function, and for the values that it uses."""
+    texts = [text_of_code(function.__code__)]
+    # The defaults of the cached function itself are among its arguments, unlike a wrapper's.
+    if above or hasattr(function, "__wrapped__"):
+        defaults = [*(function.__defaults__ or ()), *(function.__kwdefaults__ or {}).values()]
+        texts += [f"default{{{text_of_used(each, [*above, function])}}}" for each in defaults]
+    used = zip(function.__code__.co_freevars, function.__closure__ or (), strict=True)
+    for variable, cell in used:
+        try:
+            held = cell.cell_contents
+        except ValueError:
+            if variable in (function.__name__, "__class__"):  # the function itself, and its class
+                continue
+            raise TooEarly(f"{variable!r}, which it uses, has no value yet") from None
+        _note_attributes(held, function.__code__.co_names)
+        try:
+            texts.append(text_of_used(held, [*above, function]))
+        except InvalidKey as error:
+            raise type(error)(f"{variable!r}, which it uses, {error}") from None
+    return texts
+
+
+def _note_attributes(held: Any, names: tuple[str, ...]) -> None:
+    """Note the data that a closure reads from an object whose text has no attributes."""
+    details = _details.get()
+    if details and (type(held) is FunctionType or changes_no_result(type(held))):
+        attributes = instance_dict(held).items()
+        data = {*_EXACT, *_CONTAINERS}
+        details.memos.append(
+            {name: value for name, value in attributes if name in names and type(value) in data}
+        )

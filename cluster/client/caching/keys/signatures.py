@@ -1,0 +1,129 @@
+"""Reads the parameters of a cached function, and removes the ignored ones from its calls."""
+
+import inspect
+import sys
+from collections.abc import Callable, Collection, Iterator
+from inspect import Parameter, Signature
+from typing import Any, Final
+
+from cluster.client.caching.keys.definitions import only_caches
+from cluster.client.caching.keys.descriptions import text_of
+from cluster.client.caching.keys.names import layers_of
+from cluster.client.caching.keys.wrappers import only_passes_on
+from cluster.errors import InvalidKey, InvalidValue
+
+Arguments = tuple[tuple[Any, ...], dict[str, Any]]
+
+_POSITIONAL: Final = (Parameter.POSITIONAL_ONLY, Parameter.POSITIONAL_OR_KEYWORD)
+_KEEP_POSITIONS: Final = ("backoff", "pydantic", "tenacity")
+"""Packages whose decorators look at the arguments, but insert none."""
+_ANY: Final = Signature(
+    [Parameter("args", Parameter.VAR_POSITIONAL), Parameter("kwargs", Parameter.VAR_KEYWORD)]
+)
+
+
+class IgnoredParameters:
+    """The parameters that are left out of a function's keys.
+
+    Args:
+        names: of these parameters.
+        function: has these parameters.
+
+    Raises:
+        InvalidValue: the function has no such parameter.
+    """
+
+    def __init__(self, names: Collection[str], function: Callable[..., Any]) -> None:
+        shown = signature_of(function)
+        wrapper = signature_of_wrapper(function, shown)
+        own = (wrapper or shown).parameters.values()
+        named = {each.name for each in own if each.kind in (*_POSITIONAL, Parameter.KEYWORD_ONLY)}
+        self._known = named.union(shown.parameters)
+        if unknown := [name for name in names if name not in self._known]:
+            raise InvalidValue(f"cannot ignore {unknown}: the parameters are {sorted(self._known)}")
+        self._names, self._shown = names, shown
+        first = positional_names(wrapper or shown)
+        self._positions = dict(enumerate(first + positional_names(shown)[len(first) :]))
+        is_clear = wrapper is None or all(map(_keeps_positions, layers_of(function)[:-1]))
+        self._certain = self._known if is_clear else {*first, "self", "cls"}
+        by_kind = {each.kind: each.name for each in shown.parameters.values()}
+        self._more_args = by_kind.get(Parameter.VAR_POSITIONAL, "")
+        self._more_kwargs = by_kind.get(Parameter.VAR_KEYWORD, "")
+
+    def remove(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Arguments:
+        """Return the arguments that count; raises `InvalidKey` if that is not clear."""
+        kept = []
+        for at, value in enumerate(args):
+            name = self._positions.get(at, self._more_args)
+            if name not in self._names:
+                kept.append(value)
+            elif name not in self._certain and self._may_be_shifted(value, args, kwargs):
+                raise InvalidKey(
+                    f"its decorator may insert arguments, so argument {at + 1} may not be the "
+                    f"ignored {name!r}. Pass it as {name}=..., or use cached(..., key=...)"
+                )
+        return tuple(kept), {
+            name: value
+            for name, value in kwargs.items()
+            if (name if name in self._known else self._more_kwargs) not in self._names
+        }
+
+    def readings_of(self, args: tuple[Any, ...]) -> Iterator[tuple[Any, ...]]:
+        """Yield what positional arguments may mean if the last ignored ones were left out."""
+        ignored = [at for at, name in self._positions.items() if name in self._names]
+        for given in range(len(ignored)):
+            reading = list(args)
+            for at in ignored[given:]:
+                if at < len(reading):
+                    reading.insert(at, None)
+            yield tuple(reading)
+
+    def _may_be_shifted(self, value: Any, args: tuple[Any, ...], kwargs: dict[str, Any]) -> bool:
+        """Whether a value is plain data, in a call that has room for an inserted argument."""
+        try:
+            self._shown.bind_partial(None, *args, **kwargs)
+            text_of(value)
+        except (TypeError, InvalidKey, RecursionError):
+            return False
+        return value is not None
+
+
+def _keeps_positions(wrapper: Any) -> bool:
+    package = getattr(wrapper, "__globals__", {}).get("__name__", "").partition(".")[0]
+    return package in _KEEP_POSITIONS or only_caches(wrapper) or only_passes_on(wrapper)
+
+
+def positional_names(signature: Signature) -> list[str]:
+    """Return the names of the parameters that can be passed by position."""
+    return [each.name for each in signature.parameters.values() if each.kind in _POSITIONAL]
+
+
+def signature_of_wrapper(function: Any, shown: Signature) -> Signature | None:
+    """Return what the first wrapper takes that uses the arguments, unless it shows just that."""
+    for wrapper in layers_of(function)[:-1]:
+        if not only_caches(wrapper) and not only_passes_on(wrapper):
+            own = signature_of(wrapper, follow_wrapped=False)
+            return None if _is_alike(own, shown) else own
+    return None
+
+
+def _is_alike(one: Signature, other: Signature) -> bool:
+    """Whether two signatures have the same parameters, apart from their annotations."""
+    first, second = (
+        [(each.name, each.kind, id(each.default)) for each in signature.parameters.values()]
+        for signature in (one, other)
+    )
+    return first == second
+
+
+def signature_of(function: Callable[..., Any], *, follow_wrapped: bool = True) -> Signature:
+    """Return a signature without evaluating annotations, which may name classes defined later."""
+    options: dict[str, Any] = {"follow_wrapped": follow_wrapped}
+    if sys.version_info >= (3, 14):
+        import annotationlib  # noqa: PLC0415 - earlier releases of Python lack it
+
+        options["annotation_format"] = annotationlib.Format.STRING
+    try:
+        return inspect.signature(function, **options)
+    except ValueError:  # it is not written in Python
+        return _ANY

@@ -1,0 +1,293 @@
+"""Takes the objects of a class apart, and builds them again from their parts.
+
+A model is stored as its attributes, and built without a call of `__init__`, converters or
+validators. These have run when the function made the object, and a second run could change it.
+"""
+
+import copy
+import enum
+import ipaddress
+import sys
+from collections import Counter, OrderedDict, defaultdict, deque
+from collections.abc import Callable, Iterable, Mapping
+from contextlib import closing, suppress
+from datetime import UTC, timezone
+from fractions import Fraction
+from functools import cache, lru_cache, partial
+from pathlib import PosixPath, PurePosixPath
+from types import MemberDescriptorType
+from typing import Any, Final
+
+import attrs
+
+from cluster.client import typed_values
+from cluster.client.caching.keys.hashes import ATTRS_HASH, REMEMBERS_HASH, remembers_hash
+from cluster.client.caching.results.shapes import (
+    fingerprint_of,
+    is_model,
+    is_named_tuple,
+    slots_of,
+)
+from cluster.client.methods.loading.differences import difference, zone_name_of
+from cluster.client.methods.loading.load_codec import check_copy
+from cluster.errors import InvalidValue
+
+_CLASSES_REMEMBERED: Final = 1024
+_QUERIES_REMEMBERED: Final = 256
+
+_GENERIC_ALIAS: Final = "__orig_class__"
+"""The attribute in which `typing` notes that an object was made by `Page[User](...)`."""
+
+_URL_CLASSES: Final = frozenset(("AnyUrl", "_BaseMultiHostUrl", "Url", "MultiHostUrl"))
+"""The base classes of the URLs of pydantic, in its several releases."""
+_COLUMN_NAMES_MODULE: Final = "sqlalchemy.sql.elements"
+_COLUMN_NAMES: Final = ("quoted_name", "_truncated_label", "_anonymous_label", "conv")
+_FACTORIES: Final = {kind.__name__: kind for kind in (list, set, dict, int, float, str)}
+"""The factories that a stored `defaultdict` may have."""
+
+
+@attrs.frozen
+class Form:
+    """How the objects of one class are stored.
+
+    Attributes:
+        name: stands for the class in stored data.
+        parts_of: returns the values of which an object consists.
+        build: makes an object from these values.
+        kind: the class, if it is one of the program; None: every process knows it.
+    """
+
+    name: str
+    parts_of: Callable[[Any], Iterable[Any]]
+    build: Callable[[list[Any]], Any]
+    kind: type | None = None
+
+
+def _collection_form(kind: type) -> Form:
+    return Form(kind.__name__, iter, kind)
+
+
+def _mapping_form(kind: type) -> Form:
+    return Form(kind.__name__, lambda mapping: [dict(mapping)], lambda parts: kind(parts[0]))
+
+
+def _text_form(kind: type, name: str = "") -> Form:
+    return Form(name or kind.__name__, lambda value: [str(value)], lambda parts: kind(parts[0]))
+
+
+def _typed_value_form(name: str) -> Form:
+    def parts_of(value: Any) -> list[str]:
+        text = typed_values.text_of(value)
+        zone = getattr(value, "tzinfo", None)
+        if zone is None or zone is UTC:
+            return [text]
+        zone_name = zone_name_of(value)
+        is_name_kept = zone_name == zone_name_of(build([text]))
+        parts = [text] if is_name_kept else [text, zone_name]  # earlier releases ignore the name
+        # The check of the whole result passes over attributes that a model does not compare.
+        check_copy(value, build(parts))
+        return parts
+
+    def build(parts: list[Any]) -> Any:
+        value = typed_values.typed(name, parts[0])
+        return value.replace(tzinfo=timezone(value.utcoffset(), parts[1])) if parts[1:] else value
+
+    return Form(name, parts_of, build)
+
+
+def _column_name_form(name: str) -> Form:
+    """Return the form of a subclass of `str` in which SQLAlchemy gives the names of columns."""
+    return Form(
+        f"{_COLUMN_NAMES_MODULE}.{name}",
+        lambda text: [str.__str__(text), text.quote],
+        lambda parts: getattr(sys.modules[_COLUMN_NAMES_MODULE], name)(*parts),
+    )
+
+
+def _parts_of_defaultdict(mapping: defaultdict[Any, Any]) -> list[Any]:
+    for name, factory in _FACTORIES.items():
+        if mapping.default_factory is factory:
+            return [name, dict(mapping)]
+    raise InvalidValue("the factory of a defaultdict cannot be stored: return dict(value)")
+
+
+_TEXT_CLASSES: Final = (
+    PosixPath, PurePosixPath,
+    ipaddress.IPv4Address, ipaddress.IPv4Interface, ipaddress.IPv4Network,
+    ipaddress.IPv6Address, ipaddress.IPv6Interface, ipaddress.IPv6Network,
+)  # fmt: skip
+
+_STANDARD_BY_CLASS: Final[Mapping[type, Form]] = {
+    **{kind: _collection_form(kind) for kind in (list, tuple, set, frozenset)},
+    **{kind: _mapping_form(kind) for kind in (OrderedDict, Counter)},
+    **{kind: _text_form(kind) for kind in _TEXT_CLASSES},
+    int: Form("int", lambda number: [hex(number)], lambda parts: int(parts[0], 16)),
+    Fraction: Form("Fraction", Fraction.as_integer_ratio, lambda parts: Fraction(*parts)),
+    bytearray: Form("bytearray", lambda data: [bytes(data)], bytearray().join),
+    deque: Form("deque", lambda items: [list(items), items.maxlen], lambda parts: deque(*parts)),
+    defaultdict: Form(
+        "defaultdict",
+        _parts_of_defaultdict,
+        lambda parts: defaultdict(_FACTORIES[parts[0]], parts[1]),
+    ),
+}
+
+STANDARD_FORMS: Final[Mapping[str, Form]] = {
+    form.name: form
+    for form in (
+        *_STANDARD_BY_CLASS.values(),
+        *map(_typed_value_form, ("datetime", "date", "time", "timedelta", "decimal", "uuid")),
+        *map(_column_name_form, _COLUMN_NAMES),
+    )
+}
+"""The forms of Python's own classes and of SQLAlchemy's texts, by name. All processes have them."""
+
+
+def form_of_value(value: Any) -> Form | None:
+    """Return the form of an object; None if objects of its class cannot be stored."""
+    kind: type = type(value)
+    if kind in _STANDARD_BY_CLASS:
+        return _STANDARD_BY_CLASS[kind]
+    if kind.__module__ == _COLUMN_NAMES_MODULE and kind.__name__ in _COLUMN_NAMES:
+        return STANDARD_FORMS[f"{_COLUMN_NAMES_MODULE}.{kind.__name__}"]
+    name = typed_values.name_of_type(value)
+    return form_of_class(kind) if name is None else STANDARD_FORMS[name]
+
+
+@lru_cache(_CLASSES_REMEMBERED)
+def form_of_class(kind: type) -> Form | None:
+    """Return the form of a class of the program or its libraries; None if it has none."""
+    if issubclass(kind, enum.Enum):
+        return _member_form(kind)
+    if _is_url(kind):
+        return _text_form(kind, fingerprint_of(kind))
+    if _is_sqlite_row(kind):
+        return Form("sqlite3.Row", lambda row: [tuple(row.keys()), *row], _build_sqlite_row)
+    if is_named_tuple(kind):
+        build = partial(_build_named_tuple, kind)
+        form = Form(fingerprint_of(kind), _parts_of_named_tuple, build, kind)
+    elif is_model(kind) and _consists_of_attributes(kind):
+        form = _model_form(kind)
+    else:
+        return None
+    if _has_own_way_to_copy(kind):
+        return attrs.evolve(form, parts_of=partial(_parts_unless_special, form))
+    return form
+
+
+def _parts_unless_special(form: Form, value: Any) -> list[Any]:
+    """Return the parts of an object whose `__reduce__` makes ordinary copies, and no singleton."""
+    parts, one, other = list(form.parts_of(value)), copy.copy(value), copy.copy(value)
+    if one is other or type(one) is not type(value) or difference(parts, list(form.parts_of(one))):
+        raise InvalidValue(
+            f"{type(value).__qualname__} cannot be stored: return an object of a class without "
+            "its own `__reduce__`"
+        )
+    return parts
+
+
+def _has_own_way_to_copy(kind: type) -> bool:
+    """Whether a class says by `__reduce__` that a copy takes more than the attributes."""
+    bases = (base for base in kind.__mro__ if base.__module__ != "builtins")
+    return any("__reduce__" in vars(base) or "__reduce_ex__" in vars(base) for base in bases)
+
+
+def _model_form(kind: type) -> Form:
+    slots = slots_of(kind)
+    complete_once = cache(partial(_complete, kind))
+
+    def build(parts: list[Any]) -> Any:
+        complete_once()
+        return _build_model(kind, slots, parts)
+
+    def parts_of(model: Any) -> list[Any]:
+        if remembers_hash(model):
+            raise InvalidValue(f"{kind.__qualname__} {REMEMBERS_HASH}")
+        return _parts_of_model(slots, model)
+
+    return Form(fingerprint_of(kind), parts_of, build, kind)
+
+
+def _complete(kind: Any) -> None:
+    """Let pydantic complete a class. It would do so at the first validation, which a hit lacks."""
+    if getattr(kind, "__pydantic_complete__", True):
+        return
+    if hasattr(kind, "model_rebuild"):
+        kind.model_rebuild(raise_errors=False)
+    elif "__pydantic_complete__" in vars(kind):
+        sys.modules["pydantic.dataclasses"].rebuild_dataclass(kind, raise_errors=False)
+
+
+def _member_form(kind: type[enum.Enum]) -> Form:
+    name = fingerprint_of(kind)
+    if issubclass(kind, enum.Flag):  # a combination of flags has no name of its own
+        return Form(name, lambda flags: [flags.value], lambda parts: kind(parts[0]), kind)
+    return Form(name, lambda member: [member._name_], lambda parts: kind[parts[0]], kind)
+
+
+def _is_url(kind: type) -> bool:
+    bases = (base for base in kind.__mro__ if base.__module__.startswith("pydantic"))
+    return any(base.__name__ in _URL_CLASSES for base in bases)
+
+
+def _is_sqlite_row(kind: type) -> bool:
+    return kind is getattr(sys.modules.get("sqlite3"), "Row", None)
+
+
+def _consists_of_attributes(kind: type) -> bool:
+    """Whether an empty object of a class becomes a harmless copy when it gets the attributes."""
+    if hasattr(kind, "__del__"):  # a copy would release what the original still uses
+        return False
+    try:
+        object.__new__(kind)
+    except TypeError:  # it is abstract, or a base class such as `list` has further data
+        return False
+    return True
+
+
+def _parts_of_named_tuple(row: tuple[Any, ...]) -> Iterable[Any]:
+    if getattr(row, "__dict__", None):
+        name = type(row).__qualname__
+        raise InvalidValue(f"the named tuple {name} has extra attributes: return a dataclass")
+    return tuple.__iter__(row)
+
+
+def _build_named_tuple(kind: Any, parts: list[Any]) -> Any:
+    return tuple.__new__(kind, parts)
+
+
+def _parts_of_model(slots: list[MemberDescriptorType], model: Any) -> list[Any]:
+    """Return the attributes of an object by name, and the values of its slots by number."""
+    attributes = dict(vars(model)) if type(model).__dictoffset__ else {}
+    attributes.pop(_GENERIC_ALIAS, None)
+    if ATTRS_HASH in attributes:
+        attributes[ATTRS_HASH] = None
+    in_slots = {}
+    for number, slot in enumerate(slots):
+        with suppress(AttributeError):  # the slot is empty
+            in_slots[number] = None if slot.__name__ == ATTRS_HASH else slot.__get__(model)
+    return [attributes, in_slots]
+
+
+def _build_model(kind: type, slots: list[MemberDescriptorType], parts: list[Any]) -> Any:
+    attributes, in_slots = parts
+    model: Any = object.__new__(kind)
+    if attributes:
+        vars(model).update(attributes)
+    for number, value in in_slots.items():
+        slots[number].__set__(model, value)
+    return model
+
+
+def _build_sqlite_row(parts: list[Any]) -> Any:
+    columns, *values = parts
+    return sys.modules["sqlite3"].Row(_cursor_with(columns), tuple(values))
+
+
+@lru_cache(_QUERIES_REMEMBERED)
+def _cursor_with(columns: tuple[str, ...]) -> Any:
+    """Return a cursor of an empty database with these columns: a row takes its names from one."""
+    escaped = [name.replace('"', '""') for name in columns]
+    selected = ", ".join(f'NULL AS "{name}"' for name in escaped)
+    with closing(sys.modules["sqlite3"].connect(":memory:")) as database:
+        return database.execute(f"SELECT {selected}")

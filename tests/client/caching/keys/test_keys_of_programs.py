@@ -1,0 +1,115 @@
+"""Different calls never share a key, and one call has one key, however its program is started."""
+
+import json
+import os
+import subprocess
+import sys
+from collections import defaultdict
+
+import pytest
+
+from tests.client.caching.keys.made_programs import program_of
+from tests.process.cluster.test_rolling_upgrade import ROOT, lay_out
+
+pytestmark = pytest.mark.process
+
+RELEASE_0_5 = "9ba68ede"
+RELEASE_0_6 = "68fb1495"
+PACKAGES = ("billing", "shipping")
+AS_CELL = (
+    "import pathlib, sys; cell = pathlib.Path(sys.argv[1]); "
+    "exec(compile(cell.read_text(), str(cell), 'exec'))"
+)
+"""Runs a file as the kernel of a notebook runs a cell: in a `__main__` that has no file."""
+
+
+def imported(package):
+    return ["-c", f"import {package}.jobs; {package}.jobs.main()"]
+
+
+def ways_to_start(package):
+    module, script = ["-m", f"{package}.jobs"], [f"{package}/jobs.py"]
+    return [imported(package), module, script, [*module, "spawn"], [*script, "spawn"]]
+
+
+def write_programs(folder, seed):
+    source, calls = program_of(seed)
+    for package in PACKAGES:
+        (folder / package).mkdir()
+        (folder / package / "__init__.py").touch()
+        for file in (f"{package}/jobs.py", f"cell_of_{package}.py"):
+            (folder / file).write_text(f"PROGRAM = {package!r}\n{source}")
+    return calls
+
+
+def output_of(folder, words, release=ROOT):
+    path = os.pathsep.join(map(str, (release, folder)))
+    variables = os.environ | {"PYTHONPATH": path, "PYTHONHASHSEED": str(len(str(words)))}
+    return subprocess.check_output([sys.executable, *words], cwd=folder, env=variables, text=True)
+
+
+def observe(folder, words, release=ROOT):
+    """Return the key and the result of each call of a program."""
+    return json.loads(output_of(folder, words, release))
+
+
+@pytest.mark.parametrize(
+    "seed", [0, *(pytest.param(seed, marks=pytest.mark.nightly) for seed in range(1, 10))]
+)
+def test_a_key_names_one_call_however_its_program_is_started(tmp_path, seed):
+    calls = write_programs(tmp_path, seed)
+    first, *others = (observe(tmp_path, words) for words in ways_to_start("billing"))
+    assert [key is not None for key, _ in first] == [call.has_key for call in calls]
+    assert all(other == first for other in others)
+
+    seen = list(first)
+    for words in ways_to_start("shipping")[1:]:
+        seen += observe(tmp_path, words)
+    for package in PACKAGES:
+        in_notebook = observe(tmp_path, ["-c", AS_CELL, f"cell_of_{package}.py"])
+        assert sum(key is not None for key, _ in in_notebook) > len(calls) / 2
+        seen += in_notebook
+    results = defaultdict(set)
+    for key, result in seen:
+        results[key].add(result)
+    assert {key: found for key, found in results.items() if key and len(found) > 1} == {}
+
+
+def test_keys_that_were_right_in_release_0_5_stay(tmp_path):
+    lay_out(tmp_path, RELEASE_0_5)
+    calls = write_programs(tmp_path, seed=0)
+    earlier = observe(tmp_path, imported("billing"), tmp_path / "earlier")
+    present = observe(tmp_path, imported("billing"))
+    assert earlier != present, "the earlier release has run"
+    kept = [at for at, call in enumerate(calls) if call.is_as_released]
+    assert len(kept) > len(calls) / 5
+    assert [
+        (calls[at], earlier[at], present[at]) for at in kept if earlier[at] != present[at]
+    ] == []
+
+
+def test_all_keys_of_an_imported_module_stay_as_in_release_0_6(tmp_path):
+    lay_out(tmp_path, RELEASE_0_6)
+    calls = write_programs(tmp_path, seed=0)
+    earlier = observe(tmp_path, imported("billing"), tmp_path / "earlier")
+    present = observe(tmp_path, imported("billing"))
+    kept = [at for at, (key, _) in enumerate(earlier) if key]
+    assert len(calls) / 2 < len(kept) < sum(call.has_key for call in calls)
+    assert [calls[at] for at in kept if earlier[at] != present[at]] == []
+
+
+def test_programs_without_a_name_have_keys_of_their_own(tmp_path):
+    source = (
+        "from cluster.client.caching import cached\n"
+        "@cached(None, 60)\n"
+        "def total(day): return {!r}\n"
+        "print(total.key_of(1))"
+    )
+    at_prompt = [
+        output_of(tmp_path, ["-c", source.format(name)]) for name in (*PACKAGES, "billing")
+    ]
+    assert at_prompt[0] == at_prompt[2] != at_prompt[1]
+    for package in PACKAGES:
+        (tmp_path / package).mkdir()
+        (tmp_path / package / "__main__.py").write_text(source.format(package))
+        assert output_of(tmp_path, [package]) == f"{package}.__main__.total(1)\n"
