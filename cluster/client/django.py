@@ -35,6 +35,7 @@ from cluster.client.adapters.objects import Objects
 from cluster.client.machine.statistics import Statistics
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING
+from cluster.client.near.fresh_reads import FreshReads, begin_fresh_reads, end_fresh_reads
 from cluster.client.values import seconds_of
 from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout
 from cluster.plugins import Serializer
@@ -45,6 +46,8 @@ R = TypeVar("R")
 
 _ABSENT: Final = object()
 _OUTAGE: Final = (*PASSING, NodeFailed)
+_RENDERED_PREFIXES: Final = ("views.decorators.cache.", "template.cache.")
+"""Keys of pages and template fragments. After a miss, Django renders one and calls `set`."""
 
 
 def _in_thread(name: str) -> Callable[..., Any]:
@@ -107,7 +110,14 @@ class Cache(BaseCache):
 
     def get(self, key: Any, default: Any = None, version: int | None = None) -> Any:
         """Return the value of a key, or the default."""
-        return self._get(self._made_key(key, version), default, is_deciding=False)
+        made = self._made_key(key, version)
+        if str(key).startswith(SESSION_PREFIX):  # of both engines, which write sessions back
+            with FreshReads():
+                return self._get(made, default, is_deciding=False)
+        value = self._get(made, default, is_deciding=False)
+        if value is default and str(key).startswith(_RENDERED_PREFIXES):
+            begin_fresh_reads(made)
+        return value
 
     def _get(self, made: str, default: Any, *, is_deciding: bool) -> Any:
         stored = self._call_tolerantly(
@@ -121,6 +131,7 @@ class Cache(BaseCache):
         """Store a value."""
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
+        end_fresh_reads(made)
         if ttl == 0:
             self._call_tolerantly(lambda: self._store.delete_many([made]), None)
         else:
@@ -223,7 +234,7 @@ class Cache(BaseCache):
             return value
         if miss is None:
             return default() if callable(default) else default
-        with abandoned_on_error(miss):
+        with abandoned_on_error(miss), FreshReads():
             value = default() if callable(default) else default
             stored = self._objects.stored(value)
         with store.within(left_s):  # the time that `default` took does not count

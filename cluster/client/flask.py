@@ -9,20 +9,31 @@ enough for a process. Integers and texts are stored as by other clients, everyth
 
 import datetime as dt
 import math
+from contextvars import ContextVar
 from typing import Any, Final
 
 from cachelib import BaseCache
 
 from cluster.client import blocking
+from cluster.client.adapters.flask_hooks import install_hooks
 from cluster.client.adapters.framework_store import FrameworkStore, loaded
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.machine.statistics import Statistics
+from cluster.client.near.fresh_reads import begin_fresh_reads, end_fresh_reads
 from cluster.errors import ConfigError
 
 __all__ = ["Cache", "caching"]
 
 _ABSENT: Final = object()
+_FRAGMENT_PREFIX: Final = "_template_fragment_cache_"
+"""Keys of `{% cache %}` blocks. After a miss, Flask-Caching renders the block and calls `set`."""
+_VERSION_SUFFIX: Final = "_memver"
+"""Keys of the versions of memoized functions, which `delete_memoized` replaces."""
+
+_versions_read: Final = ContextVar[dict[str, Any]]("versions_read")
+"""The versions that the last `get_many` returned. Flask-Caching writes them back to extend their
+TTL, which must not undo a `delete_memoized` in between."""
 
 Timeout = int | dt.timedelta | None
 """Seconds until a value expires; None: the default of the cache; 0: never."""
@@ -57,6 +68,8 @@ class Cache(BaseCache):
         self._front = key_prefix
         self._objects = Objects(options.pop("serializer", None))
         self._location = Location(nodes, options)
+        if options.get("near") is not None:
+            install_hooks()
 
     @property
     def _store(self) -> FrameworkStore:
@@ -76,7 +89,10 @@ class Cache(BaseCache):
 
     def get(self, key: str) -> Any:
         """Return the value of a key, or None."""
-        return self._get(key, None)
+        value = self._get(key, None)
+        if value is None and key.startswith(_FRAGMENT_PREFIX):
+            begin_fresh_reads(key)
+        return value
 
     def _get(self, key: str, default: Any) -> Any:
         return loaded(self._objects, self._store.get(self._front + key, default), default)
@@ -84,6 +100,7 @@ class Cache(BaseCache):
     def get_many(self, *keys: str) -> list[Any]:
         """Return the values of several keys, read in one batch; None for keys without one."""
         found = self._store.get_many([self._front + key for key in keys])
+        _versions_read.set({key: found[key] for key in found if key.endswith(_VERSION_SUFFIX)})
         return [loaded(self._objects, found.get(self._front + key), None) for key in keys]
 
     def has(self, key: str) -> bool:
@@ -92,6 +109,7 @@ class Cache(BaseCache):
 
     def set(self, key: str, value: Any, timeout: Timeout = None) -> bool:
         """Store a value."""
+        end_fresh_reads(key)
         self._store.set(self._front + key, self._objects.stored(value), self._ttl(timeout))
         return True
 
@@ -108,7 +126,13 @@ class Cache(BaseCache):
     def set_many(self, mapping: dict[str, Any], timeout: Timeout = None) -> list[Any]:
         """Store several values in one batch; returns their keys."""
         items = {self._front + key: self._objects.stored(value) for key, value in mapping.items()}
-        self._store.set_many(items, self._ttl(timeout))
+        store, ttl = self._store, self._ttl(timeout)
+        for key, version in _versions_read.get({}).items():
+            if items.get(key) == version:
+                del items[key]
+                store.client.expire(key, ttl, timeout=store.left_s)
+        _versions_read.set({})
+        store.set_many(items, ttl)
         return list(mapping)
 
     def delete(self, key: str) -> bool:

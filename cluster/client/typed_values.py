@@ -42,7 +42,7 @@ _NAMES: Final = {
 HEADS: Final = tuple(b"\x81" + msgpack.packb([name]) for name in _READERS)
 """The bytes with which these values begin."""
 CACHED_RESULT: Final = "cached result"
-"""The name in a value of the same form that only a cached function can read (`caching.results.trees`)."""
+"""Marks a value of this form that only a cached function can read (`caching.results.trees`)."""
 _FOLD: Final = "[fold=1]"
 
 

@@ -14,6 +14,7 @@ from cluster.client.machine.operation import AtomicOperation
 from cluster.client.methods.calls import all_or_raise, one_call, single
 from cluster.client.methods.data import DataCache
 from cluster.client.methods.retry_pauses import Waiting
+from cluster.client.near.fresh_reads import FreshReads
 from cluster.client.values import (
     AMOUNT_LIMIT,
     Duration,
@@ -201,12 +202,14 @@ class AtomicCache(DataCache):
                 )
                 await self._runner.run(reading, "update")
                 if has_value(record := single(reading.outcomes)):
-                    value = function(self._values.decode(record))
+                    old = self._values.decode(record)
                     kind = kind_if_present
                     condition = has_stamp(stamp_of(record))
                 else:
-                    value = function(None)
+                    old = None
                     kind, condition = AtomicKind.ADD, NO_LOCK
+                with FreshReads():
+                    value = function(old)
                 if inspect.iscoroutine(value):
                     value.close()
                     raise InvalidValue("update: its function is async: pass a synchronous function")

@@ -32,6 +32,7 @@ from cluster.client.methods.calls import one_call
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.lock_line import LockLine
 from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.client.near.fresh_reads import FreshReads
 from cluster.client.values import Key
 from cluster.errors import ClusterError, Contended, LockLost, WrongContext
 
@@ -116,7 +117,7 @@ async def hold(
         if line.has_met_others:
             lease.assume_marked()
         assert lease.token is not None, "it was taken"
-        with driver.new_block() as block:
+        with driver.new_block() as block, FreshReads():
             async with lease.held(on_loss=block.cancel, has_waiter=line.has_waiter):
                 yield Lock(name, lease.token, lease)
     finally:

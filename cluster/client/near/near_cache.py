@@ -39,6 +39,7 @@ from cluster.client.machine.operation import (
     WriteOperation,
 )
 from cluster.client.machine.statistics import NearStatistics
+from cluster.client.near.fresh_reads import current_blocks, fresh_since
 from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, KEPT_DECODED, MISSED
 from cluster.client.near.store import NOTHING, Asked, Ended, NearEntry, NearStore
@@ -307,7 +308,7 @@ class NearCache(BaseNearCache[NearStore]):
             self.join()
         entries = self._store.entries
         entry = entries.get(key)
-        if entry is None:
+        if (current_blocks() and _predates(entry, fresh_since(self, now))) or entry is None:
             self._misses += 1
             return MISSED
         self._driver.deadline(0.0)  # raises `WrongContext`
@@ -441,6 +442,10 @@ class NearCache(BaseNearCache[NearStore]):
             has_forgotten=session.ages > asked.ages + 1,
             chance=self._driver.rng.random(),
         )
+
+
+def _predates(entry: NearEntry | None, since: float) -> bool:
+    return entry is not None and entry.asked_at <= since
 
 
 def _nothing() -> None:

@@ -17,6 +17,7 @@ import attrs
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.operation import BatchOperation, PollOperation, ReadOperation
 from cluster.client.machine.statistics import NearStatistics
+from cluster.client.near.fresh_reads import current_blocks, fresh_since
 from cluster.client.near.near_cache import BaseNearCache
 from cluster.client.near.options import Near
 from cluster.client.near.outcomes import ABSENT, MISSED
@@ -195,6 +196,8 @@ class SharedCache(BaseNearCache[_Request]):
                 cleared_at = self._now()
                 self._cleared = last_clear, cleared_at
             since = max(now - self._near.age, cleared_at)
+            if current_blocks():
+                since = max(since, fresh_since(self, now))
             found = store.get(key, view, since, now + fresh_s, now - self._absent_s)
         if found is None:
             self._misses += 1

@@ -42,6 +42,7 @@ from cluster.client.methods.loading.single_flight import Failed, Flight, Loaded,
 from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
 from cluster.client.methods.loading.unkept_notes import Unkept, leave_note, read_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
+from cluster.client.near.fresh_reads import FreshReads
 from cluster.client.near.outcomes import MISSED
 from cluster.client.values import expires_at, record_of
 from cluster.core.storage.record import LOADING_SUFFIX, body_of, has_value
@@ -326,7 +327,7 @@ class Loads:
         wanted = flight.wanted
         self._flights.begin_loader(flight)
         try:
-            with waiting_for("loader"):
+            with waiting_for("loader"), FreshReads():
                 value = await wanted.load()
             is_skipped = wanted.store_if is not None and not wanted.store_if(value)
         except Exception as error:
