@@ -19,7 +19,7 @@ CLIENT = {
     "cluster.client.methods.loading": ["load_request"],
     "cluster.client.machine": ["call_log", "node_time", "operation", "statistics", "trace_context"],
     "cluster.client.drivers": ["host", "loops", "time_check"],
-    "cluster.client.near": ["options", "outcomes"],
+    "cluster.client.near": ["fresh_reads", "options", "outcomes"],
     "cluster.core": ["backoff", "values"],
     "cluster.core.messages": ["operations"],
     "cluster.core.storage": ["clock", "record"],
