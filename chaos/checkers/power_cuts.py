@@ -9,6 +9,9 @@ holds if it does for some choice of the writes that stay.
 Operations within the span are judged before anything is taken out of it. All other operations are
 judged as always. But a session that has seen a lost write gets a miss at ONE instead of the older
 value.
+
+An expire gives a value a new version, which can be lost like a write. A near cache or a single
+owner may still return that version after the crash. Such a read is judged by its value alone.
 """
 
 from collections.abc import Callable, Iterator, Sequence
@@ -19,7 +22,7 @@ import attrs
 
 from chaos.checkers.levels import ONE_OWNER, share_of
 from chaos.history.operations import LIFE, Action, Operation, OperationOutcome
-from chaos.history.violation import Violation
+from chaos.history.violation import NO_INVENTED_VALUE, Violation
 
 Judge = Callable[[Sequence[Operation]], list[Violation]]
 
@@ -89,11 +92,16 @@ class _Search:
             found = self.first_fault(choice, later)
             if not found:
                 return []
-            if not likeliest or found[0].at_s > likeliest[0].at_s:
+            if not likeliest or _relevance(found[0]) > _relevance(likeliest[0]):
                 likeliest = found
             if self._choices_left <= 0:
                 break
         return likeliest
+
+
+def _relevance(violation: Violation) -> tuple[bool, float]:
+    """Rank a choice for the report. One that drops a surviving write makes it look invented."""
+    return violation.property != NO_INVENTED_VALUE, violation.at_s
 
 
 def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Operation]]:
@@ -104,6 +112,7 @@ def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Ope
         writes.sort(key=lambda one: one.stamp)
     else:
         writes.sort(key=lambda one: one.complete_s)
+    lost_versions = _lost_versions(operations, doubt)
     for gone in _lost_writes(writes, _likeliest(operations, writes, doubt)):
         lost = {one.number for one in gone}
         lost_values = {one.value for one in gone} - {None}
@@ -122,8 +131,22 @@ def _choices(operations: Sequence[Operation], doubt: Doubt) -> Iterator[list[Ope
             )
             may_show_loss = may_miss if one.value is None else one.value in lost_values
             if not (_is_weak_read(one) and may_show_loss):
-                choice.append(one)
+                choice.append(attrs.evolve(one, stamp="") if one.stamp in lost_versions else one)
         yield choice
+
+
+def _lost_versions(operations: Sequence[Operation], doubt: Doubt) -> set[str]:
+    """Return the versions that an expire within the span may have created and the crash lost."""
+    expires = (one for one in operations if one.action is Action.EXPIRE and doubt.covers(one))
+    if all(one.outcome is OperationOutcome.FAILED or one.found is False for one in expires):
+        return set()
+    values = {one.value for one in operations if one.invoke_s < doubt.until_s} - {None}
+    confirmed = {
+        one.stamp
+        for one in operations
+        if one.is_write or not (doubt.covers(one) or _is_weak_read(one))
+    }
+    return {one.stamp for one in operations if one.value in values} - confirmed
 
 
 def _lost_writes(writes: Sequence[Operation], likeliest: int) -> Iterator[Sequence[Operation]]:

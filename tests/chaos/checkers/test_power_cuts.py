@@ -11,7 +11,7 @@ import pytest
 from chaos.checkers.power_cuts import Doubt
 from chaos.checkers.promises import check_history
 from chaos.history.operations import History
-from chaos.history.violation import FENCING
+from chaos.history.violation import FENCING, NEAR_READS, NO_INVENTED_VALUE
 from tests.chaos.checkers.kit.histories import Maker, kinds
 
 CUT = Doubt(9.0, 10.0)  # the span, in seconds, whose writes a power cut may have lost
@@ -128,3 +128,29 @@ def test_a_change_of_life_that_timed_out_within_the_span_may_have_happened_befor
     make.add("expire", "c1", (8, 9.5), ttl_s=3.0, outcome="unknown")
     make.get("c2", None, (20, 21))
     assert violated(make, CUT) == []
+
+
+def expired_before_the_cut(expire_at=(9.5, 9.6)):
+    """A near cache returns the version of an expire after the cut, and later the older version."""
+    make = Maker()
+    make.set("c1", "older", (1, 2), "10")
+    make.set("c1", "value", (expire_at[0] - 0.2, expire_at[0] - 0.1), "20")
+    make.add("expire", "c1", expire_at, ttl_s=100, found=True)
+    make.get("c2", "value", (10.1, 10.11), "21", near_s=0.3)
+    make.get("c2", "value", (20, 21), "20", near_s=0.3)
+    return make
+
+
+@pytest.mark.parametrize(
+    ("value", "stamp", "expected"),
+    [("value", "20", []), ("ghost", "30", [NO_INVENTED_VALUE]), ("value", "21", [NEAR_READS])],
+    ids=["the expire is lost", "an invented value", "the expire survives"],
+)
+def test_a_near_cache_may_return_the_version_of_a_lost_expire(value, stamp, expected):
+    make = expired_before_the_cut()
+    make.get("c3", value, (22, 23), stamp)
+    assert violated(make, CUT) == expected
+
+
+def test_an_expire_from_before_the_span_keeps_its_version():
+    assert violated(expired_before_the_cut(expire_at=(5, 6)), CUT) == [NEAR_READS]
