@@ -103,10 +103,17 @@ class Calls:
         self, keys: Iterable[Key], timeout_s: float | None
     ) -> list[bytes | None]:
         """Like `_read_value`, for several different keys in one operation."""
+        records = await self._read_records(keys, timeout_s)
+        return [each if has_value(each) else None for each in records]
+
+    async def _read_records(
+        self, keys: Iterable[Key], timeout_s: float | None
+    ) -> list[bytes | None]:
+        """Like `_read_values`, but also returns records without a value, such as claims."""
         encoded = [encode_key(key, self._prefix) for key in keys]
         reading = self._read_operation(encoded, Consistency.QUORUM, timeout_s)
         await self._runner.run(reading, "get_entry")
-        return [each if has_value(single([each])) else None for each in reading.outcomes]
+        return [single([each]) for each in reading.outcomes]
 
     async def _run_unique(
         self, encoded: list[bytes], operation: BatchOperation, name: str

@@ -276,24 +276,35 @@ class Lease:
             over.set()  # Ctrl-C in a thread may have come just before the first call
 
     @contextmanager
-    def renewed_for(self, limit_s: float) -> Iterator[None]:
+    def renewed_for(self, limit_s: float, take_after_s: float | None = None) -> Iterator[None]:
         """Renew the lease, if it is held, while a block runs, for at most `limit_s` seconds.
 
-        This is for a block that does not rely on the lease, and goes on without it.
+        This is for a block that does not rely on the lease, and continues without it. With
+        `take_after_s`, the lease is first taken in the background if the block lasts that long.
         """
         over = self._driver.new_event()
         until = self._now() + limit_s
 
         async def renew() -> None:
-            await self._renew_until(over, until)
+            if take_after_s is None or await self._take_late(over, take_after_s, until):
+                await self._renew_until(over, until)
 
         try:
-            if self.is_held:
+            if self.is_held or take_after_s is not None:
                 with suppress(RuntimeError):  # no thread can be started: the lease expires early
                     self._driver.start_soon(renew)
             yield
         finally:
             over.set()
+
+    async def _take_late(self, over: "OneShotEvent", delay_s: float, until: float) -> bool:
+        """Keep trying to take the lease while a block runs; return whether it is held."""
+        while self.token is None and not await over.wait(delay_s) and self._now() <= until:
+            delay_s = PAUSE_MAX_S
+            with suppress(ClusterError):  # then others may run their blocks, too
+                if await self.try_take() and over.is_set():  # `leave` may have come too early
+                    await self._delete(self._call_timeout_s)
+        return self.is_held
 
     async def _renew_until(self, over: "OneShotEvent", until: float) -> str:
         """Renew the lease regularly; returns why it is lost, or an empty text if it is not."""

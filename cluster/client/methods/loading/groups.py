@@ -21,10 +21,11 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 
 from cluster.client.entry import Consistency
+from cluster.client.methods.loading.load_codec import LoadCodec
 from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
 from cluster.client.near.outcomes import MISSED
-from cluster.client.values import TTL_S_MAX
+from cluster.client.values import TTL_S_MAX, ValueCodec
 from cluster.core.storage.clock import STAMP_BYTES
 
 if TYPE_CHECKING:
@@ -36,6 +37,16 @@ LOAD_MARGIN_S: Final = 300.0
 """Minimum seconds by which a token outlives the `ttl` of a member, whose loader starts later."""
 
 _TOKEN_BYTES: Final = 12
+
+
+class _RawCodec(LoadCodec):
+    """Saves decoding a value that will not be used."""
+
+    def decode(self, _values: ValueCodec, record: bytes) -> bytes:
+        return record
+
+
+_RAW: Final = _RawCodec()
 
 
 class Groups:
@@ -61,7 +72,7 @@ class Groups:
         joined = self._joined.get(member.encoded)
         if joined is None or self._calls._near is None:
             return MISSED
-        is_current = await self._stored.read_nearby(self._request(member)) == joined[0]
+        is_current = await self._stored.read_nearby(self._request(member, [])) == joined[0]
         return await self._stored.read_nearby(member) if is_current else MISSED
 
     async def read(self, member: Loading) -> tuple[Loading, StoredValue | None]:
@@ -69,30 +80,39 @@ class Groups:
 
         Also returns the request for further reads.
         """
-        group = self._request(member)
+        deletes: list[bytes] = []
+        group = self._request(member, deletes)
         # The two reads may happen in any order, so the member must have joined before they start.
-        if joined := self._joined.get(member.encoded):
-            member = attrs.evolve(member, joined_at=joined[1])
-            current, found = await self._stored.read_together(group, member)
-            if current == StoredValue(joined[0], is_fresh=True) and found and found.is_fresh:
-                return member, found
-        token = membership = await self._load(group)
+        # Otherwise, its read only predicts a miss.
+        known, joined_at = self._joined.get(member.encoded, (None, b""))
+        first = attrs.evolve(member, joined_at=joined_at, codec=member.codec if known else _RAW)
+        current, found = await self._stored.read_together(group, first)
+        if current is None or not current.is_fresh:
+            token = await self._load(attrs.evolve(group, expects_miss=current is None))
+        elif (token := current.value) == known and found and found.is_fresh:
+            return first, found
+        membership = token
         if not token.endswith(_digest(member.encoded)):
-            suffix = ":" + _digest(token + member.encoded).hex()
-            membership = await self._load(self._request(member, suffix))
+            request = self._request(member, deletes, ":" + _digest(token + member.encoded).hex())
+            is_new = token != known and (known is not None or found is None)
+            membership = await self._load(attrs.evolve(request, expects_miss=is_new))
         member = attrs.evolve(member, joined_at=membership[:STAMP_BYTES])
-        (found,) = await self._stored.read_together(member)
+        (found,) = [None] if deletes else await self._stored.read_together(member)
         if len(self._joined) >= MEMBERS_REMEMBERED:
             self._joined.clear()
         self._joined[member.encoded] = token, member.joined_at
         return member, found
 
-    def _request(self, member: Loading, suffix: str = "") -> Loading:
-        """Return the request for the group key, or with a suffix for a membership key."""
+    def _request(self, member: Loading, deletes: list[bytes], suffix: str = "") -> Loading:
+        """Return the request for the group key, or with a suffix for a membership key.
+
+        Its loader deletes the member's key, and adds the stamp to `deletes`.
+        """
         calls, key = self._calls, f"{member.group}{suffix}"
 
         async def join() -> bytes:
             stamp = await calls.delete(member.encoded, consistency=Consistency.QUORUM)
+            deletes.append(bytes(stamp))
             return (
                 bytes(stamp) + calls._driver.rng.randbytes(_TOKEN_BYTES) + _digest(member.encoded)
             )
@@ -101,6 +121,7 @@ class Groups:
             record = await calls._read_value(key, None)
             return await join() if record is None else calls._values.decode(record)
 
+        vars(join)["__wrapped__"] = member.loader  # see `Loading.name`
         fresh_s = member.stored_s
         if fresh_s is not None:
             fresh_s = min(fresh_s + max(LOAD_MARGIN_S, member.renewed_s), TTL_S_MAX / 2)

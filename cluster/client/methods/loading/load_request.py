@@ -54,6 +54,7 @@ class Loading:
         joined_at: the stamp at which it has joined that group. Older values are not used.
         group_fault: why the group could not be checked. No stored value may be used then.
         needs_cluster: whether the loader uses the cluster, so that an outage is raised instead.
+        expects_miss: skips the first read. If there is a value after all, the claim finds it.
 
     Raises:
         InvalidKey: the key is not valid.
@@ -75,6 +76,7 @@ class Loading:
     joined_at: bytes = b""
     group_fault: ClusterError | None = None
     needs_cluster: bool = False
+    expects_miss: bool = False
     encoded: bytes = attrs.field(init=False)
     """The key as bytes."""
 

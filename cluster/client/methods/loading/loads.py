@@ -9,7 +9,7 @@ Three rules decide what a caller gets:
 
 All else only saves work, so that the callers of a popular value do not load it all at once (a
 "cache stampede"). One caller of each process makes the attempt, or *flight* (`single_flight`), and
-one of these holds a lease under a key next to the value. The others wait:
+one of these loads the value (`turns`). The others wait:
 
 * Flight and lease end after `Loading.renewed_s`, even if the loader hangs. Then one more caller
   loads, and the first loader that is done stores its value.
@@ -31,29 +31,26 @@ from cluster.client._interruption import is_of_signal_handler
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.call_log import waiting_for
 from cluster.client.machine.statistics import LoadStatistics
-from cluster.client.methods.calls import cluster_time_s, one_call
+from cluster.client.methods.calls import one_call
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import Lease
 from cluster.client.methods.loading.groups import Groups
-from cluster.client.methods.loading.load_request import LEASE_TTL_S, Loading
+from cluster.client.methods.loading.load_request import Loading
 from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.loading.refreshes import Refreshes
 from cluster.client.methods.loading.single_flight import Failed, Flight, Loaded, SingleFlight
-from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
-from cluster.client.methods.loading.unkept_notes import Unkept, leave_note, read_note
+from cluster.client.methods.loading.stored_values import StoredValue, StoredValues, remember
+from cluster.client.methods.loading.turns import QUICK_LOAD_S, Turn, contended_error, lease_of
+from cluster.client.methods.loading.unkept_notes import Unkept, leave_note
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.near.fresh_reads import FreshReads
 from cluster.client.near.outcomes import MISSED
-from cluster.client.values import expires_at, record_of
-from cluster.core.storage.record import LOADING_SUFFIX, body_of, has_value
-from cluster.core.values import KEY_BYTES_MAX
-from cluster.errors import ClusterError, Contended, StoreFull
+from cluster.client.values import record_of
+from cluster.core.storage.record import has_value
+from cluster.errors import ClusterError, StoreFull
 
 if TYPE_CHECKING:
     from cluster.client.methods.data import DataCache
-
-VAIN_LOADS_MAX: Final = 2
-"""How many loaders that store no value a caller waits for."""
 
 _BEARABLE: Final = (*PASSING, StoreFull)
 """Errors after which a value is loaded without the cluster."""
@@ -70,6 +67,8 @@ class Loads:
         self._groups: Final = Groups(calls, self._stored, self.get)
         self._flights: Final = SingleFlight(self._driver)
         self._refreshes: Final = Refreshes(self._driver.start_soon, self._driver.now, self._reload)
+        self._quick: Final = set[str]()
+        """The names of the loaders whose last run was quick."""
 
     async def get(self, wanted: Loading) -> Any:
         """Return the value, loaded if necessary; see `Cache.get_or_load`."""
@@ -91,7 +90,7 @@ class Loads:
     ) -> tuple[Loading, StoredValue | ClusterError | None]:
         """Check a value's group and read it. Also returns the request for all further steps."""
         if wanted.group is None:
-            return wanted, await self._stored.read(wanted)
+            return wanted, None if wanted.expects_miss else await self._stored.read(wanted)
         try:
             return await self._groups.read(wanted)
         except _BEARABLE as error:
@@ -126,7 +125,7 @@ class Loads:
                     return (await self._call(mine)).value
             if fault is not None:
                 return await self._load_without_cluster(mine, fault)
-            return await self._load_with_lease(mine, waiting)
+            return await self._load_in_turn(mine, waiting)
         finally:
             self._flights.end(mine)
 
@@ -157,85 +156,25 @@ class Loads:
             return awaited.has_no_copy
         if mine.vain_loads or awaited.vain_loads:
             return True
-        raise _contended_error()
+        raise contended_error()
 
-    async def _load_with_lease(self, flight: Flight, waiting: Waiting) -> Any:
+    async def _load_in_turn(self, flight: Flight, waiting: Waiting) -> Any:
         """Wait for another process that is loading the value, or load it."""
-        lease = self._lease_of(flight.wanted)
+        turn = Turn(self._calls, self._stored, flight, waiting)
         try:
             try:
-                hit = await self._wait_for_lease(flight, lease, waiting)
-                if hit is not None:
-                    return hit.value
-                miss = await begin_miss(self._calls, flight.wanted.encoded)
+                found = await turn.wait(is_quick=flight.wanted.name in self._quick)
             except _BEARABLE as error:
                 fault = error
             else:
+                if isinstance(found, StoredValue):
+                    return found.value
                 if flight.has_no_copy:  # the callers that wait here have waited for one loader
                     self._flights.end(flight)
-                return await self._load(flight, lease, miss)
+                return await self._load(flight, turn.lease, found, turn.lease_delay_s)
         finally:
-            await lease.leave()
+            await turn.end()
         return await self._load_without_cluster(flight, fault)
-
-    async def _wait_for_lease(
-        self, flight: Flight, lease: Lease, waiting: Waiting
-    ) -> StoredValue | None:
-        """Wait until this caller is to load, or return the value that another one has loaded.
-
-        Raises:
-            ClusterError: the cluster does not answer.
-            Contended: other clients held the lease until the time limit.
-        """
-        retry_errors_until = self._driver.now() + self._calls._timeout_s
-        while True:
-            awaited = lease.other
-            try:
-                is_taken = await lease.try_take()
-            except PASSING as error:
-                is_late = self._driver.now() >= retry_errors_until or self._driver.core.all_away
-                if is_late and not flight.wanted.strict:
-                    raise
-                await waiting.pause(error)
-                continue
-            if awaited is not None and await self._was_released(awaited, lease.other):
-                flight.vain_loads += 1
-                if await self._is_waiting_useless(flight, body_of(awaited)):
-                    return None
-            has_waited_enough = flight.vain_loads >= (VAIN_LOADS_MAX if waiting.left_s else 1)
-            if is_taken or has_waited_enough or self._stored.was_refused(flight.wanted):
-                return None
-            retry_errors_until = self._driver.now() + self._calls._timeout_s
-            await waiting.pause(_contended_error())
-            found = await self._stored.read(flight.wanted)
-            if isinstance(found, ClusterError):
-                raise found
-            if found is not None:
-                return found
-
-    async def _is_waiting_useless(self, flight: Flight, holder: bytes) -> bool:
-        """Whether the next loader would bring this caller no value, like the one that has ended.
-
-        Raises:
-            ClusterError: the cluster does not answer.
-        """
-        why = await read_note(self._calls, flight.wanted, holder)
-        flight.has_no_copy = why is Unkept.NO_COPY
-        return why is not None or await self._stored.is_unreadable(flight.wanted)
-
-    async def _was_released(self, awaited: bytes, present: bytes | None) -> bool:
-        """Whether a lease has lost its holder before its expiry, given two records of it."""
-        if present is not None and body_of(present) == body_of(awaited):
-            return False
-        await check_time(self._driver)
-        return cluster_time_s(self._driver) < (expires_at(awaited) or 0.0)
-
-    def _lease_of(self, wanted: Loading) -> Lease:
-        """Make the lease of a value. Keys that are too long for the suffix may share one."""
-        calls = self._calls
-        room = KEY_BYTES_MAX - len(calls._prefix) - len(LOADING_SUFFIX)
-        key = wanted.encoded[:room] + LOADING_SUFFIX
-        return Lease(calls._decide, self._driver, key, LEASE_TTL_S, calls._timeout_s)
 
     # ---------------------------------------------------------------- there is an old one
 
@@ -270,7 +209,7 @@ class Loads:
             self._flights.end(flight)
 
     async def _reload_with_lease(self, flight: Flight) -> None:
-        lease = self._lease_of(flight.wanted)
+        lease = lease_of(self._calls, flight.wanted)
         try:
             if not await lease.try_take():
                 return
@@ -288,7 +227,9 @@ class Loads:
 
     # ---------------------------------------------------------------- the loader
 
-    async def _load(self, flight: Flight, lease: Lease, miss: Miss) -> Any:
+    async def _load(
+        self, flight: Flight, lease: Lease, miss: Miss, lease_delay_s: float | None = None
+    ) -> Any:
         """Call the loader and store its value, unless the key has a fresh one by now."""
         wanted = flight.wanted
         if has_value(miss.record):
@@ -297,7 +238,7 @@ class Loads:
         if hit is not None and hit.is_fresh:  # another caller has just loaded it
             flight.is_stored = True
             return hit.value
-        with lease.renewed_for(wanted.renewed_s):
+        with lease.renewed_for(wanted.renewed_s, take_after_s=lease_delay_s):
             try:
                 loaded = await self._call(flight)
             except Exception as error:
@@ -326,6 +267,7 @@ class Loads:
         """Call the loader, and leave its outcome in the flight."""
         wanted = flight.wanted
         self._flights.begin_loader(flight)
+        began_at = self._driver.now()
         try:
             with waiting_for("loader"), FreshReads():
                 value = await wanted.load()
@@ -333,15 +275,14 @@ class Loads:
         except Exception as error:
             if not is_of_signal_handler(error):
                 flight.outcome = Failed(error, error.__traceback__)
+            self._quick.discard(wanted.name)
             raise
         loaded = Loaded(value, self._stored.body_of(wanted, value, is_skipped), is_skipped)
         flight.outcome = loaded
         flight.has_no_copy = loaded.body is None
+        if not wanted.needs_cluster:  # joining a group counts as quick if the member's loader does
+            if loaded.body is None or self._driver.now() - began_at > QUICK_LOAD_S:
+                self._quick.discard(wanted.name)
+            else:
+                remember(self._quick, wanted.name)
         return loaded
-
-
-def _contended_error() -> Contended:
-    return Contended(
-        "another caller was still loading the value when the timeout expired; wait longer "
-        "(timeout) or try again"
-    )

@@ -198,13 +198,14 @@ class StoredValues:
 
     def _note_refusal(self, wanted: Loading, why: str) -> None:
         """Remember that the result for a key was not kept, and warn once for each loader."""
-        _remember(self._refused, wanted.encoded)
+        remember(self._refused, wanted.encoded)
         if wanted.name not in self._warned:
-            _remember(self._warned, wanted.name)
+            remember(self._warned, wanted.name)
             warn(f"{wanted.name} is called each time: its result is not cached: {why}")
 
 
-def _remember(known: set[AnyStr], item: AnyStr) -> None:
+def remember(known: set[AnyStr], item: AnyStr) -> None:
+    """Add an item to a set, which is emptied when it is full."""
     if len(known) >= REMEMBERED_MAX:
         known.clear()
     known.add(item)
