@@ -21,6 +21,7 @@ import trio
 
 from cluster.client.control.key_listing import KeyListing
 from cluster.client.control.owner_poll import OwnerPoll
+from cluster.core.globs import fixed_prefix
 from cluster.core.identity.identity import Identity
 from cluster.core.key_limits import LISTED_KEYS_MAX, LONG_PAGE_KEYS_MAX
 from cluster.core.reserved_keys import (
@@ -37,7 +38,7 @@ from cluster.gateway.own_client import ClientStore
 from cluster.gateway.topics import KEYS_ASKS_MAX
 from cluster.redis.core.commands.cell import cell_of
 from cluster.redis.core.commands.expiry import type_
-from cluster.redis.core.commands.patterns import fixed_prefix, glob
+from cluster.redis.core.commands.patterns import glob
 from cluster.redis.port.records.key_counts import OwnerCounts
 from cluster.redis.port.records.local_requests import LocalCall
 from cluster.redis.port.records.store import RecordStore

@@ -1,9 +1,9 @@
 """Patterns of Redis for names of keys, members and channels."""
 
-import re
 from collections.abc import Callable
 from typing import Final
 
+from cluster.core.globs import fixed_prefix, matcher
 from cluster.redis.core.commands.cell import CommandError
 
 EVENT_CHANNELS: Final = b"__key"
@@ -14,76 +14,17 @@ PATTERN_BYTES_MAX: Final = 1024
 
 
 def glob(pattern: bytes) -> Callable[[bytes], bool]:
-    r"""Make a function that tells whether a key matches a pattern of Redis.
-
-    `*` stands for any bytes, `?` for one, `[a-c]` and `[^a-c]` for one of some, and `\` takes the
-    next character as it is.
+    """Return a function that tests whether a key matches a client's pattern.
 
     Raises:
         CommandError: the pattern is too long.
     """
     if len(pattern) > PATTERN_BYTES_MAX:
         raise CommandError(f"ERR a pattern has at most {PATTERN_BYTES_MAX} bytes here")
-    segments, at = [b""], 0
-    width = 0
-    """Characters in the last segment."""
-    while at < len(pattern):
-        char = pattern[at : at + 1]
-        at += 1
-        width += 1
-        if char == b"*":
-            segments.append(b"")
-            width = 0
-        elif char == b"?":
-            segments[-1] += b"."
-        elif char == b"[":
-            part, at = _one_of(pattern, at)
-            segments[-1] += part
-        else:
-            if char == b"\\" and at < len(pattern):
-                char = pattern[at : at + 1]
-                at += 1
-            segments[-1] += re.escape(char)
-    expression, *others = segments
-    if others:
-        # Each part between two stars may match at its first place, so nothing is tried twice.
-        *middle, last = others
-        expression += b"".join(b"(?>.*?%s)" % each for each in middle if each)
-        expression += b"(?>.{%d,})(?<=%s)" % (width, last) if last else b".*"
-    found = re.compile(expression, re.DOTALL).fullmatch
-    return lambda key: found(key) is not None
-
-
-def fixed_prefix(pattern: bytes) -> bytes:
-    """A text with which every key that matches a pattern begins."""
-    return re.split(rb"[*?[\\]", pattern, maxsplit=1)[0]
+    return matcher(pattern)
 
 
 def may_carry_events(name: bytes, *, is_pattern: bool) -> bool:
     """Whether a subscription to this channel or pattern may bring keyspace events."""
     fixed = fixed_prefix(name) if is_pattern else name
     return fixed.startswith(EVENT_CHANNELS) or (fixed != name and EVENT_CHANNELS.startswith(fixed))
-
-
-def _one_of(pattern: bytes, at: int) -> tuple[bytes, int]:
-    """A glob's set in brackets as a regular expression, and the position after the set."""
-    is_negated = pattern[at : at + 1] == b"^"
-    if is_negated:
-        at += 1
-    chars = set[int]()
-    while at < len(pattern) and pattern[at : at + 1] != b"]":
-        if pattern[at : at + 1] == b"\\" and at + 1 < len(pattern):
-            chars.add(pattern[at + 1])
-            at += 2
-        elif pattern[at + 1 : at + 2] == b"-" and at + 2 < len(pattern):
-            low, high = sorted((pattern[at], pattern[at + 2]))
-            chars.update(range(low, high + 1))
-            at += 3
-        else:
-            chars.add(pattern[at])
-            at += 1
-    if is_negated:
-        chars = set(range(256)) - chars
-    if not chars:
-        return b"(?!)", at + 1
-    return b"[" + b"".join(re.escape(bytes((char,))) for char in sorted(chars)) + b"]", at + 1

@@ -4,9 +4,10 @@ from collections.abc import Iterable, Iterator, Sequence
 from itertools import islice
 from typing import Final
 
+from cluster.core.globs import fixed_prefix
 from cluster.redis.core.commands.answers import OK, Answer
 from cluster.redis.core.commands.cell import integer
-from cluster.redis.core.commands.patterns import fixed_prefix, glob
+from cluster.redis.core.commands.patterns import glob
 from cluster.redis.core.commands.scans import cursor_in, scan_options
 from cluster.redis.core.commands.syntax import check_flush, help_of, measured_key, misuse_of
 from cluster.redis.core.object_command import inspect
