@@ -4,7 +4,7 @@
 
     logins = RateLimit(cache, "logins", 5, per=60)
 
-    if not logins.hit(address).is_allowed:  # on trio and asyncio with `await` in front
+    if not logins.hit(address):  # on trio and asyncio: `if not await logins.hit(address)`
         ...
 
 A window of `per` seconds begins with the first hit, and the clocks of the nodes decide when it
@@ -57,7 +57,7 @@ follows this suffix. Otherwise the limits `api` and `api:user` could share a cou
 
 @attrs.frozen
 class Hit:
-    """The result of a hit: whether it is allowed, and what is left of the limit.
+    """The result of a hit, which is true if the hit is allowed.
 
     Attributes:
         is_allowed: whether the hit was within the limit.
@@ -69,13 +69,17 @@ class Hit:
     left: int
     retry_after_s: float = 0.0
 
+    def __bool__(self) -> bool:
+        return self.is_allowed
+
 
 class RateLimit(Generic[H]):
     """A limit on hits per time window for each user, address or other subject.
 
     Args:
         cache: a client, or a function returning one if you connect later.
-        name: limits with the same name share counters across the cluster.
+        name: limits with the same name share counters across the cluster, so each window length
+            needs its own name.
         limit: how many hits a window allows.
         per: length of a window in seconds.
         strict: whether to raise cluster errors instead of falling back to local counting.
@@ -133,7 +137,7 @@ class RateLimit(Generic[H]):
         self._rule = Rule(limit, seconds_of(per), check_timeout(timeout), bool(strict))
 
     def hit(self, who: Key = "-", cost: int = 1) -> H:
-        """Count a hit and return whether it is allowed; await it unless the client is blocking.
+        """Count a hit, even if it is refused; await the `Hit` unless the client is blocking.
 
         Args:
             who: the subject to count, such as a user or address.

@@ -26,6 +26,7 @@ from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, AttemptDelays
 from cluster.client.values import amount_of, body_of_amount
 from cluster.core.messages.operations import AtomicKind
+from cluster.core.storage.clock import wall_ms_of
 from cluster.core.storage.record import expiry_of
 from cluster.core.values import MS_PER_S
 from cluster.errors import ClusterError, Overloaded, StoreFull, Unavailable
@@ -42,6 +43,15 @@ QUEUED_SHARE: Final = 0.1
 
 STALL_S: Final = 10.0
 """Seconds beyond the timeout after which a batch is abandoned, because its sender is stuck."""
+
+CLOCK_MARGIN_S: Final = 2.0
+"""Seconds by which a window may appear too long, because the nodes' clocks differ."""
+
+# The window length is not in the key, because clients of all releases must share their counters.
+_TWO_WINDOWS: Final = (
+    "rate limits with the same name but different `per` share one counter, so they are not "
+    "enforced correctly: give each RateLimit its own name"
+)
 
 
 class Rule(NamedTuple):
@@ -170,6 +180,8 @@ class HitCounter:
                 warn("a hit was not counted in the cluster, only in this process", error)
             return
         self._queue.record(has_failed=False)
+        if (expiry_of(record) - wall_ms_of(record)) / MS_PER_S > self._rule.per_s + CLOCK_MARGIN_S:
+            warn(_TWO_WINDOWS)  # the longer one may be in another process
         total = amount_of(record)
         if total > self._rule.limit:  # a refusal reports when the window ends
             await check_time(driver, deadline)
@@ -221,14 +233,20 @@ class _Counters:
         self._lock: Final = threading.RLock()
         self._counters: Final[OrderedDict[tuple[bytes, Rule], HitCounter]] = OrderedDict()
         self._queue: Final = HitQueue()
+        self._last_per_s: Final[dict[bytes, float]] = {}
 
     def get(self, key: bytes, rule: Rule) -> HitCounter:
         counters = self._counters
         with self._lock:
             counter = counters.pop((key, rule), None) or HitCounter(key, rule, self._queue)
             while len(counters) >= COUNTERS_MAX and not next(iter(counters.values())).pending:
-                counters.popitem(last=False)
+                (evicted, _), _ = counters.popitem(last=False)
+                self._last_per_s.pop(evicted, None)
             counters[key, rule] = counter
+            last_per_s = self._last_per_s.get(key, rule.per_s)
+            self._last_per_s[key] = rule.per_s
+        if last_per_s != rule.per_s:
+            warn(_TWO_WINDOWS)
         return counter
 
 

@@ -58,13 +58,15 @@ class AtomicCache(DataCache):
             key: `str` or `bytes`.
             value: `bytes`, `str`, or anything that msgpack or the serializer can encode.
             ttl: seconds until the value expires; None: it never expires.
-            timeout: seconds.
+            timeout: seconds to wait for the nodes.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
+        if timeout is not None and ttl is None:
+            self._warn_if_meant_as_ttl(timeout)
         body = self._encode_value(value)
         stamp, _ = await self._decide(key, AtomicKind.ADD, body=body, ttl=ttl, timeout=timeout)
         return Stamp(stamp) if stamp else None

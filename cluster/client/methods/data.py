@@ -34,6 +34,28 @@ from cluster.errors import ClusterError, InvalidValue
 TTL_S_MIN: Final = 0.001
 """The least that `ttl` returns for a key that exists, so that the result counts as true."""
 
+LONG_TIMEOUT_S: Final = 30.0
+"""A write with such a timeout and no TTL was probably written with Django's `timeout` in mind."""
+
+
+def _warn(what: str) -> None:
+    from cluster.client.methods.error_log import warn  # noqa: PLC0415 - logging is slow to import
+
+    warn(what)
+
+
+class _TombstoneStamp(Stamp):
+    """The result of an unconditional delete, which users of Redis and Django tend to test."""
+
+    __slots__ = ()
+
+    def __bool__(self) -> bool:
+        _warn(
+            "the result of delete is true even if the key did not exist: to consume a key once, "
+            "call get_entry and test delete(key, expected=entry.stamp)"
+        )
+        return True
+
 
 class DataCache(Calls):
     """The methods that either read or write a key, at any consistency level; see `Cache`."""
@@ -157,19 +179,29 @@ class DataCache(Calls):
             ttl: seconds until the value expires; None: it never expires.
             consistency: how many replicas must have stored the value before this returns; None: as
                 given to `connect`.
-            timeout: seconds.
+            timeout: seconds to wait for the nodes.
 
         Raises:
             InvalidKey: the key is not a `str` or `bytes` of 1 to 1,024 bytes.
             InvalidValue: the value or the ttl is not allowed.
             ValueTooLarge: the value is larger than the nodes allow.
         """
+        if timeout is not None and ttl is None:
+            self._warn_if_meant_as_ttl(timeout)
         body = self._encode_value(value)
         level, deadline = self._level_and_deadline(consistency, timeout)
         ttl_ms = NO_TTL if ttl is None else ttl_to_ms(ttl)
         operation = WriteOperation(level, deadline, [encode_key(key, self._prefix)], [body], ttl_ms)
         await self._runner.run(operation, "set")
         return Stamp(single(operation.outcomes))
+
+    def _warn_if_meant_as_ttl(self, timeout: Duration) -> None:
+        seconds = self._seconds(timeout)
+        if seconds >= LONG_TIMEOUT_S and seconds > self._timeout_s:
+            _warn(
+                "a value with a long `timeout` and no `ttl` never expires: pass `ttl` for an "
+                "expiry, or pass the timeout to connect if calls should wait that long"
+            )
 
     @overload
     async def delete(
@@ -210,7 +242,7 @@ class DataCache(Calls):
             level, deadline = self._level_and_deadline(consistency, timeout)
             operation = DeleteOperation(level, deadline, [encode_key(key, self._prefix)])
             await self._runner.run(operation, "delete")
-            return Stamp(single(operation.outcomes))
+            return _TombstoneStamp(single(operation.outcomes))
         if consistency is not None:
             raise InvalidValue("delete with `expected` is always LINEARIZABLE: omit consistency")
         condition = has_stamp(expected)
@@ -373,6 +405,8 @@ class DataCache(Calls):
             BatchError: some keys could not be written, for instance because a value is larger than
                 the nodes allow.
         """
+        if timeout is not None and ttl is None:
+            self._warn_if_meant_as_ttl(timeout)
         keys = list(pairs_of_batch("set_many", items))
         encoded = self._encode_keys(keys)
         unique = dict(zip(encoded, items.values(), strict=True))

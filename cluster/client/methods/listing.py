@@ -21,6 +21,7 @@ from cluster.client.control.key_listing import (
 from cluster.client.entry import Consistency
 from cluster.client.machine.links import FIRST_DIAL
 from cluster.client.machine.operation import ReadOperation
+from cluster.client.methods.error_log import warn
 from cluster.client.methods.retry_pauses import PASSING, Waiting
 from cluster.client.values import Key, encode_prefix
 from cluster.core.key_limits import LONG_PAGE_KEYS_MAX
@@ -77,6 +78,13 @@ class KeyIterator(AsyncIterator[Any]):
         self._driver, self._timeout_s, self._front = driver, timeout_s, front
         self._as_text = isinstance(prefix, str)
         glob = encode_prefix(match, "a pattern")
+        if isinstance(prefix, str) and "*" in prefix:
+            warn(
+                "a * in a key prefix is not a wildcard: use keys(match=...), or pass the prefix as "
+                "bytes if keys contain a *"
+            )
+        if re.search(rb"\[\^|\\[*?\[]", glob):
+            warn(r"`match` is not a Redis pattern: write [!a] for [^a], and [*] for \*")
         if glob:
             escaped_front = re.sub(rb"[*?\[]", rb"[\g<0>]", front)
             glob = escaped_front + glob

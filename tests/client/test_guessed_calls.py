@@ -1,0 +1,107 @@
+"""Calls that users of redis-py, `limits` and Django would guess are correct, raise or warn."""
+
+import pytest
+
+from cluster.client.limiting import RateLimit
+from cluster.client.methods import error_log
+from cluster.core.telemetry.log_throttle import LogThrottle
+from cluster.errors import InvalidKey, InvalidValue
+from tests.client.kit.fake_cluster import in_time
+
+
+LOGGED = []
+
+
+@pytest.fixture(autouse=True)
+def unthrottled_log(monkeypatch):
+    LOGGED.clear()
+    monkeypatch.setattr(LogThrottle, "suffix", lambda *_: "")
+    monkeypatch.setattr(error_log._logger, "warning", lambda *line, **_: LOGGED.append(line))
+
+
+def warnings():
+    """Return the number of warnings since the last call."""
+    count = len(LOGGED)
+    LOGGED.clear()
+    return count
+
+
+@in_time
+async def test_results_are_true_if_the_call_succeeded(town):
+    async with town.client("a") as cache:
+        limit = RateLimit(cache, "logins", 2, per=60)
+        assert [bool(await limit.hit()) for _ in range(3)] == [True, True, False]
+        for exists in (False, True):
+            assert bool(await cache.get_entry("k")) is exists
+            assert bool(await cache.ttl("k")) is exists
+            assert bool(await cache.replace("k", 0)) is exists
+            assert bool(await cache.add("k", 0)) is not exists
+        stamp = await cache.set("k", 1)
+        assert await cache.delete("k", expected=stamp)
+        assert not await cache.delete("k", expected=stamp)
+        assert await cache.delete("k") > stamp
+        assert warnings() == 0
+        assert await cache.delete("k")
+        assert warnings() == 1
+
+
+@in_time
+async def test_two_windows_on_one_counter_are_reported(town):
+    async with town.client("a") as one, town.client("b") as other:
+        burst, hourly = RateLimit(one, "api", 10, per=1), RateLimit(one, "api", 12, per=3600)
+        await burst.hit("ada")
+        await hourly.hit("grace")
+        await RateLimit(one, "api", 99, per=3600).hit("grace")
+        assert warnings() == 0
+        await hourly.hit("ada")
+        assert warnings() == 1
+        await RateLimit(other, "api", 10, per=1).hit("grace")
+        assert warnings() == 1
+
+
+@in_time
+async def test_a_timeout_in_place_of_a_ttl_is_reported(town):
+    async with town.client("a") as cache:
+        for write, args in ((cache.set, "kv"), (cache.add, "kv"), (cache.set_many, [{"k": 1}])):
+            await write(*args, timeout=5)
+            await write(*args, ttl=60, timeout=300)
+            assert warnings() == 0
+            await write(*args, timeout=300)
+            assert warnings() == 1
+
+
+@in_time
+async def test_redis_patterns_are_reported(town):
+    async with town.client("a") as cache:
+        cache.keys(b"a*b", match="[!a][*]")
+        assert warnings() == 0
+        for arguments in ({"prefix": "user:*:name"}, {"match": "[^a]"}, {"match": r"a\*"}):
+            cache.keys(**arguments)
+            assert warnings() == 1
+
+
+@in_time
+async def test_other_guesses_raise(town):
+    async with town.client("a") as cache:
+        for guess in (
+            lambda: cache.set("k", 1, ex=60),
+            lambda: cache.set("k", 1, nx=True),
+            lambda: cache.set("k", 1, 0),
+            lambda: cache.expire("k", -1),
+            lambda: cache.delete("a", "b"),
+            lambda: cache.delete(["a", "b"]),
+            lambda: cache.exists("a", "b"),
+            lambda: cache.get_many("ab"),
+            lambda: cache.incr("k", 1.5),
+            lambda: cache.clear("user:*"),
+            lambda: cache.lock("k", blocking=False).__aenter__(),
+            lambda: cache.lock("k", timeout=None).__aenter__(),
+            lambda: cache.lock("k").acquire(),
+            lambda: RateLimit(cache, "api", "5/minute", 60).hit(),
+            lambda: RateLimit(cache, "api", 5, "minute").hit(),
+            lambda: RateLimit(cache, "api", 5, 60).hit("login", "ada"),
+            lambda: RateLimit(cache, "api", 5, 60).hit(None),
+            lambda: RateLimit(cache, "api", 5, 60).hit("ada", cost=0),
+        ):
+            with pytest.raises((AttributeError, TypeError, InvalidKey, InvalidValue)):
+                await guess()
