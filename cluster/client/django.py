@@ -16,7 +16,8 @@ Every key begins with `KEY_PREFIX` and a colon; `clear` deletes the keys that do
 
 import functools
 from collections.abc import Callable, Iterable, Mapping
-from typing import Any, Final, TypeVar
+from math import inf
+from typing import TYPE_CHECKING, Any, Final, TypeVar
 
 from asgiref.sync import sync_to_async
 from django.contrib.sessions.backends.cache import KEY_PREFIX as SESSION_PREFIX
@@ -24,12 +25,15 @@ from django.core.cache.backends.base import (
     DEFAULT_TIMEOUT,
     BaseCache,
     default_key_func,
+    get_key_func,
 )
 from django.core.exceptions import ImproperlyConfigured
 from django.utils.module_loading import import_string
 
 from cluster.client import blocking
+from cluster.client.adapters.django_settings import check_settings, warn_about_project
 from cluster.client.adapters.framework_store import FrameworkStore, abandoned_on_error, loaded
+from cluster.client.adapters.key_patterns import KeyPattern, escaped
 from cluster.client.adapters.location import Location, Startable, nodes_in
 from cluster.client.adapters.objects import Objects
 from cluster.client.machine.statistics import Statistics
@@ -39,6 +43,9 @@ from cluster.client.near.fresh_reads import FreshReads, begin_fresh_reads, end_f
 from cluster.client.values import seconds_of
 from cluster.errors import BatchError, ClusterError, ConfigError, NodeFailed, Timeout
 from cluster.plugins import Serializer
+
+if TYPE_CHECKING:
+    from cluster.client.adapters.django_lock import DjangoLock
 
 __all__ = ["Cache"]
 
@@ -81,14 +88,9 @@ class Cache(BaseCache):
         self._objects = Objects(_make_serializer(options.pop("serializer", None)))
         self._nodes = nodes_in(location)
         self._options = tuple(sorted(options.items()))
-        try:
-            hash(self._options)
-        except TypeError:
-            names = ", ".join(options)  # no values: a token may be among them
-            raise ImproperlyConfigured(
-                "CACHES, OPTIONS: this cache accepts no list or dict as an option, but one of "
-                f"{names} has such a value"
-            ) from None
+        check_settings(self._nodes, options)
+        warn_about_project(__name__ + ".Cache")
+        self._reverse_key = params.get("REVERSE_KEY_FUNCTION")
         self._front = f"{self.key_prefix}:"
 
     @property
@@ -126,16 +128,31 @@ class Cache(BaseCache):
         return default if stored is default else loaded(self._objects, stored, default)
 
     def set(
-        self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
-    ) -> None:
-        """Store a value."""
+        self,
+        key: Any,
+        value: Any,
+        timeout: Any = DEFAULT_TIMEOUT,
+        version: int | None = None,
+        *,
+        nx: bool = False,
+    ) -> bool | None:
+        """Store a value and return True, as in django-redis. With `nx`, this is `add`.
+
+        A timeout of 0 makes it a `delete`.
+        """
+        if nx:
+            return self.add(key, value, timeout, version)
         made, ttl = self._made_key(key, version), self._ttl(timeout)
         stored = self._objects.stored(value)
         end_fresh_reads(made)
         if ttl == 0:
-            self._call_tolerantly(lambda: self._store.delete_many([made]), None)
-        else:
-            self._call_tolerantly(lambda: self._store.set(made, stored, ttl), None)
+            return self.delete(key, version)
+
+        def write() -> bool:
+            self._store.set(made, stored, ttl)
+            return True
+
+        return self._call_tolerantly(write, None)
 
     def add(
         self, key: Any, value: Any, timeout: Any = DEFAULT_TIMEOUT, version: int | None = None
@@ -283,6 +300,81 @@ class Cache(BaseCache):
     def clear(self) -> None:
         """Delete all keys with this `KEY_PREFIX`, of every version."""
         self._client.clear(self._front.encode())
+
+    # ---------------------------------------------------------------- django-redis extensions
+
+    def ttl(self, key: Any, version: int | None = None) -> int | None:
+        """Return a key's TTL in whole seconds, None if it never expires, or 0 if it is absent."""
+        made, store = self._made_key(key, version), self._store
+        ttl = self._call_tolerantly(lambda: store.client.ttl(made, timeout=store.left_s), None)
+        return None if ttl == inf else round(ttl or 0)
+
+    def keys(self, search: str, version: int | None = None) -> list[str]:
+        """Return the keys that match a Redis pattern, in arbitrary order."""
+        pattern = self._pattern(search, version, self.key_prefix)
+        found = self._call_tolerantly(lambda: pattern.find(self._store), list[str]())
+        return [self._original_key(made, version) for made in found]
+
+    def delete_pattern(
+        self,
+        pattern: str,
+        version: int | None = None,
+        prefix: str | None = None,
+        *,
+        itersize: int | None = None,  # noqa: ARG002 - only tunes the SCAN of django-redis
+    ) -> int | None:
+        """Delete the keys that match a Redis pattern, and return how many there were.
+
+        `prefix` replaces `KEY_PREFIX`, and `itersize` has no effect.
+        """
+        made = self._pattern(pattern, version, self.key_prefix if prefix is None else prefix)
+        return self._call_tolerantly(lambda: made.delete(self._store), None)
+
+    def lock(
+        self,
+        key: Any,
+        version: int | None = None,
+        timeout: float | None = None,
+        sleep: float = 0.1,
+        *,
+        blocking: bool = True,
+        blocking_timeout: float | None = None,
+        thread_local: bool = True,
+    ) -> "DjangoLock":
+        """Return a lock with the methods of redis-py's `Lock`. It never ignores errors.
+
+        Args:
+            key: the cache key that holds the lock.
+            version: the key's version.
+            timeout: seconds until the lock expires, even if its holder still runs; None: never.
+            sleep: seconds between attempts to acquire it.
+            blocking: whether to wait if the lock is held.
+            blocking_timeout: maximum seconds to wait; None: no limit.
+            thread_local: whether only the thread that acquired the lock can release it.
+        """
+        from cluster.client.adapters.django_lock import DjangoLock  # noqa: PLC0415 - imports redis-py
+
+        made = self._made_key(key, version)
+        return DjangoLock(
+            lambda: self._client, made, timeout, sleep, blocking, blocking_timeout, thread_local
+        )
+
+    def _pattern(self, pattern: str, version: int | None, prefix: str) -> KeyPattern:
+        prefix = escaped(prefix)
+        made = self.key_func(pattern, prefix, self.version if version is None else version)
+        return KeyPattern(made if self.key_func is default_key_func else f"{prefix}:{made}")
+
+    def _original_key(self, made: str, version: int | None) -> str:
+        """Reverse `_made_key`."""
+        if self.key_func is not default_key_func:
+            made = made.removeprefix(self._front)
+        if self._reverse_key:
+            key: str = get_key_func(self._reverse_key)(made)
+            return key
+        key = made.removeprefix(self.make_key("", version))
+        if self.make_key(key, version) != made:
+            raise ImproperlyConfigured("CACHES: this KEY_FUNCTION needs a REVERSE_KEY_FUNCTION")
+        return key
 
     # ---------------------------------------------------------------- async
 

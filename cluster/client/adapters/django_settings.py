@@ -1,0 +1,85 @@
+"""Checks the settings of the Django backend, especially those left over from django-redis.
+
+`manage.py check` creates every backend, but imports it too late for a registered check to run. So
+the backend's constructor calls these functions. They need no nodes, files or environment variables,
+which are often missing when a build runs a management command.
+"""
+
+import functools
+import inspect
+import re
+from collections.abc import Mapping
+from itertools import permutations
+from typing import Any, Final
+
+from django.conf import settings
+from django.core.exceptions import ImproperlyConfigured
+
+from cluster.client import blocking
+from cluster.client.adapters.location import Startable, nodes_in
+from cluster.client.methods.error_log import warn
+from cluster.client.values import encode_prefix
+
+_OPTIONS: Final = inspect.signature(blocking.connect).parameters.keys() - {"seeds", "required"}
+_NO_DATABASES: Final = "there are no numbered databases, so give each cache its own KEY_PREFIX"
+_ADVICE: Final = {
+    "CLIENT_CLASS": "remove it; get_redis_connection and Redis data types need django-redis",
+    "COMPRESSOR": "remove it, or compress in a 'serializer'",
+    "CONNECTION_POOL_KWARGS": "remove it; threads share connections, and 'tls' enables TLS",
+    "DB": _NO_DATABASES,
+    "IGNORE_EXCEPTIONS": "use 'ignore_errors'",
+    "PASSWORD": "use 'token'",
+    "SENTINELS": "list all nodes in LOCATION",
+    "SERIALIZER": "use 'serializer', a class with dumps and loads that takes no arguments",
+    "SOCKET_CONNECT_TIMEOUT": "use 'timeout'",
+    "SOCKET_TIMEOUT": "use 'timeout'",
+}
+
+
+def check_settings(nodes: tuple[str | Startable, ...], options: Mapping[str, Any]) -> None:
+    """Raise `ImproperlyConfigured` with all problems, but no values: they may include a token."""
+    problems = []
+    if any(
+        isinstance(each, str) and re.search(r"^(rediss?|unix)://|^[^?]*/\d+(\?|$)", each)
+        for each in nodes
+    ):
+        problems.append(f"LOCATION: use host:port or hypercache://host:port; {_NO_DATABASES}")
+    for name, value in options.items():
+        if name not in _OPTIONS:
+            advice = _ADVICE.get(name.upper(), "remove it, or check its spelling")
+            problems.append(f"OPTIONS: {name!r} is not supported: {advice}")
+            continue
+        try:
+            hash(value)
+        except TypeError:
+            problems.append(f"OPTIONS: {name!r} accepts no list or dict")
+    if problems:
+        raise ImproperlyConfigured("\n".join(f"CACHES, {each}" for each in problems))
+
+
+@functools.cache  # Django creates a backend for each thread or request
+def warn_about_project(backend: str) -> None:
+    """Log the settings that work, but probably not as intended."""
+    caches = settings.CACHES if settings.configured else {}
+    ours = {alias: each for alias, each in caches.items() if each.get("BACKEND") == backend}
+    for (alias, one), (other_alias, other) in permutations(ours.items(), 2):
+        if _nodes(one) & _nodes(other) and _prefix(other).startswith(_prefix(one)):
+            _warn("W001", f"clearing {alias!r} also clears {other_alias!r}: {_NO_DATABASES}")
+    for alias, each in ours.items():
+        is_explicit = "ignore_errors" in each.get("OPTIONS", {})
+        if getattr(settings, "DJANGO_REDIS_IGNORE_EXCEPTIONS", False) and not is_explicit:
+            _warn("W002", f"{alias!r} needs 'ignore_errors', not DJANGO_REDIS_IGNORE_EXCEPTIONS")
+
+
+def _nodes(cache: Mapping[str, Any]) -> set[str | Startable]:
+    return set(nodes_in(cache.get("LOCATION", ""))) or {"HYPERCACHE_URL"}
+
+
+def _prefix(cache: Mapping[str, Any]) -> bytes:
+    client_prefix = encode_prefix(cache.get("OPTIONS", {}).get("prefix", ""))
+    return client_prefix + f"{cache.get('KEY_PREFIX', '')}:".encode()
+
+
+def _warn(code: str, message: str) -> None:
+    if f"hypercache.{code}" not in settings.SILENCED_SYSTEM_CHECKS:
+        warn(f"CACHES: (hypercache.{code}) {message}")

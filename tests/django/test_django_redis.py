@@ -1,0 +1,268 @@
+"""The django-redis extensions: compared with django-redis, and combined with our own features.
+
+The reference runs on the Redis named by `REDIS_SERVER` or found on the path. Without one, it uses
+a node's ordered Redis port.
+"""
+
+import os
+import random
+import shutil
+import subprocess
+import sys
+from concurrent.futures import ThreadPoolExecutor
+
+import pytest
+
+pytest.importorskip("django_redis")
+
+import django_redis.cache
+import django_redis.client.default
+import django_redis.pool
+from django.core.exceptions import ImproperlyConfigured
+from redis.exceptions import LockNotOwnedError
+
+from cluster.client.django import Cache, _location_of
+from cluster.core.messages.operations import AtomicKind
+from cluster.errors import Timeout, Unavailable
+from tests.kit.waiting import block_until
+
+pytestmark = pytest.mark.slow
+
+KEYS = ["a", "b", "ab", "a:1", "a:2:x", "a*", "[a]", "^", "!", "é", "a\\", "job"]
+PATTERNS = [
+    *KEYS,
+    "*",
+    "?",
+    "??",
+    "a:*:x",
+    "*b",
+    "[^a]",
+    "[!a]",
+    "[b-a]*",
+    r"a\*",
+    r"\[*",
+    "[a",
+    "",
+]
+SETTINGS = [
+    {},
+    {"KEY_PREFIX": "s[h]o*p", "VERSION": 2},
+    {
+        "KEY_PREFIX": "own",
+        "KEY_FUNCTION": lambda key, prefix, version: f"{prefix}#{key}#{version}",
+        "REVERSE_KEY_FUNCTION": lambda key: key.split("#")[1],
+    },
+]
+
+
+@pytest.fixture
+def backend(hypercache_node):
+    made = []
+
+    def make(params=(), **options):
+        options = {"timeout": 60, **options}
+        made.append(Cache(hypercache_node.address, {**dict(params), "OPTIONS": options}))
+        return made[-1]
+
+    yield make
+    for cache in made:
+        cache._client.close()
+    _location_of.cache_clear()
+
+
+@pytest.fixture
+def redis_url(request, tmp_path_factory, monkeypatch):
+    for module in (django_redis.cache, django_redis.client.default, django_redis.pool):
+        monkeypatch.setattr(module, "settings", None)  # Django stays unconfigured for other tests
+    server = os.environ.get("REDIS_SERVER") or shutil.which("redis-server")
+    if server is None:
+        yield request.getfixturevalue("hypercache_ordered_redis_url")
+        return
+    socket = tmp_path_factory.mktemp("redis") / "socket"
+    command = [server, "--port", "0", "--unixsocket", socket, "--save", ""]
+    with subprocess.Popen(command, stdout=subprocess.DEVNULL) as process:
+        try:
+            block_until(socket.exists)
+            yield f"unix://{socket}"
+        finally:
+            process.kill()
+
+
+def enter(lock):
+    with lock as entered:
+        return entered.owned()
+
+
+def outcomes(cache, seed):
+    """Yield random calls with their results. TTLs are rounded, so that timing does not matter."""
+    pick = random.Random(seed).choice
+    locks = [cache.lock("job", timeout=each, blocking=False) for each in (None, 1000, 3000)]
+
+    def ttl(key, version):
+        seconds = cache.ttl(key, version)
+        return type(seconds), seconds and round(seconds, -3)
+
+    for step in range(600):
+        key, version, lock = pick(KEYS[:-1]), pick([None, None, 7]), pick(locks)
+        timeout = pick([None, 0, -1, 1000, 2000, 5000])
+        call, args, kwargs = pick(
+            [
+                *[(cache.set, (key, [step], timeout, version), {"nx": pick([True, False])})] * 5,
+                (cache.get, (key, None, version), {}),
+                (cache.delete, (pick(KEYS), version), {}),
+                (cache.has_key, ("job",), {}),
+                (ttl, (key, version), {}),
+                (ttl, ("job", None), {}),
+                *[(cache.keys, (pick(PATTERNS), version), {})] * 3,
+                (cache.delete_pattern, (pick(PATTERNS), version), {"itersize": 100}),
+                (cache.delete_pattern, (pick(PATTERNS),), {"prefix": pick(["own", "*"])}),
+                (lock.acquire, (), pick([{}, {"blocking": True, "blocking_timeout": 0}])),
+                (lock.extend, (2000, pick([True, False])), {}),
+                (enter, (lock,), {}),
+                *[
+                    (each, (), {})
+                    for each in (lock.release, lock.reacquire, lock.owned, lock.locked)
+                ],
+            ]
+        )
+        try:
+            result = call(*args, **kwargs)
+        except ValueError as error:
+            result = type(error)
+        yield step, call.__name__, repr(sorted(result) if isinstance(result, list) else result)
+
+
+@pytest.mark.parametrize(
+    "seed", [*range(3), *(pytest.param(n, marks=pytest.mark.nightly) for n in range(3, 30))]
+)
+def test_random_calls_have_the_results_of_django_redis(backend, redis_url, seed):
+    params = SETTINGS[seed % len(SETTINGS)]
+    reference = django_redis.cache.RedisCache(redis_url, params)
+    expected = list(outcomes(reference, seed))
+    reference.client.do_close_clients()
+    assert list(outcomes(backend(params, prefix="ours:"), seed)) == expected
+
+
+def test_an_expired_holder_cannot_release_its_successor(backend):
+    first, second = backend().lock("job", timeout=0.05), backend().lock("job", sleep=0)
+    assert first.acquire()
+    with second:
+        for call in (lambda: first.extend(5), first.release):
+            with pytest.raises(LockNotOwnedError):
+                call()
+        assert second.owned()
+
+
+def test_threads_can_share_a_lock(backend):
+    cache = backend()
+    lock = cache.lock("job", sleep=0.005)
+
+    def count(_):
+        with lock:
+            cache.set("n", cache.get("n", 0) + 1)
+
+    with ThreadPoolExecutor(4) as threads:
+        list(threads.map(count, range(20)))
+        with lock:
+            assert not threads.submit(lock.owned).result()
+    assert cache.get("n") == 20
+
+
+@pytest.mark.parametrize("failing", [AtomicKind.ADD, AtomicKind.DELETE])
+def test_a_failed_request_leaves_no_lock_behind(backend, monkeypatch, failing):
+    cache = backend(ignore_errors=True)
+    session, driver = cache._client._session, cache._client._driver
+    decide, sleep, failures = session._decide, type(driver).sleep, [Timeout("no response")]
+
+    async def fail_once(key, kind, **arguments):
+        if kind is not failing or not failures:
+            return await decide(key, kind, **arguments)
+        if kind is AtomicKind.ADD:
+            await decide(key, kind, **arguments)
+        raise failures.pop()
+
+    monkeypatch.setattr(session, "_decide", fail_once)
+    monkeypatch.setattr(type(driver), "sleep", lambda self, _: sleep(self, 0.01))
+    with pytest.raises(Timeout):
+        enter(cache.lock("job"))
+    block_until(lambda: not cache.lock("job").locked())
+
+
+@pytest.mark.parametrize("hypercache_options", [{"memory_max": "256KiB", "value_max": "16KiB"}])
+def test_locks_survive_a_full_cache(backend):
+    cache = backend()
+    pages = [f"page{number}" for number in range(100)]
+    with cache.lock("forever"), cache.lock("extended", timeout=600) as lock:
+        lock.extend(600)
+        for page in pages:
+            cache.set(page, "x" * 8000)
+            cache.get(page)
+        assert len(cache.get_many(pages)) < 50
+
+
+def test_delete_pattern_reaches_near_caches_and_running_loads(backend):
+    cache = backend(near=60)
+    cache.set_many({"price:1": 1, "name": "tea"})
+    assert cache.get("price:1") == 1
+    assert cache.get_or_set("price:2", lambda: cache.delete_pattern("price:*")) == 1
+    assert cache.get_many(["price:1", "price:2", "name"]) == {"name": "tea"}
+
+
+def test_keys_are_reversed_correctly_or_not_at_all(backend):
+    colon = backend({"KEY_PREFIX": "a:b"})
+    custom = backend({"KEY_FUNCTION": SETTINGS[2]["KEY_FUNCTION"]})
+    assert colon.set("k", 1) is custom.set("k", 1) is True
+    assert colon.keys("*") == ["k"]
+    with pytest.raises(ImproperlyConfigured, match="REVERSE_KEY_FUNCTION"):
+        custom.keys("*")
+
+
+def test_only_locks_raise_ignored_errors(backend, hypercache_node):
+    cache = backend(ignore_errors=True, timeout=0.2)
+    hypercache_node.stop()
+    assert [cache.ttl("k"), cache.keys("*"), cache.delete_pattern("*")] == [0, [], None]
+    assert cache.set("k", 1) is cache.set("k", 1, nx=True) is None
+    with pytest.raises((Timeout, Unavailable)):
+        cache.lock("job").acquire()
+
+
+@pytest.mark.parametrize(
+    ("location", "options", "advice"),
+    [
+        ("redis://:secret@n1:6379", {}, "hypercache://"),
+        ("hypercache://secret@n1:7946/1", {}, "KEY_PREFIX"),
+        ("n1:7946", {"db": 1}, "KEY_PREFIX"),
+        ("n1:7946", {"PASSWORD": "secret", "IGNORE_EXCEPTIONS": True}, "(?s)token.*ignore_errors"),
+        ("n1:7946", {"token": ["secret"]}, "'token'"),
+    ],
+)
+def test_redis_settings_are_refused_before_the_first_call(location, options, advice):
+    with pytest.raises(ImproperlyConfigured, match=advice) as raised:
+        Cache(location, {"OPTIONS": options})
+    assert "secret" not in str(raised.value)
+
+
+def test_the_check_command_warns_about_overlapping_caches(tmp_path):
+    base = {"BACKEND": "cluster.client.django.Cache", "OPTIONS": {"ignore_errors": False}}
+    caches = {
+        "default": base,
+        "sessions": base,
+        "shop": base | {"KEY_PREFIX": "shop"},
+        "carts": base | {"KEY_PREFIX": "shop:carts"},
+        "shops": base | {"KEY_PREFIX": "shops"},
+        "prefixed": base | {"OPTIONS": {"prefix": "p"}},
+        "elsewhere": base | {"LOCATION": "n1:7946"},
+    }
+    (tmp_path / "project.py").write_text(
+        f"CACHES = {caches}\nDJANGO_REDIS_IGNORE_EXCEPTIONS = True"
+    )
+    command = [sys.executable, "-m", "django", "check", "--settings", "project"]
+    output = subprocess.run(
+        command, cwd=tmp_path, capture_output=True, text=True, check=True
+    ).stderr
+    assert [line.split("'")[1::2] for line in output.splitlines()] == [
+        ["default", "sessions"],
+        ["sessions", "default"],
+        ["shop", "carts"],
+        ["prefixed", "ignore_errors"],
+    ]
