@@ -8,7 +8,6 @@ from cluster.core.telemetry.log_throttle import LogThrottle
 from cluster.errors import InvalidKey, InvalidValue
 from tests.client.kit.fake_cluster import in_time
 
-
 LOGGED = []
 
 

@@ -69,6 +69,14 @@ class SharedNodesTests(SimpleTestCase):
             list(threads.map(lambda _: cache.incr("total"), range(80)))
         assert cache.get("total") == 80
 
+    def test_delete_pattern_counts_each_key_once_across_pages_and_replicas(self):
+        keys = [f"row{number}:x" for number in range(LISTED_KEYS_MAX + 1)]
+        cache.set_many(dict.fromkeys([*keys, "row:y"], 1))
+        with cache.lock("rows", timeout=600):
+            assert sorted(cache.keys("row*:[^y]")) == sorted(keys)
+            assert cache.delete_pattern("row*:x") == len(keys)
+        assert cache.keys("row*") == ["row:y"]
+
     def test_get_or_set_replaces_what_it_cannot_read(self):
         cache._client.set(cache._made_key("old", None), b"no pickle")
         with self.assertLogs("cluster.client", "WARNING"):

@@ -21,7 +21,9 @@ import django_redis.pool
 from django.core.exceptions import ImproperlyConfigured
 from redis.exceptions import LockNotOwnedError
 
+from cluster.client.blocking import Near
 from cluster.client.django import Cache, _location_of
+from cluster.client.near.fresh_reads import current_blocks
 from cluster.core.messages.operations import AtomicKind
 from cluster.errors import Timeout, Unavailable
 from tests.kit.waiting import block_until
@@ -166,6 +168,31 @@ def test_threads_can_share_a_lock(backend):
         with lock:
             assert not threads.submit(lock.owned).result()
     assert cache.get("n") == 20
+
+
+@pytest.mark.parametrize("near", [Near(lease=60, follow=False), Near(age=5, shared=True)])
+def test_reads_under_a_lock_are_fresh(backend, near):
+    cache, other_host = backend(near=near), backend()
+    other_host.set("n", 0)
+
+    def make_stale():
+        block_until(lambda: cache.get("n") < other_host.incr("n") > cache.get("n"))
+        return other_host.get("n")
+
+    current = make_stale()
+    with cache.lock("job"):
+        assert cache.get("n") == current
+
+    current = make_stale()
+    first, second = cache.lock("first"), other_host.lock("second", thread_local=False)
+    assert first.acquire()
+    assert second.acquire()
+    blocks = current_blocks()[-2:]
+    first.release()
+    assert cache.get_many(["n"]) == {"n": current}
+    with ThreadPoolExecutor(1) as thread:
+        thread.submit(second.release).result()
+    assert [block.is_open for block in blocks] == [False, False]
 
 
 @pytest.mark.parametrize("failing", [AtomicKind.ADD, AtomicKind.DELETE])

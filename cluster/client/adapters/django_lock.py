@@ -19,6 +19,7 @@ from cluster.client.drivers.background import result_of
 from cluster.client.methods.error_log import warn
 from cluster.client.methods.lease import RELEASE_S_MAX
 from cluster.client.methods.retry_pauses import PAUSE_MAX_S
+from cluster.client.near.fresh_reads import FreshReads
 from cluster.core.messages.operations import AtomicKind
 from cluster.core.storage.record import LEASE_OWNER_BITS, body_of, lease_body
 from cluster.errors import ClusterError, Effect
@@ -31,12 +32,12 @@ except ImportError:
     LockError = LockNotOwnedError = ValueError  # type: ignore[assignment,misc]  # their base class
 
 
-@attrs.define
+@attrs.frozen
 class _Hold:
-    """One acquisition: its token, and its end on the client's clock."""
+    """One acquisition of a lock."""
 
     token: bytes
-    ends_at: float
+    reads: FreshReads
 
 
 @attrs.define(eq=False)
@@ -86,13 +87,15 @@ class DjangoLock:
             if error.effect is not Effect.NONE:
                 driver.start_soon(self._release_later, self._client(), token)
             raise
-        self._local.hold = _Hold(token, driver.now() + (self.timeout or inf))
+        self._local.hold = hold = _Hold(token, FreshReads())
+        hold.reads.__enter__()
         return True
 
     def release(self) -> None:
         """Release the lock; raises `LockNotOwnedError` if it has expired or was deleted."""
         hold = self._hold()
-        self._local.hold, hold.ends_at = None, -inf
+        self._local.hold = None
+        hold.reads.__exit__()
         try:
             was_owned = self._write(AtomicKind.DELETE, condition=hold.token)
         except ClusterError:
@@ -103,16 +106,15 @@ class DjangoLock:
 
     def extend(self, additional_time: float, replace_ttl: bool = False) -> bool:
         """Add seconds to the lock's TTL, or replace it; raises like `release`."""
-        hold, client = self._hold(), self._client()
+        hold = self._hold()
         if not self.timeout:
             raise LockError("a lock without a timeout cannot be extended")
         ttl = additional_time
         if not replace_ttl:
-            left_s = client.ttl(self.name, consistency="LINEARIZABLE")
+            left_s = self._client().ttl(self.name, consistency="LINEARIZABLE")
             ttl += 0 if left_s is None or left_s == inf else left_s
         if not self._write(AtomicKind.REPLACE, body=hold.token, condition=hold.token, ttl=ttl):
             raise LockNotOwnedError("the lock expired or was deleted before it was extended")
-        hold.ends_at = client._driver.now() + ttl
         return True
 
     def reacquire(self) -> bool:
