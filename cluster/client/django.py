@@ -14,7 +14,6 @@ texts are stored as by other clients. Everything else is pickled, as Django does
 Every key begins with `KEY_PREFIX` and a colon; `clear` deletes the keys that do.
 """
 
-import functools
 from collections.abc import Callable, Iterable, Mapping
 from math import inf
 from typing import TYPE_CHECKING, Any, Final, TypeVar
@@ -424,13 +423,16 @@ def _make_serializer(serializer: Any) -> Serializer | None:
     return made
 
 
-@functools.cache
+_locations: Final[dict[object, Location]] = {}
+
+
 def _location_of(
     nodes: tuple[str | Startable, ...], options: tuple[tuple[str, Any], ...]
 ) -> Location:
     """Return the one that this process shares; Django makes a backend per thread and request."""
-    try:
-        return Location(nodes, dict(options))
+    key = nodes, options
+    try:  # unlike `functools.cache`, this gives concurrent first calls the same client
+        return _locations.get(key) or _locations.setdefault(key, Location(nodes, dict(options)))
     except (ClusterError, TypeError) as error:
         said = ", ".join(map(str, nodes))
         shown = "" if "@" in said or "://" in said else f" {said!r}"  # a URL may have a token

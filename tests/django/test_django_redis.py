@@ -9,6 +9,7 @@ import random
 import shutil
 import subprocess
 import sys
+import threading
 from concurrent.futures import ThreadPoolExecutor
 
 import pytest
@@ -21,8 +22,9 @@ import django_redis.pool
 from django.core.exceptions import ImproperlyConfigured
 from redis.exceptions import LockNotOwnedError
 
+from cluster.client import django
 from cluster.client.blocking import Near
-from cluster.client.django import Cache, _location_of
+from cluster.client.django import Cache
 from cluster.client.near.fresh_reads import current_blocks
 from cluster.core.messages.operations import AtomicKind
 from cluster.errors import Timeout, Unavailable
@@ -58,7 +60,8 @@ SETTINGS = [
 
 
 @pytest.fixture
-def backend(hypercache_node):
+def backend(hypercache_node, monkeypatch):
+    monkeypatch.setattr(django, "_locations", {})
     made = []
 
     def make(params=(), **options):
@@ -69,7 +72,6 @@ def backend(hypercache_node):
     yield make
     for cache in made:
         cache._client.close()
-    _location_of.cache_clear()
 
 
 @pytest.fixture
@@ -153,6 +155,19 @@ def test_an_expired_holder_cannot_release_its_successor(backend):
             with pytest.raises(LockNotOwnedError):
                 call()
         assert second.owned()
+
+
+def test_concurrent_first_calls_share_one_client(backend, monkeypatch):
+    cache, location, both = backend(), django.Location, threading.Barrier(2, timeout=60)
+
+    def create_together(*arguments):
+        both.wait()
+        return location(*arguments)
+
+    monkeypatch.setattr(django, "Location", create_together)
+    with ThreadPoolExecutor(2) as threads:
+        one, other = threads.map(lambda _: cache._client, range(2))
+    assert one is other
 
 
 def test_threads_can_share_a_lock(backend):

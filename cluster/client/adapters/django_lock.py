@@ -14,6 +14,7 @@ from typing import Any, Self
 
 import attrs
 
+from cluster.client.adapters.runtimes import run_with
 from cluster.client.blocking import Cache
 from cluster.client.drivers.background import result_of
 from cluster.client.methods.error_log import warn
@@ -72,7 +73,8 @@ class DjangoLock:
         blocking_timeout: float | None = None,
     ) -> bool:
         """Return whether the lock was acquired. The arguments override those of the lock."""
-        driver = self._client()._driver
+        client = self._client()
+        driver = client._driver
         sleep = self.sleep if sleep is None else sleep
         blocking = self.blocking if blocking is None else blocking
         wait_s = self.blocking_timeout if blocking_timeout is None else blocking_timeout
@@ -85,7 +87,7 @@ class DjangoLock:
                 result_of(driver.new_event().wait(sleep))
         except ClusterError as error:
             if error.effect is not Effect.NONE:
-                driver.start_soon(self._release_later, self._client(), token)
+                driver.start_soon(self._release_later, client, token)
             raise
         self._local.hold = hold = _Hold(token, FreshReads())
         hold.reads.__enter__()
@@ -128,7 +130,7 @@ class DjangoLock:
     def owned(self) -> bool:
         """Whether this caller holds the lock."""
         hold = getattr(self._local, "hold", None)
-        record = result_of(self._client()._session._read_value(self.name, None))
+        record = run_with(self._client(), lambda cache: cache._read_value(self.name, None))
         return hold is not None and record is not None and body_of(record) == hold.token
 
     def _hold(self) -> _Hold:
@@ -138,7 +140,7 @@ class DjangoLock:
         return hold
 
     def _write(self, kind: AtomicKind, **arguments: Any) -> bool:
-        stamp, _ = result_of(self._client()._session._decide(self.name, kind, **arguments))
+        stamp, _ = run_with(self._client(), lambda it: it._decide(self.name, kind, **arguments))
         return bool(stamp)
 
     async def _release_later(self, client: Cache, token: bytes) -> None:
