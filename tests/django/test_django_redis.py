@@ -70,6 +70,8 @@ def backend(hypercache_node, monkeypatch):
         return made[-1]
 
     yield make
+    for block in current_blocks():  # of locks that were never released
+        block.__exit__()
     for cache in made:
         cache._client.close()
 

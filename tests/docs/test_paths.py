@@ -26,7 +26,9 @@ FILE_ENDINGS = {"hc", "html", "json", "lock", "partial", "stat", "token", "toml"
 LOOKALIKES = {
     # files that users write or build
     *("conftest.py", "crash.py", "dist/", "drain.env", "old_shop.py", "shop.py"),
-    *("costs/jobs.py", "sales/jobs.py"),
+    *("costs/jobs.py", "manage.py", "sales/jobs.py"),
+    # IDs of Django checks
+    *("hypercache.W001", "hypercache.W002"),
     # functions of Lua scripts
     *("redis.call", "redis.error_reply", "redis.pcall", "redis.setresp", "redis.sha1hex"),
     "redis.status_reply",
