@@ -3,6 +3,7 @@
 import pytest
 import trio
 
+from cluster.client import connect
 from cluster.launch import launch_cluster
 from tests.process.cluster.test_rolling_upgrade import LAST_RELEASE, ROOT, lay_out, python_with
 
@@ -56,3 +57,32 @@ async def test_both_releases_read_and_invalidate_the_results_of_the_other(tmp_pa
         assert await runs_of(earlier) == ["rows"]
         assert await runs_of(ROOT, "model") == []
         assert await runs_of(earlier) == ["model"]
+
+
+STAMPEDE = """
+import sys, time
+from cluster.client.blocking import connect
+from cluster.client.caching import cached
+
+with connect(sys.argv[1], timeout=20) as cache:
+    @cached(cache, 600, name="report")
+    def report(item):
+        cache.incr("runs")
+        time.sleep(0.2)
+
+    for item in (2, 3.0, 4, 5.0):
+        cache.incr(f"ready:{item}")
+        while cache.get(f"ready:{item}") < 4:
+            time.sleep(0.005)
+        report(item)
+"""
+
+
+async def test_a_stampede_of_both_releases_runs_the_function_once(tmp_path):
+    lay_out(tmp_path, LAST_RELEASE)
+    async with launch_cluster(1) as cluster, connect(*cluster.addresses, timeout=20) as cache:
+        async with trio.open_nursery() as nursery:
+            for source in (ROOT, tmp_path / "earlier") * 2:
+                command = [*python_with(source), "-c", STAMPEDE, cluster.nodes[0].ws]
+                nursery.start_soon(trio.run_process, command)
+        assert await cache.get("runs") == 4

@@ -3,6 +3,7 @@
 A group key holds a random token. **A member's value is used only if the member's key was deleted
 after the current token was drawn.** That delete also stops earlier loaders from storing (`misses`).
 So once the group key is deleted, evicted or expired, no older value of a member is used again.
+A new claim counts as a delete, since it proves that the key had neither a value nor a loader.
 
 For example, a caller of `price(7.0)` finds no group key. It claims that key, deletes `price(7.0)`,
 and stores a token that names this first member. A caller of `price(Decimal(7))` finds that token.
@@ -23,10 +24,12 @@ import attrs
 from cluster.client.entry import Consistency
 from cluster.client.methods.loading.load_codec import LoadCodec
 from cluster.client.methods.loading.load_request import Loading
+from cluster.client.methods.loading.misses import Miss, begin_miss
 from cluster.client.methods.loading.stored_values import StoredValue, StoredValues
 from cluster.client.near.outcomes import MISSED
 from cluster.client.values import TTL_S_MAX, ValueCodec
 from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.record import stamp_of
 
 if TYPE_CHECKING:
     from cluster.client.methods.data import DataCache
@@ -66,13 +69,15 @@ class Groups:
         self._load: Final = load
         self._joined: Final = dict[bytes, tuple[bytes, bytes]]()
         """For each member: the token under which it has joined, and the stamp of that delete."""
+        self.claims: Final = dict[bytes, Miss]()
+        """The claims of members that have just joined, until their loads take them."""
 
     async def read_nearby(self, member: Loading) -> Any:
         """Return a known member's fresh value from the near cache, else `MISSED`."""
         joined = self._joined.get(member.encoded)
         if joined is None or self._calls._near is None:
             return MISSED
-        is_current = await self._stored.read_nearby(self._request(member, [])) == joined[0]
+        is_current = await self._stored.read_nearby(self._request(member)) == joined[0]
         return await self._stored.read_nearby(member) if is_current else MISSED
 
     async def read(self, member: Loading) -> tuple[Loading, StoredValue | None]:
@@ -80,46 +85,64 @@ class Groups:
 
         Also returns the request for further reads.
         """
-        deletes: list[bytes] = []
-        group = self._request(member, deletes)
         # The two reads may happen in any order, so the member must have joined before they start.
         # Otherwise, its read only predicts a miss.
         known, joined_at = self._joined.get(member.encoded, (None, b""))
         first = attrs.evolve(member, joined_at=joined_at, codec=member.codec if known else _RAW)
-        current, found = await self._stored.read_together(group, first)
+        current, found = await self._stored.read_together(self._request(member), first)
         if current is None or not current.is_fresh:
+            group = self._request(member, has_value=found is not None)
             token = await self._load(attrs.evolve(group, expects_miss=current is None))
         elif (token := current.value) == known and found and found.is_fresh:
             return first, found
         membership = token
         if not token.endswith(_digest(member.encoded)):
-            request = self._request(member, deletes, ":" + _digest(token + member.encoded).hex())
+            suffix = ":" + _digest(token + member.encoded).hex()
+            request = self._request(member, suffix, has_value=found is not None)
             is_new = token != known and (known is not None or found is None)
             membership = await self._load(attrs.evolve(request, expects_miss=is_new))
         member = attrs.evolve(member, joined_at=membership[:STAMP_BYTES])
-        (found,) = [None] if deletes else await self._stored.read_together(member)
+        is_claimed = member.encoded in self.claims
+        (found,) = [None] if is_claimed else await self._stored.read_together(member)
         if len(self._joined) >= MEMBERS_REMEMBERED:
             self._joined.clear()
         self._joined[member.encoded] = token, member.joined_at
         return member, found
 
-    def _request(self, member: Loading, deletes: list[bytes], suffix: str = "") -> Loading:
-        """Return the request for the group key, or with a suffix for a membership key.
+    async def _claim(self, key: bytes) -> bytes | None:
+        """Return the stamp of a new claim; None if the key has a value or another claim."""
+        miss = await begin_miss(self._calls, key)
+        if not miss.has_claimed or miss.record is None:
+            return None
+        if len(self.claims) >= MEMBERS_REMEMBERED:  # left by cancelled callers
+            self.claims.clear()
+        self.claims[key] = miss
+        return stamp_of(miss.record)
 
-        Its loader deletes the member's key, and adds the stamp to `deletes`.
-        """
+    async def _delete(self, key: bytes) -> bytes:
+        """Delete a member. At QUORUM, it would take a round trip to learn that it is a register."""
+        self.claims.pop(key, None)
+        return bytes(await self._calls.delete(key, consistency=Consistency.LINEARIZABLE))
+
+    def _request(self, member: Loading, suffix: str = "", *, has_value: bool = True) -> Loading:
+        """Return the request for the group key, or with a suffix for a membership key."""
         calls, key = self._calls, f"{member.group}{suffix}"
 
+        def token_after(stamp: bytes) -> bytes:
+            return stamp + calls._driver.rng.randbytes(_TOKEN_BYTES) + _digest(member.encoded)
+
         async def join() -> bytes:
-            stamp = await calls.delete(member.encoded, consistency=Consistency.QUORUM)
-            deletes.append(bytes(stamp))
-            return (
-                bytes(stamp) + calls._driver.rng.randbytes(_TOKEN_BYTES) + _digest(member.encoded)
-            )
+            stamp = None if has_value else await self._claim(member.encoded)
+            if stamp is None:
+                stamp = await self._delete(member.encoded)
+                await self._claim(member.encoded)
+            return token_after(stamp)
 
         async def prolong() -> Any:
             record = await calls._read_value(key, None)
-            return await join() if record is None else calls._values.decode(record)
+            if record is None:
+                return token_after(await self._delete(member.encoded))
+            return calls._values.decode(record)
 
         vars(join)["__wrapped__"] = member.loader  # see `Loading.name`
         fresh_s = member.stored_s

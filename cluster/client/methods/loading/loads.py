@@ -163,7 +163,8 @@ class Loads:
         turn = Turn(self._calls, self._stored, flight, waiting)
         try:
             try:
-                found = await turn.wait(is_quick=flight.wanted.name in self._quick)
+                claim = self._groups.claims.pop(flight.wanted.encoded, None)
+                found = await turn.wait(claim, is_quick=flight.wanted.name in self._quick)
             except _BEARABLE as error:
                 fault = error
             else:

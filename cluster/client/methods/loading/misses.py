@@ -5,6 +5,7 @@ so it is claimed first (`core.storage.claims`).
 """
 
 from contextlib import suppress
+from math import inf
 from typing import TYPE_CHECKING, Final
 
 import attrs
@@ -37,12 +38,16 @@ class Miss:
     Attributes:
         record: the key's value or claim. None: the key is absent, and the nodes know no claims.
         has_claimed: whether this caller has made the claim, which others may share.
+        seen_at: when the answer arrived, on the client's clock.
+        latency_s: how long it took. Taking a lease or storing the value takes no longer.
     """
 
     _calls: "Calls"
     _key: Key
     record: bytes | None
     has_claimed: bool = False
+    seen_at: float = -inf
+    latency_s: float = 0.0
 
     async def store(self, body: bytes, ttl_s: float | None, timeout_s: float | None = None) -> bool:
         """Store a value if the key still has this state; returns whether it had."""
@@ -70,11 +75,13 @@ class Miss:
 async def begin_miss(calls: "Calls", key: Key, timeout_s: float | None = None) -> Miss:
     """Read a key, and claim it if it is absent."""
     for _ in range(CLAIM_ATTEMPTS):
+        asked_at = calls._driver.now()
         try:
             stamp, record = await calls._decide(key, AtomicKind.CLAIM, timeout=timeout_s)
         except InvalidValue:  # from a node of release 0.3.0 or earlier
             return Miss(calls, key, await calls._read_value(key, timeout_s))
         if record is not None:
-            return Miss(calls, key, record, has_claimed=bool(stamp))
+            now = calls._driver.now()
+            return Miss(calls, key, record, bool(stamp), now, now - asked_at)
         await calls._driver.sleep(PAUSE_FIRST_S)
     return Miss(calls, key, _ENDED_CLAIM)

@@ -15,7 +15,6 @@ appears, or A has crashed and the claim gets old, B loads as soon as it gets the
 
 from collections.abc import Awaitable, Callable
 from contextlib import suppress
-from math import inf
 from typing import TYPE_CHECKING, Final, TypeVar
 
 from cluster.client.drivers.time_check import check_time
@@ -47,6 +46,9 @@ QUICK_LOAD_S: Final = 0.1
 CLAIM_WAIT_S: Final = 1.0 + CLOCKS_APART_S
 """Seconds, plus network time, that a claimer has to store its value or take the lease."""
 
+_STEPS_MAX: Final = 3
+"""Requests between a claim and its end: joining a group deletes, claims and stores."""
+
 
 class Turn:
     """One caller's wait for its turn to load a value.
@@ -65,21 +67,23 @@ class Turn:
         self._flight: Final = flight
         self._wanted: Final = flight.wanted
         self._waiting: Final = waiting
-        self._miss: Miss | None = None
-        self._claimed_at = -inf
-        self._latency_s = 0.0
-        """How long the last claim took. Taking the lease or storing the value takes no longer."""
+        self._own_claim: Miss | None = None
         self.lease: Final = lease_of(calls, flight.wanted)
         self.lease_delay_s: float | None = None
 
-    async def wait(self, *, is_quick: bool) -> Miss | StoredValue:
+    async def wait(self, claim: Miss | None, *, is_quick: bool) -> Miss | StoredValue:
         """Wait until this caller is to load, or return the value that another one has loaded.
+
+        Args:
+            claim: a claim that this client has already made for the key, if any.
+            is_quick: whether the loader's last run was quick.
 
         Raises:
             ClusterError: the cluster does not answer.
             Contended: other clients held the lease until the time limit.
         """
-        miss = await self._retry(self._claim)
+        self._own_claim = claim
+        miss = claim if claim and self._is_new(claim) else await self._retry(self._claim)
         while await self._wait_for_claimer(miss):
             if hit := await self._read():
                 return hit
@@ -88,7 +92,8 @@ class Turn:
         if has_value(miss.record) and (hit := await self._read()):
             return hit
         if miss.has_claimed and is_quick:
-            self.lease_delay_s = QUICK_LOAD_S + self._latency_s
+            steps = _STEPS_MAX if self._wanted.needs_cluster else 1
+            self.lease_delay_s = QUICK_LOAD_S + steps * miss.latency_s
             return miss
         if await self._try_lease():
             return miss if miss.has_claimed else await self._claim()
@@ -101,11 +106,11 @@ class Turn:
 
     async def end(self) -> None:
         """Release the lease, and a new claim for which no loader has finished."""
-        is_new = self._driver.now() < self._claimed_at + CLAIM_WAIT_S
+        claim = self._own_claim
         is_unused = self._flight.outcome is None and self.lease.other is None
         try:
-            if self._miss is not None and is_new and is_unused:
-                await self._driver.finish(self._miss.abandon, ABANDON_WAIT_S)
+            if claim is not None and is_unused and self._is_new(claim):
+                await self._driver.finish(claim.abandon, ABANDON_WAIT_S)
         finally:
             await self.lease.leave()
 
@@ -114,12 +119,13 @@ class Turn:
         limit = VAIN_LOADS_MAX if self._waiting.left_s else 1
         return self._flight.vain_loads >= limit or self._stored.was_refused(self._wanted)
 
+    def _is_new(self, claim: Miss) -> bool:
+        return self._driver.now() < claim.seen_at + CLAIM_WAIT_S
+
     async def _claim(self) -> Miss:
-        asked_at = self._driver.now()
         miss = await begin_miss(self._calls, self._wanted.encoded)
-        self._latency_s = self._driver.now() - asked_at
         if miss.has_claimed:
-            self._miss, self._claimed_at = miss, self._driver.now()
+            self._own_claim = miss
         return miss
 
     async def _wait_for_claimer(self, miss: Miss) -> bool:
@@ -130,7 +136,7 @@ class Turn:
         await check_time(self._driver)
         # A claim from the future was made before the clocks were set back.
         age_s = abs(cluster_time_s(self._driver) - (expiry_of(claim) - CLAIM_MS) / MS_PER_S)
-        until = self._driver.now() + CLAIM_WAIT_S + 3 * self._latency_s - age_s
+        until = self._driver.now() + CLAIM_WAIT_S + _STEPS_MAX * miss.latency_s - age_s
         keys = [self._wanted.encoded, self.lease.key]
         while self._driver.now() < until and self._waiting.left_s:
             record, lease = await self._calls._read_records(keys, None)
