@@ -26,8 +26,14 @@ import attrs
 
 from cluster.client.adapters.runtimes import CacheSource, cache_from, is_awaited, run_with
 from cluster.client.caching.invalidation import delete_all_results, delete_results
-from cluster.client.caching.keys.cached_methods import CachedMethod, lacks_receiver, may_be_method
-from cluster.client.caching.keys.call_keys import CallKeys
+from cluster.client.caching.keys.cached_methods import (
+    CachedMethod,
+    ignored_class_of,
+    is_of_subclass,
+    lacks_receiver,
+    may_be_method,
+)
+from cluster.client.caching.keys.call_keys import CallKeys, UnknownDefault
 from cluster.client.caching.keys.names import name_of
 from cluster.client.caching.keys.wrappers import functions_inside
 from cluster.client.caching.results.codec import ResultCodec
@@ -259,6 +265,8 @@ class _Results:
         self._function = function
         self._cache = cache
         self._options = options
+        self._ignored_class = ignored_class_of(function, options.ignore)
+        """Empty once the warning about subclasses has been logged."""
         self._codec = ResultCodec(function)
         self._keys: CallKeys | None = None
         self.key_of: Callable[..., Key]
@@ -278,6 +286,12 @@ class _Results:
     def get(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
         """Return the result of a call, or an awaitable of it if the function is async."""
         client = self._client()
+        if self._ignored_class and args and is_of_subclass(args[0], self._ignored_class):
+            self._ignored_class = ""
+            warn(
+                f"{self._name} ignores its object, so all subclasses share its results. Use "
+                "cached(..., key=...) instead of `ignore`, with the class in the key if it matters"
+            )
         return run_with(client, functools.partial(self._get, args, kwargs, is_awaited(client)))
 
     def invalidate(self, args: tuple[Any, ...], kwargs: dict[str, Any]) -> Any:
@@ -296,8 +310,11 @@ class _Results:
                 f"{self._name}.invalidate_all cannot find the keys that `key` makes: add "
                 'name="..." to `cached`'
             )
-        names = [self._name] if self._keys is None else self._keys.identity.aliases
-        return run_with(self._client(), functools.partial(delete_all_results, names=names))
+        return run_with(self._client(), functools.partial(delete_all_results, names=self._names))
+
+    @property
+    def _names(self) -> list[str]:
+        return [self._name] if self._keys is None else self._keys.identity.aliases
 
     def _client(self) -> Any:
         """Return the client, or raise `WrongContext` if it does not suit the function."""
@@ -315,6 +332,10 @@ class _Results:
                 keys = [self.key_of(*args, **kwargs)]
             else:
                 keys = [*self._keys.keys_to_delete(*args, **kwargs)]
+        except UnknownDefault as error:
+            warn(f"{self._name}.invalidate scans for all results of the function: {error}")
+            await delete_all_results(cache, self._names)
+            return
         except InvalidKey as error:
             warn(f"{self._name} has no result to invalidate: {error}")
             return

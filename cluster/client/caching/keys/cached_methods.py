@@ -58,6 +58,18 @@ def lacks_receiver(
     return all(base.__qualname__ != _owner_name(method) for base in bases)
 
 
+def ignored_class_of(function: Any, ignored: Collection[str]) -> str:
+    """Return the class name of a method whose `self` or `cls` is ignored, else an empty string."""
+    method = _method_inside(function) if ignored else None
+    return _owner_name(method) if method and _receiver_of(method) in ignored else ""
+
+
+def is_of_subclass(receiver: Any, class_name: str) -> bool:
+    """Whether an object or class inherits from the named class."""
+    kind = receiver if isinstance(receiver, type) else type(receiver)
+    return any(base.__qualname__ == class_name for base in kind.__mro__[1:])
+
+
 def _owner_name(function: Any) -> str:
     """Return the name of the class in which a function was defined; empty if there is none."""
     name: str = function.__qualname__.rpartition(".")[0]

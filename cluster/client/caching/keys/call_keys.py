@@ -46,6 +46,10 @@ _FLAGS: Final = {"0": ("0", "False"), "1": ("1", "True")}
 _DEFAULTS_MAX_IN_0_6: Final = 8
 
 
+class UnknownDefault(InvalidKey):
+    """A default has no text. It may be a placeholder for the values that a framework passes."""
+
+
 class CallKeys:
     """Makes the keys of one function; `name` and `ignore` are those of `cached`.
 
@@ -81,6 +85,7 @@ class CallKeys:
 
     def keys_to_load(self, /, *args: Any, **kwargs: Any) -> tuple[str, str | None]:
         """Return the result key of a call, and its group key if it needs one."""
+        self.identity.freeze()
         call = self._completed(self._first + args, kwargs)
         key, values, details = self._result_key(call)
         if self.identity.flaw:
@@ -106,6 +111,8 @@ class CallKeys:
         for reading in (args, *(self._ignored.readings_of(args) if self._ignored else ())):
             try:
                 keys += self._keys_to_delete(self._completed(reading, kwargs))
+            except UnknownDefault:
+                raise
             except (TypeError, InvalidKey) as error:
                 errors.append(error)
         if not keys:
@@ -234,8 +241,11 @@ def _group_key(name: str, texts: list[str]) -> str:
 
 def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     """Return the text of an argument, or raise `InvalidKey` with the fix."""
+    is_default = parameter is not None and value is parameter.default
     try:
-        return text_of(value)
+        if not is_default or type(value).__module__ != "fastapi.params":  # `Depends()` has a text
+            return text_of(value)
+        why = "is a placeholder of FastAPI"
     except InvalidKey as error:
         why = str(error)
     except RecursionError:
@@ -243,6 +253,10 @@ def _text_of_argument(parameter: Parameter | None, value: Any) -> str:
     if parameter is None or parameter.kind in (Parameter.VAR_POSITIONAL, Parameter.VAR_KEYWORD):
         raise InvalidKey(f"an argument {why}. Use cached(..., key=...)")
     name = parameter.name
+    if is_default:
+        raise UnknownDefault(
+            f"the default of {name!r} {why}. Pass a value, or use cached(..., key=...)"
+        )
     raise InvalidKey(
         f'the argument {name!r} {why}. Use cached(..., ignore=("{name}",)) if the result '
         "does not depend on it, or else cached(..., key=...)"

@@ -100,10 +100,6 @@ class Details:
         return f"<{digest(str(sorted(self.scripts)))}>" if self.scripts else ""
 
 
-class TooEarly(InvalidKey):
-    """A function uses another one that is not defined yet, but will be before the first call."""
-
-
 def text_of(value: Any) -> str:
     """Return a text that describes a value completely, so that no other value has it.
 
@@ -408,12 +404,12 @@ def _texts_of_body(function: FunctionType, above: list[Any]) -> list[str]:
         except ValueError:
             if variable in (function.__name__, "__class__"):  # the function itself, and its class
                 continue
-            raise TooEarly(f"{variable!r}, which it uses, has no value yet") from None
+            raise InvalidKey(f"{variable!r}, which it uses, has no value yet") from None
         _note_attributes(held, function.__code__.co_names)
         try:
             texts.append(text_of_used(held, [*above, function]))
         except InvalidKey as error:
-            raise type(error)(f"{variable!r}, which it uses, {error}") from None
+            raise InvalidKey(f"{variable!r}, which it uses, {error}") from None
     return texts
 
 

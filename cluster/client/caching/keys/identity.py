@@ -13,7 +13,6 @@ from typing import Any
 from cluster.client.caching.keys.definitions import digest, fingerprint_of_definition, only_caches
 from cluster.client.caching.keys.descriptions import (
     Details,
-    TooEarly,
     check_state_is_visible,
     mark_of_redefinition,
     text_of,
@@ -52,7 +51,8 @@ class FunctionIdentity:
         self.name = self.group_name = name or name_of(function)
         self.aliases = [self.name]
         self.flaw = self.code_suffix = ""
-        self._suffix = "" if name else None
+        self._suffix = ""
+        self._is_final = bool(name)
         if name:
             return
         self._function, _, _ = parts_of(function)
@@ -69,25 +69,27 @@ class FunctionIdentity:
             for layer in layers_of(self._function):
                 if hasattr(layer, "__qualname__"):
                     first_holder(layer)
-        else:
-            self._find_suffix(may_wait=True)
+
+    def freeze(self) -> None:
+        """Read the function's variables for the last time; they may change until its first call."""
+        self.suffix()
+        self._is_final = True
 
     def suffix(self) -> str:
         """Return what distinguishes the function from others of its name."""
-        if self._suffix is None:
-            self._find_suffix(may_wait=False)
-        return self._suffix or ""
+        if not self._is_final:
+            self._find_suffix()
+        return self._suffix
 
-    def _find_suffix(self, *, may_wait: bool) -> None:
+    def _find_suffix(self) -> None:
         try:
             with Details() as details:
                 self.code_suffix = _suffix_of(self._function)
             if self._script:
                 details.scripts.add(self._script)
             self._suffix = self.code_suffix + details.script_suffix() + details.memo_suffix()
+            self.flaw = ""
         except (InvalidKey, RecursionError) as error:
-            if may_wait and isinstance(error, TooEarly):
-                return
             why = f"a value {error}" if str(error).startswith("of type") else error
             name = self.group_name.replace("<", "").replace(">", "")
             self.flaw = (
