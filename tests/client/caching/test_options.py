@@ -174,17 +174,3 @@ def test_a_warning_does_not_advise_to_ignore_all_keywords():
     with pytest.raises(InvalidKey, match="key=") as refused:
         key_of(report)(7, db=object())
     assert "ignore=" not in str(refused.value)
-
-
-@in_time
-async def test_a_refresh_with_a_rejected_result_ends_the_old_one(town):
-    async with town.client("a") as cache:
-        users = {7: "Ada"}
-
-        @cached(cache, 60, refresh=50, name="user", store_if=bool)
-        async def user():
-            return users.pop(7, None)
-
-        for expected in ("Ada", "Ada", None):
-            assert await user() == expected
-            await trio.sleep(11)

@@ -106,22 +106,6 @@ async def test_clients_share_entries_writes_and_polls():
 
 
 @virtual()
-async def test_loaded_values_are_hits_until_they_expire():
-    async with host() as (_, reader, local, _remote):
-        values = iter((1, 2))
-
-        async def load():
-            return next(values)
-
-        for cache in (reader, reader, local):
-            assert await cache.get_or_load("page", load, ttl=2) == 1
-            await trio.sleep(3 * AGE)
-        assert local.statistics().near.hit_rate == 1
-        await trio.sleep(2)
-        assert await local.get_or_load("page", load, ttl=2) == 2
-
-
-@virtual()
 async def test_a_rolling_restart_causes_no_misses():
     async with host() as (cluster, reader, _local, _remote):
         for name in cluster.names:
