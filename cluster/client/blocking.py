@@ -123,6 +123,23 @@ class _Items(Iterator[T]):
         return item
 
 
+class _Keys(_Items[Key]):
+    """An iterator over keys that, like the list from redis-py, is false if there are none."""
+
+    _peeked: Key | None = None
+    _has_any = False
+
+    def __next__(self) -> Key:
+        key = self._peeked or super().__next__()
+        self._peeked, self._has_any = None, True
+        return key
+
+    def __bool__(self) -> bool:
+        if not self._has_any:
+            self._peeked = next(self, None)
+        return self._has_any
+
+
 class Cache:
     """A thread-safe client, created by `connect`.
 
@@ -267,7 +284,7 @@ class Cache:
         self, prefix: Key = "", *, match: Key = "", timeout: Duration | None = None
     ) -> Iterator[Key]:
         """Return an iterator over keys; see `cluster.client.Cache.keys`."""
-        return _Items[Key](self, self._session.keys(prefix, match=match, timeout=timeout))
+        return _Keys(self, self._session.keys(prefix, match=match, timeout=timeout))
 
     def watch(
         self, key: Key, *, every: Duration = WATCH_EVERY_S, timeout: Duration | None = None

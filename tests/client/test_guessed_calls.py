@@ -104,3 +104,11 @@ async def test_other_guesses_raise(town):
         ):
             with pytest.raises((AttributeError, TypeError, InvalidKey, InvalidValue)):
                 await guess()
+
+
+@pytest.mark.slow
+def test_a_listing_is_false_without_keys(hypercache):
+    hypercache.set_many({"a1": 1, "a2": 2})
+    assert not hypercache.keys("b")
+    keys = hypercache.keys("a")
+    assert [bool(keys), bool(keys), sorted(keys)] == [True, True, ["a1", "a2"]]
