@@ -28,7 +28,8 @@ database = {}
 def options_of(host):
     shared = Near(shared=f"{host} of {NODES[0]}", age=60, bytes=1 << 20)
     near = shared if KIND == "shared" else Near(lease=60, follow=False)
-    return {"timeout": 30, "near": None if host == "default" else near}
+    # Django caches with equal options would share a client.
+    return {"timeout": 30 + HOSTS.index(host), "near": None if host == "default" else near}
 
 
 HOSTS = "a", "b", "default"

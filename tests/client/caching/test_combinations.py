@@ -105,7 +105,7 @@ async def hits_and_misses(workers, model, near):
         for reader in workers:
             assert await reader.call("rate", item) == (1 if near == "none" else 0)
         model.source += 1
-        await worker.invalidate("rate", item)
+        await worker.invalidate("rate", worker.kind(item))
         assert await worker.call("rate", item) == MISS_REQUESTS[worker.kind]
 
 
