@@ -93,6 +93,17 @@ class RestartLimit(ActorError):
     """Children of a group crashed more often than its intensity allows. The cause is the last."""
 
 
+class InjectedCrash(ActorError):
+    """The error with which `ActorSystem.crash` ends an actor."""
+
+    @classmethod
+    def caused(cls, error: BaseException | None) -> bool:
+        """Whether an error is an injected crash, or a supervisor giving up after one."""
+        while isinstance(error, RestartLimit):
+            error = error.__cause__
+        return isinstance(error, cls)
+
+
 class InvalidTransition(ActorError):
     """An actor was taken through a life-cycle step that its state does not allow: a bug here."""
 

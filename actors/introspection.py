@@ -21,6 +21,8 @@ class ActorTree:
     incarnation: int
     restarts: int
     crashes: int
+    injected_crashes: int = 0
+    """How many of the crashes `ActorSystem.crash` caused."""
     last_error: str
     queue_len: int
     queue_peak: int

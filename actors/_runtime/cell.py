@@ -12,6 +12,7 @@ from typing import TYPE_CHECKING, Any, Final
 import attrs
 import trio
 
+from actors._errors import InjectedCrash
 from actors._messaging.current_actor import ACTIVE
 from actors._messaging.envelope import Directive
 from actors._messaging.hooks import CrashReport
@@ -38,9 +39,9 @@ class Cell(Recipient):
     """
 
     __slots__ = (
-        "_rng", "_stop_early", "crashes", "current", "gate", "handled", "last_error", "ref",
-        "restart", "restarts", "slow_s", "spec", "state", "system", "took_max_s", "took_total_s",
-        "waited_max_s", "waited_total_s",
+        "_rng", "_stop_early", "crashes", "current", "gate", "handled", "injected_crashes",
+        "last_error", "ref", "restart", "restarts", "slow_s", "spec", "state", "system",
+        "took_max_s", "took_total_s", "waited_max_s", "waited_total_s",
     )  # fmt: skip
 
     def __init__(self, system: "ActorSystem", spec: ChildSpec, path: str) -> None:
@@ -56,7 +57,7 @@ class Cell(Recipient):
         self.current: Incarnation | None = None
         self.gate: trio.Event | None = None
         self.last_error: BaseException | None = None
-        self.handled = self.crashes = self.restarts = 0
+        self.handled = self.crashes = self.injected_crashes = self.restarts = 0
         self.waited_total_s = self.waited_max_s = self.took_total_s = self.took_max_s = 0.0
 
     @property
@@ -99,6 +100,7 @@ class Cell(Recipient):
     def crashed(self, error: Exception) -> None:
         """Count, trace and report the crash of the running incarnation."""
         self.crashes += 1
+        self.injected_crashes += InjectedCrash.caused(error)
         self.last_error = error
         envelope = ACTIVE.get().in_hand  # for a helper, the message that it was started for
         outcome = type(error).__name__
@@ -153,6 +155,7 @@ class Cell(Recipient):
             incarnation=self.incarnation,
             restarts=self.restarts,
             crashes=self.crashes,
+            injected_crashes=self.injected_crashes,
             last_error="" if self.last_error is None else repr(self.last_error),
             queue_len=mailbox.length,
             queue_peak=mailbox.peak,

@@ -14,13 +14,14 @@ from typing import Any, Final
 
 import trio
 
-from actors._errors import NameTaken, NoSuchActor
+from actors._errors import InjectedCrash, NameTaken, NoSuchActor
 from actors._messaging.current_actor import ACTIVE, NOBODY
 from actors._messaging.dead_letters import DeadLetters
 from actors._messaging.hooks import CrashReport, Hook, SlowHandler, log_crash
 from actors._messaging.ref import Ref
 from actors._runtime.behaviour import ChildSpec, SupervisorSpec
 from actors._runtime.cell import FLIGHT_RECORDS, Cell
+from actors._runtime.lifecycle import State
 from actors._runtime.restart import RestartPolicy
 from actors._runtime.supervisor import Supervisor
 from actors._runtime.timers import Timers
@@ -197,6 +198,21 @@ class ActorSystem:
                 cell.current.shorten_grace(self.stop_deadline)
 
     # Faults, for tests and simulations.
+
+    def crash(self, path: str) -> None:
+        """Crash an actor with `InjectedCrash`. Its supervisor reacts as to any other crash.
+
+        Raises:
+            NoSuchActor: If the actor does not exist, or is starting, stopping or restarting.
+        """
+        cell = self.cell(path)
+        if cell.state is not State.RUNNING or cell.current is None or cell.current.failure:
+            raise NoSuchActor(f"the actor {cell.path} is not running")
+        token = ACTIVE.set(NOBODY)  # the caller's message did not cause the crash
+        try:
+            cell.current.crash(InjectedCrash("crashed by fault injection"))
+        finally:
+            ACTIVE.reset(token)
 
     def suspend(self, path: str) -> None:
         """Suspend an actor after its current message; its mailbox keeps filling.

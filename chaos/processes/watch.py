@@ -42,11 +42,11 @@ def lasting(looks: Sequence[Mapping[str, float]]) -> dict[str, float]:
 
 
 def crashes(actors: Body) -> dict[str, tuple[int, str]]:
-    """Return the actors that have crashed: how often, and the latest error."""
+    """Return the actors that have crashed without a fault: how often, and the latest error."""
     return {
-        str(each["path"]): (int(each["crashes"]), str(each["last_error"]))
+        str(each["path"]): (count, str(each["last_error"]))
         for each in _cells(actors)
-        if each["crashes"]
+        if (count := each["crashes"] - each.get("injected_crashes", 0))
     }
 
 

@@ -11,6 +11,7 @@ scenarios and the checks at the end.
 """
 
 import contextlib
+import math
 import time
 from collections import Counter
 from collections.abc import Callable, Mapping
@@ -22,16 +23,17 @@ from typing import Any, ClassVar, Final
 import attrs
 import trio
 
+from actors import InjectedCrash
 from chaos.checkers.nodes.bounds import GaugeSample
 from chaos.errors import NotPossible
 from chaos.processes import watch
 from chaos.processes.orders import PAUSE, RESUME, Arguments, OrderQueue
 from chaos.world import World
-from chaos.world.base import Stop
+from chaos.world.base import CRASHED, Stop
 from cluster.client import Cache, connect
 from cluster.client.control.link import ask_node
 from cluster.environment import RealEnvironment, random_stream
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, InternalError, Unavailable
 from cluster.launch import LaunchError, LocalCluster, NodeProcess
 from cluster.management.control.fault_topic import fields_of
 from cluster.net.interface import ConnectionLimits
@@ -119,7 +121,16 @@ class ProcessWorld(World):
         """Report the end of this process as a failure if no scenario call caused it."""
         pid = process.pid
         code = await process.wait()
-        if pid not in self._ended_on_purpose:
+        if pid in self._ended_on_purpose:
+            return
+        reason = process.log_tail(1)  # a failing node's last line says why it exits
+        if f": {InjectedCrash.__name__}: " in reason:
+            self.evictions.ended(process.id)
+            self._to_state(process.id, CRASHED)
+            self.event("node", f"{process.id} ends: {reason}", process.id)
+            self._order_queues[process.id].forget()
+            self._end_faults_of(process.id)
+        else:
             self.node_failed(process.id, f"its process exited with code {code}")
 
     # ------------------------------------------------------------------ time and questions
@@ -253,11 +264,31 @@ class ProcessWorld(World):
 
     async def _order(self, process: NodeProcess, order: Arguments) -> None:
         """Send an order, and add the new hits that its answer reports to the tallies."""
+        if order["action"] == "crash":
+            await self._order_crash(process, order)
+            return
         answer = await self._ask(process.id, "faults", order, ANSWER_TIMEOUT_S)
         for fault_id in self._tallies.keys() & answer.get("frames", ()):
             new = max(0, answer["frames"][fault_id] - self._counted[process.pid, fault_id])
             self._counted[process.pid, fault_id] += new
             self._tallies[fault_id].frames += new
+
+    async def _order_crash(self, process: NodeProcess, order: Arguments) -> None:
+        """Crash an actor, and wait until the node has exited or confirms the crash.
+
+        The crashed actor may be one that carries the answer, so the node's count decides.
+        """
+        before = (await self.ask(process.id, "faults", **COUNT))["crashes"]
+        with contextlib.suppress(Unavailable, InternalError):
+            await self.ask(process.id, "faults", **order)
+        with trio.move_on_after(ANSWER_TIMEOUT_S):
+            while process.running:
+                await trio.sleep(POLL_S)
+                with contextlib.suppress(Unavailable, InternalError):
+                    if (await self.ask(process.id, "faults", **COUNT))["crashes"] > before:
+                        return
+            return
+        raise Unavailable("it did not confirm the crash")
 
     async def count_hits(self, *nodes: str) -> None:
         """Add to the tallies the frames that faults have hit within these nodes."""
@@ -298,10 +329,12 @@ class ProcessWorld(World):
 
     def _network_fault(self, rule: FaultRule) -> Stop:
         """Apply a rule to the clients in this process, and order its part between nodes."""
-        client_fault = self._table.add(rule)
         nodes = frozenset(self.states)
         sources = rule.sources & nodes
         targets = rule.targets & nodes
+        if sources and targets and rule.tally.frames_max < math.inf:
+            raise NotPossible("times: node processes cannot share a count of frames")
+        client_fault = self._table.add(rule)
         if not sources or not targets:
             return client_fault.stop
         fault_id = f"f{len(self._tallies) + 1}"
@@ -364,6 +397,9 @@ class ProcessWorld(World):
 
     def _set_skew(self, node: str, ms: int) -> None:
         self._give(node, {"action": "skew", "ms": ms})
+
+    def _crash_actor(self, node: str, path: str) -> None:
+        self._give(node, {"action": "crash", "actor": path})
 
     def _freeze(self, node: str, path: str) -> Stop:
         begin, end = ({"action": action, "actor": path} for action in ("freeze", "thaw"))

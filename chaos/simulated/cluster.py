@@ -18,7 +18,7 @@ import attrs
 import trio
 from loguru import logger
 
-from actors import CrashReport
+from actors import CrashReport, InjectedCrash
 from actors.testing import VirtualClock
 from actors.tracing import Record
 from chaos.clients.redis.link import RedisLink
@@ -200,7 +200,7 @@ class SimulatedCluster:
             keep_records: whether to keep more of the nodes' traces than they do themselves.
             boots_max: most boots for one start. A node boots again if peers know a later boot of
                 it.
-            on_crash: called for each crash of an actor with node and report.
+            on_crash: called with node and report for each actor crash that was not injected.
             on_end: called for each node that ends by itself with node and reason.
             network: that of another cluster; None: a new one.
         """
@@ -364,7 +364,7 @@ class SimulatedCluster:
 
     def _crashed(self, node: Node, report: CrashReport) -> None:
         is_over = any(life.is_killed and life.node is node for life in self.past)
-        if self._on_crash is not None and not is_over:
+        if self._on_crash is not None and not is_over and not InjectedCrash.caused(report.error):
             self._on_crash(node.config.node_id, report)
 
     async def _live(

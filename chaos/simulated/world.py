@@ -16,7 +16,7 @@ from typing import Any, ClassVar, Final
 import attrs
 import trio
 
-from actors import AskError, CrashReport, NoSuchActor
+from actors import AskError, CrashReport, InjectedCrash, NoSuchActor
 from chaos.checkers.power_cuts import Doubt
 from chaos.clients.redis.link import RedisLink
 from chaos.errors import NotPossible, ScenarioError
@@ -181,14 +181,18 @@ class SimulatedWorld(World):
     def node_ended(self, node: str, error: Exception) -> None:
         """Report a node that ended without a fault, and clean up after it.
 
-        With `--fsync-interval 0` a node has to end when its disk fails. That counts as a crash.
+        With `--fsync-interval 0` a node has to end when its disk fails. That counts as a crash,
+        and so does a supervisor that gives up after `crash_actor`.
         """
         self.cluster.bury(node)
         self._forget(node)
-        if not self._fsync_interval_s and str(error).endswith("a node stops when its disk fails"):
+        disk_failed = str(error).endswith("a node stops when its disk fails")
+        if (disk_failed and not self._fsync_interval_s) or InjectedCrash.caused(error.__cause__):
+            self.evictions.ended(node)
             self._to_state(node, CRASHED)
             self.event("node", f"{node} ends: {error}", node)
-            self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
+            if self.has_disks:
+                self._forgetting.ended(node, self.now_s(), self._majority, is_clean=False)
         else:
             self.node_failed(node, str(error))
         self._end_faults_of(node)
@@ -444,6 +448,12 @@ class SimulatedWorld(World):
         world = self.cluster[node].node.environment
         assert isinstance(world, SimulatedEnvironment), "every node here was made with one"
         world.skew_ms = ms
+
+    def _crash_actor(self, node: str, path: str) -> None:
+        try:
+            self.cluster[node].node.system.crash(path)
+        except NoSuchActor as error:
+            raise NotPossible(f"crash_actor: {error}") from None
 
     def _freeze(self, node: str, path: str) -> Stop:
         self._check_actor(node, path)

@@ -46,6 +46,14 @@ ORDERED_WAYS: Final = ("drop", "drop", "delay", "duplicate", "reorder")
 DEAD_S: Final = 4.0
 """After so long without an answer a node mostly counts as dead."""
 ACTORS: Final = ("replicator", "peers", "ring_keeper", "front_door")
+RESTARTABLE: Final = (
+    ("ring_keeper", "peers"),
+    ("peers/link-1", "peers/link-2"),
+    ("journal",),
+    ("rebalancer", "anti_entropy", "hint_queue"),
+    ("ordered", "control", "front_door", "history", "resp", "absence_tender"),
+)
+"""The actors that survive a crash, grouped by supervisor."""
 STAGGER: Final = 0.8
 """The part of one node's fault after which that of the next node begins."""
 CANCELLED_CHANGE_SHARE: Final = 0.2
@@ -271,6 +279,21 @@ def _squeeze(scene: Scene) -> list[PlanStep]:
     return [PlanStep(method="fill_mailbox", subjects=subjects, for_s=scene.span(0.2, 3.0))]
 
 
+def _crash_actor(scene: Scene) -> list[PlanStep]:
+    """Crash a few actors within a second, each on one or several nodes.
+
+    A kind occurs at most three times, so one crash per supervisor stays within the restart limit.
+    """
+    rng = scene.rng
+    absent = {"journal": not scene.victim, "resp": not scene.has_redis}
+    return [
+        PlanStep(method="crash_actor", subjects=(node, actor), at_s=scene.span(0.0, 1.0))
+        for actor in map(rng.choice, rng.sample(RESTARTABLE, rng.randint(2, 4)))
+        if not absent.get(actor)
+        for node in rng.sample(scene.names, rng.choice((1, 1, 2, len(scene.names))))
+    ]
+
+
 def _redis(scene: Scene) -> list[PlanStep]:
     """Freeze the actor of the Redis port, or fill its mailbox. `draw` adds the clients."""
     method = scene.rng.choice(("freeze_actor", "fill_mailbox"))
@@ -483,6 +506,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     "lag": _lag,
     "freeze": _freeze,
     "squeeze": _squeeze,
+    "crash_actor": _crash_actor,
     "skew": _skew,
     "crash": _crash,
     "memory_loss": _memory_loss,

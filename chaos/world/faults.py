@@ -9,7 +9,7 @@ and a slow or full disk.
 import errno
 import math
 from collections.abc import Callable, Sequence
-from typing import Any, Final
+from typing import Any, Final, Self
 
 import attrs
 import trio
@@ -19,6 +19,7 @@ from chaos.world.base import CRASHED, PAUSED, STOPPED, UP, DiskFault, Stop, Worl
 from chaos.world.names import EVERYONE, Names, Selection
 from cluster.environment import random_stream
 from cluster.net.simulation.fault_rules import FaultRule, FaultTally
+from cluster.net.simulation.network_faults import NetworkFaults
 
 MS: Final = 0.001
 MS_PER_S: Final = 1000
@@ -29,7 +30,7 @@ _NOBODY: Final = frozenset(("nobody",))
 
 @attrs.define(eq=False)
 class FaultHandle:
-    """An active fault, until `stop`."""
+    """An active fault, until `stop` or the end of its `with` block."""
 
     text: str
     """A human-readable description."""
@@ -37,6 +38,18 @@ class FaultHandle:
     """The affected node; empty for network faults, and for those that outlive a process."""
     _end: Stop | None = None
     _over: Callable[["FaultHandle"], None] | None = None
+    _tally: FaultTally = attrs.field(factory=FaultTally)
+
+    def __enter__(self) -> Self:
+        return self
+
+    def __exit__(self, *_: object) -> None:
+        self.stop()
+
+    @property
+    def frames(self) -> int:
+        """The number of frames affected. Node processes add theirs when they or the run end."""
+        return self._tally.frames
 
     @property
     def is_active(self) -> bool:
@@ -100,7 +113,7 @@ class NetworkFault:
             self.stops.append(self.begin(rule))
 
 
-class Faults(WorldBase):
+class Faults(WorldBase, NetworkFaults[FaultHandle]):
     """The faults that a scenario can inject.
 
     Every method refuses unknown names with `UnknownName`.
@@ -117,84 +130,7 @@ class Faults(WorldBase):
         """Each error that a clock has had so far, in milliseconds."""
         self._wrong_ms: Final[dict[str, int]] = {}
 
-    # ------------------------------------------------------------------ frames
-
-    def drop(
-        self, sources: Names, targets: Names, rate: float, *, message: str | None = None,
-        both: bool = False,
-    ) -> FaultHandle:  # fmt: skip
-        """Drop a fraction of all frames, or of one message type."""
-        text = f"drop {rate:.4g} of {message or 'frames'}"
-        return self._on_wire(text, sources, targets, both, kind="drop", rate=rate, message=message)
-
-    def delay(
-        self, sources: Names, targets: Names, low_ms: float, high_ms: float, *,
-        distribution: str = "uniform", message: str | None = None, both: bool = False,
-    ) -> FaultHandle:  # fmt: skip
-        """Add latency; `distribution` is uniform, exponential or pareto."""
-        text = f"delay {message or 'frames'} by {low_ms:g} to {high_ms:g} ms ({distribution})"
-        return self._on_wire(
-            text, sources, targets, both, kind="delay", low_s=low_ms * MS, high_s=high_ms * MS,
-            distribution=distribution, message=message,
-        )  # fmt: skip
-
-    def duplicate(
-        self, sources: Names, targets: Names, rate: float, *, message: str | None = None,
-        both: bool = False,
-    ) -> FaultHandle:  # fmt: skip
-        """Deliver a fraction of frames twice."""
-        text = f"duplicate {rate:.4g} of {message or 'frames'}"
-        return self._on_wire(
-            text, sources, targets, both, kind="duplicate", rate=rate, message=message
-        )
-
-    def reorder(
-        self, sources: Names, targets: Names, rate: float, window_ms: float, *,
-        message: str | None = None, both: bool = False,
-    ) -> FaultHandle:  # fmt: skip
-        """Delay a fraction of frames by up to `window_ms`, so that others overtake them."""
-        text = f"reorder {rate:.4g} of {message or 'frames'} within {window_ms:g} ms"
-        return self._on_wire(
-            text, sources, targets, both, kind="reorder", rate=rate, window_s=window_ms * MS,
-            message=message,
-        )  # fmt: skip
-
-    def corrupt(
-        self, sources: Names, targets: Names, rate: float, *, both: bool = False
-    ) -> FaultHandle:
-        """Corrupt a fraction of frames before they are decoded."""
-        text = f"corrupt {rate:.4g} of frames"
-        return self._on_wire(text, sources, targets, both, kind="corrupt", rate=rate)
-
-    def slow_link(
-        self, sources: Names, targets: Names, bytes_per_second: int, *, both: bool = False
-    ) -> FaultHandle:
-        """Limit the bandwidth, queueing excess frames."""
-        text = f"slow link, {bytes_per_second:g} bytes/s"
-        return self._on_wire(
-            text, sources, targets, both, kind="slow_link", bytes_per_second=bytes_per_second
-        )
-
-    def clog(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
-        """Hold back all frames; they arrive, in order, when the fault ends."""
-        return self._on_wire("clog", sources, targets, both, kind="clog")
-
-    # ------------------------------------------------------------------ cuts
-
-    def cut(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
-        """Drop all frames in one direction."""
-        return self._on_wire("cut", sources, targets, both, kind="cut")
-
-    def blackhole(self, sources: Names, targets: Names, *, both: bool = False) -> FaultHandle:
-        """Drop all frames on established connections, like a firewall that lost its state.
-
-        Neither end is notified. New connections work.
-        """
-        return self._on_wire("blackhole", sources, targets, both, kind="blackhole")
-
-    def partition(self, one: Names, other: Names) -> FaultHandle:
-        """Partition two sides in both directions."""
-        return self._on_wire("partition", one, other, both=True, kind="cut")
+    # ------------------------------------------------------------------ the network
 
     def bridge(self, node: str, left: Names, right: Names) -> FaultHandle:
         """Partition two sides, except for one node that both can reach."""
@@ -271,6 +207,17 @@ class Faults(WorldBase):
     def jump(self, node: str, ms: int) -> FaultHandle:
         """Move a node's wall clock; stopping the fault moves it back."""
         return self._clock(node, f"jump {node} by {ms:+g} ms", ms)
+
+    def crash_actor(self, node: str, path: str) -> None:
+        """Crash one actor, as if it had raised an exception.
+
+        Its supervisor restarts it or gives up. Then the node exits, and its state is `crashed`.
+        """
+        self._crash_actor(self.node(node, UP), path)
+        self.event("fault", f"crash {node}/{path}", node)
+
+    def _crash_actor(self, node: str, path: str) -> None:
+        raise NotPossible(f"this world cannot crash {node}/{path}")
 
     def freeze_actor(self, node: str, path: str) -> FaultHandle:
         """Stop one actor of a node from handling messages; its mailbox fills."""
@@ -421,12 +368,14 @@ class Faults(WorldBase):
         self, text: str, ways: tuple[tuple[Selection, Selection], ...], **rule: Any
     ) -> FaultHandle:
         try:
-            template = FaultRule(sources=_NOBODY, targets=_NOBODY, tally=FaultTally(text), **rule)
+            tally = FaultTally(text, rule.pop("times", math.inf))
+            template = FaultRule(sources=_NOBODY, targets=_NOBODY, tally=tally, **rule)
             fault = NetworkFault(template, ways, self._network_fault)
             fault.start(self.everyone())
         except (ValueError, TypeError) as error:
             raise ScenarioError(f"{text}: {error}") from None
         handle = self._handle(text, fault.stop)
+        handle._tally = tally  # noqa: SLF001 - of this module
         self._network_faults[handle] = fault
         self.traces.tallies[self._handles[handle]] = template.tally
         return handle

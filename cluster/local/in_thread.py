@@ -18,7 +18,8 @@ import attrs
 from cluster.config import Config, load
 from cluster.errors import ConfigError, WrongContext
 from cluster.local.flags import FREE_PORT, flags_of, redis_url, texts_of
-from cluster.net.simulation.fault_rules import CLIENTS, FaultRule, FaultTally, Hosts, names
+from cluster.net.simulation.fault_rules import CLIENTS, FaultRule, FaultTally, names
+from cluster.net.simulation.network_faults import Names, NetworkFaults
 from cluster.process.starting import kept_port
 
 if TYPE_CHECKING:
@@ -189,7 +190,7 @@ class ClusterFault:
 
 
 @attrs.frozen
-class ThreadCluster:
+class ThreadCluster(NetworkFaults[ClusterFault]):
     """Nodes running in threads, created by `nodes`. They stop when the `with` block exits.
 
     Faults require the `chaos` option and work as in scenarios. Select nodes with `n1` or `n*`, all
@@ -207,50 +208,52 @@ class ThreadCluster:
         """The addresses of all nodes, for `connect`."""
         return [each.address for each in self.nodes]
 
-    def drop(
-        self, sources: Hosts, targets: Hosts, rate: float, *, message: str | None = None,
-        both: bool = False, times: float = math.inf,
-    ) -> ClusterFault:  # fmt: skip
-        """Drop a fraction of all frames, or of one message type, at most `times` times."""
-        if type(times) not in {int, float} or not times >= 0:
-            raise ConfigError(f"times: expected a number of frames, not {times!r:.80}")
-        return self._begin(sources, targets, both, times, kind="drop", rate=rate, message=message)
+    def bridge(self, node: str, left: Names, right: Names) -> ClusterFault:
+        """Partition two sides, except for one node that both can reach."""
+        middle = self._hosts(self._node(node).id)
+        sides = self._hosts(left) - middle, self._hosts(right) - middle
+        return self._begin(f"bridge {left} <-> {node} <-> {right}", *sides, both=True, kind="cut")
 
-    def delay(
-        self, sources: Hosts, targets: Hosts, low_ms: float, high_ms: float, *,
-        distribution: str = "uniform", message: str | None = None, both: bool = False,
-    ) -> ClusterFault:  # fmt: skip
-        """Add latency; `distribution` is uniform, exponential or pareto."""
-        return self._begin(
-            sources, targets, both, kind="delay", low_s=low_ms / 1000, high_s=high_ms / 1000,
-            distribution=distribution, message=message,
-        )  # fmt: skip
+    def isolate(self, node: str) -> ClusterFault:
+        """Isolate a node from all other nodes and clients."""
+        alone = self._hosts(self._node(node).id)
+        rest = self._hosts("*") - alone
+        return self._begin(f"isolate {node}", alone, rest, both=True, kind="cut")
 
-    def cut(self, sources: Hosts, targets: Hosts, *, both: bool = False) -> ClusterFault:
-        """Drop all frames in one direction."""
-        return self._begin(sources, targets, both, kind="cut")
+    def stop_node(self, node: str) -> None:
+        """Shut a node down cleanly; see `ThreadNode.stop`."""
+        self._node(node).stop()
 
-    def partition(self, one: Hosts, other: Hosts) -> ClusterFault:
-        """Partition two sides in both directions."""
-        return self.cut(one, other, both=True)
+    def restart(self, node: str) -> None:
+        """Start a stopped node; see `ThreadNode.start`."""
+        self._node(node).start()
 
     def heal(self) -> None:
         """End all faults; lost frames stay lost."""
         self._faults.close()
 
+    def _node(self, name: str) -> ThreadNode:
+        by_id = {each.id: each for each in self.nodes}
+        if name not in by_id:
+            raise ConfigError(f"unknown node {name!r:.80}; choose from {', '.join(by_id)}")
+        return by_id[name]
+
+    def _on_wire(
+        self, text: str, sources: Names, targets: Names, both: bool, **rule: Any
+    ) -> ClusterFault:
+        text = f"{text} {sources} {'<->' if both else '->'} {targets}"
+        return self._begin(text, self._hosts(sources), self._hosts(targets), both, **rule)
+
     def _begin(
-        self, sources: Hosts, targets: Hosts, both: bool, times: float = math.inf, **fields: Any
+        self, text: str, sources: frozenset[str], targets: frozenset[str], both: bool, **fields: Any
     ) -> ClusterFault:
         """Give all nodes a fault rule for one direction, or for both."""
-        arrow = "<->" if both else "->"
-        tally = FaultTally(f"{fields['kind']} {sources} {arrow} {targets}", times)
-        source_hosts = self._hosts(sources)
-        target_hosts = self._hosts(targets)
-        directions = [(source_hosts, target_hosts)]
+        directions = [(sources, targets)]
         if both:
-            directions.append((target_hosts, source_hosts))
+            directions.append((targets, sources))
         with ExitStack() as undo:
             try:
+                tally = FaultTally(text, fields.pop("times", math.inf))
                 for senders, receivers in directions:
                     rule = FaultRule(sources=senders, targets=receivers, tally=tally, **fields)
                     for each in self.nodes:
@@ -259,7 +262,7 @@ class ThreadCluster:
                 raise ConfigError(str(error)) from None
             return self._faults.enter_context(ClusterFault(tally, undo.pop_all()))
 
-    def _hosts(self, patterns: Hosts) -> frozenset[str]:
+    def _hosts(self, patterns: Names) -> frozenset[str]:
         """Return ids and addresses: a node that has just started knows only the latter."""
         known = {each.id: each.address for each in self.nodes} | {CLIENTS: CLIENTS}
         found: list[str] = []

@@ -4,10 +4,13 @@ import asyncio
 import re
 import socket
 import time
+from contextlib import suppress
+from inspect import signature
 from pathlib import Path
 
 import pytest
 
+from chaos.world import World
 from cluster import local
 from cluster.client import asyncio as on_asyncio
 from cluster.client.blocking import connect
@@ -133,9 +136,9 @@ def test_celery_sends_a_task_twice_if_the_answer_is_lost(cluster):
 
 def test_a_fault_outlasts_a_restart():
     with started(1) as cluster:
-        cluster.nodes[0].stop()
+        cluster.stop_node("n1")
         cut = cluster.cut("c*", "n1")
-        cluster.nodes[0].start()
+        cluster.restart("n1")
         with pytest.raises(ClusterError), connect(*cluster.addresses, timeout=0.2):
             pass
         cut.stop()
@@ -150,3 +153,36 @@ def test_mistakes_are_named(cluster):
         cluster.drop("*", "*", 30)
     with local.nodes(1, virtual_nodes=256) as plain, pytest.raises(ConfigError, match="chaos=True"):
         plain.cut("*", "*")
+
+
+@pytest.mark.parametrize(
+    "name", ["drop", "clog", "bridge", "isolate", "heal", "stop_node", "restart"]
+)
+def test_faults_take_the_same_arguments_as_in_scenarios(name):
+    ours, theirs = (signature(getattr(kind, name)) for kind in (local.ThreadCluster, World))
+    assert ours.parameters == theirs.parameters
+
+
+@pytest.mark.parametrize(
+    ("name", "arguments"),
+    [
+        ("duplicate", ("n*", "c*", 1)),
+        ("reorder", ("n*", "c*", 1, 10)),
+        ("corrupt", ("n*", "c*", 1)),
+        ("slow_link", ("n*", "c*", 10_000)),
+        ("clog", ("n*", "c*")),
+        ("blackhole", ("n*", "c*")),
+        ("bridge", ("n2", "n*", "c*")),
+        ("isolate", ("n1",)),
+    ],
+)
+def test_each_network_fault_of_scenarios_hits_frames_and_ends(cluster, name, arguments):
+    with dial(cluster.nodes[0]) as link, connect(*cluster.addresses, timeout=PATIENCE_S) as cache:
+        assert answer(link, "PING") == b"+PONG\r\n"
+        with getattr(cluster, name)(*arguments) as fault:
+            link.sendall(b"PING\r\n")
+            with suppress(ClusterError):
+                cache.get(name, timeout=0.05)
+            block_until(lambda: fault.frames)
+    with dial(cluster.nodes[0]) as link:
+        assert answer(link, "PING") == b"+PONG\r\n"

@@ -95,6 +95,7 @@ class FaultsTopic:
         self._tallies: Final[dict[str, FaultTally]] = {}
         """Of the latest faults by id, also after their end."""
         self._lag_ms = 0
+        self._crashes = 0
         self._frozen: Final[dict[str, None]] = {}
         self._squeezed: Final[dict[str, None]] = {}
         self._actions: Final[dict[str, tuple[Topic, *tuple[str, ...]]]] = {
@@ -104,6 +105,7 @@ class FaultsTopic:
             "list": (self._list,),
             "skew": (self._skew, "ms"),
             "lag": (self._lag, "ms"),
+            "crash": (self._crash, "actor"),
             "freeze": (self._freeze, "actor"),
             "thaw": (self._thaw, "actor"),
             "squeeze": (self._squeeze, "actor"),
@@ -229,6 +231,7 @@ class FaultsTopic:
             "frames": {fault_id: each.frames for fault_id, each in self._tallies.items()},
             "skew_ms": self._faults.clock.skew_ms,
             "lag_ms": self._lag_ms,
+            "crashes": self._crashes,
             "frozen": list(self._frozen),
             "squeezed": list(self._squeezed),
         }
@@ -247,6 +250,16 @@ class FaultsTopic:
         self._lag_ms = given.whole("ms", default=0, low=0, high=LAG_MS_MAX)
         self._system.ref(LAG_INJECTOR).tell_control(Lag(self._lag_ms / 1000))
         return {"lag_ms": self._lag_ms}
+
+    async def _crash(self, given: Arguments, _: float) -> Any:
+        """Crash `actor`. The answer may be lost if it passes through that actor."""
+        try:
+            path = self._system.ref(given.text("actor")).path
+            self._system.crash(path)
+        except NoSuchActor as error:
+            raise InvalidValue(f"{given.topic}: {error}") from None
+        self._crashes += 1
+        return {"crashed": path}
 
     async def _freeze(self, given: Arguments, _: float) -> Any:
         """Suspend `actor`: it handles no messages, and its mailbox fills."""

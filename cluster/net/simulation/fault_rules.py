@@ -10,7 +10,7 @@ Nothing here draws a random number, reads a clock or knows a connection.
 
 import math
 import threading
-from collections.abc import Callable, Collection
+from collections.abc import Callable, Collection, Iterable
 from typing import Final, Literal, NamedTuple, TypeAlias, get_args
 
 import attrs
@@ -59,6 +59,10 @@ class FaultTally:
     frames_max: float = math.inf
     frames: int = 0
     _lock: threading.Lock = attrs.field(factory=threading.Lock, repr=False)
+
+    def __attrs_post_init__(self) -> None:
+        if type(self.frames_max) not in {int, float} or not self.frames_max >= 0:
+            raise ValueError(f"times: expected a number of frames, not {self.frames_max!r:.80}")
 
     def hit(self) -> bool:
         """Count a frame; False if the fault is used up."""
@@ -382,7 +386,7 @@ class FaultTable:
             changed()
 
 
-def names(hosts: Hosts) -> frozenset[str]:
+def names(hosts: str | Iterable[str]) -> frozenset[str]:
     """The names of one or several hosts."""
     return frozenset((hosts,)) if isinstance(hosts, str) else frozenset(hosts)
 
