@@ -112,3 +112,14 @@ def test_a_listing_is_false_without_keys(hypercache):
     assert not hypercache.keys("b")
     keys = hypercache.keys("a")
     assert [bool(keys), bool(keys), sorted(keys)] == [True, True, ["a1", "a2"]]
+
+
+@in_time
+async def test_a_load_whose_timeout_looks_like_a_ttl_is_reported(town):
+    async def load():
+        return 1
+
+    async with town.client("a") as cache:
+        for options, count in (({}, 0), ({"timeout": 300, "ttl": 9}, 0), ({"timeout": 300}, 1)):
+            await cache.get_or_load("k", load, **options)
+            assert warnings() == count

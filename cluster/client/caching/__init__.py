@@ -19,6 +19,7 @@ get `Contended` only if `timeout` is set and another caller takes longer than th
 
 import functools
 import inspect
+import weakref
 from collections.abc import Callable, Coroutine, Iterable
 from typing import Any, Final, ParamSpec, Protocol, TypeVar, cast, overload
 
@@ -362,6 +363,8 @@ class _Results:
         wanted = self._wanted(args, kwargs, load)
         if wanted is None:
             return await call()
+        if self._keys is None and self._options.name is None:
+            self._warn_if_key_is_shared(cache, wanted.encoded)
         try:
             return await cache._loads.get(wanted)  # noqa: SLF001 - of this package
         except _OwnError as raised:
@@ -372,6 +375,17 @@ class _Results:
             warn(f"{self._name} is called without its cache", error)
             return await call()
         raise own.error.with_traceback(own.trace)
+
+    def _warn_if_key_is_shared(self, cache: _cache.Cache, key: bytes) -> None:
+        """With cachetools, each function has its own cache, so its `key` need not name it."""
+        users = _users_of(weakref.ref(cache), key)
+        if self._name not in users:
+            users.append(self._name)
+            if users[0] != self._name:
+                warn(
+                    f"{self._name} gets the results of {users[0]}, because `key` returns the same "
+                    "key for both. Give each a `name`, or the same one if that is intended"
+                )
 
     def _wanted(
         self, args: tuple[Any, ...], kwargs: dict[str, Any], load: Callable[[], Any]
@@ -421,6 +435,12 @@ class _Results:
                 f"{self._name} has a different key in the background: its arguments were changed, "
                 "or its key depends on a threading.local. Use a ContextVar, or leave out `refresh`"
             )
+
+
+@functools.lru_cache(maxsize=1024)
+def _users_of(_client: object, _key: bytes) -> list[str]:
+    """Return the list of the functions that have recently used a key."""
+    return []
 
 
 class _OwnError(Exception):

@@ -170,6 +170,8 @@ class Cache(AtomicCache):
             InvalidValue: `loader`, `ttl`, `stale` or `timeout` is not allowed.
         """
         wanted = Loading(key, loader, ttl, stale, strict, check_timeout(timeout))
+        if ttl is None and wanted.wait_s > WAIT_S:
+            self._warn_if_meant_as_ttl(timeout)
         value: T = await self._loads.get(wanted)
         return value
 

@@ -61,3 +61,19 @@ async def test_invalidate_covers_the_values_that_fastapi_passes_for_a_default():
             with logged() as lines:
                 await prices.invalidate(shop=7)
             assert (await prices(7, 10), len(lines)) == (old + 1, 1)
+
+
+@in_time
+async def test_two_functions_with_the_same_custom_key_get_a_warning(town):
+    async with town.client("a") as cache:
+
+        async def user(number):
+            return "Ada"
+
+        async def order(number):
+            return "tea"
+
+        for function, warnings in ((user, 0), (user, 0), (order, 1)):
+            with logged() as lines:
+                await cached(cache, 60, key=str)(function)(7)
+            assert len(lines) == warnings
