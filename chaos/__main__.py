@@ -58,8 +58,8 @@ def _act(arguments: Sequence[str] | None) -> int:
 
     from chaos.explore.command import add_explore_parser  # noqa: PLC0415 - see above
     from chaos.runner.catalogue import add_list_parser  # noqa: PLC0415 - see above
-    from chaos.runner.command import add_run_parser  # noqa: PLC0415 - see above
     from chaos.runner.program import program  # noqa: PLC0415 - see above
+    from chaos.search.command import add_run_parser  # noqa: PLC0415 - see above
     from chaos.swarm.command import add_parser  # noqa: PLC0415 - see above
     from chaos.table.command import add_table_parser  # noqa: PLC0415 - see above
 

@@ -1,36 +1,27 @@
-"""The command `run`: plays one scenario, simulated or on real processes, and prints the result."""
+"""What the commands that run scenarios share: argument checks, Ctrl-C and printing a run."""
 
 import argparse
-import json
-import multiprocessing
 import os
-import random
 import re
 import shlex
 import signal
 import sys
-import tempfile
 from collections import Counter
-from collections.abc import Iterator
+from collections.abc import Iterable, Iterator
 from contextlib import contextmanager
-from multiprocessing.connection import Connection
 from pathlib import Path
 from types import FrameType
-from typing import Any, Final
+from typing import Final
 
 import attrs
-from loguru import logger
 
 from actors.tracing import explain_calls
 from chaos.checkers.phrases import counted
-from chaos.errors import ScenarioError
 from chaos.history.result import Run, Verdict
 from chaos.history.violation import Violation
 from chaos.runner.files import why_no_file, why_no_folder
-from chaos.runner.scenario import Scenario, load, run_simulated
 from chaos.world.settling import NOT_LOOKED_AT, skipped_checks
 from cluster.cli.terminal.quoting import harmless
-from cluster.unix import IS_UNIX
 
 SEED_DEFAULT: Final = 1
 SHOWN_PER_PROPERTY: Final = 2
@@ -49,121 +40,6 @@ EXIT_CODES: Final = (
 )
 
 
-def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
-    """Add the command `run` and its arguments."""
-    parser = commands.add_parser(
-        "run", help="run one scenario", description="Run one scenario and check the results.",
-        epilog=EXIT_CODES,
-    )  # fmt: skip
-    parser.set_defaults(act=_run)
-    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name from `list`")
-    parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="random seed (default: 1)")
-    parser.add_argument(
-        "--seeds", type=int, metavar="N", help="try N seeds starting at --seed, until one fails"
-    )
-    parser.add_argument("--nodes", type=int, help="number of nodes (default: the scenario's, or 5)")
-    parser.add_argument(
-        "--replication-factor", type=int, metavar="N", help="number of replicas per key"
-    )
-    parser.add_argument(
-        "--option", action="append", default=[], metavar="NAME=VALUE", type=_option,
-        help="an option for all nodes, such as memory_max=64MiB; repeatable",
-    )  # fmt: skip
-    parser.add_argument("--processes", action="store_true", help="run on real node processes")
-    parser.add_argument(
-        "--trace", type=Path, metavar="DIR",
-        help="save full traces, the log and the history in this directory",
-    )  # fmt: skip
-    parser.add_argument("--report", type=Path, metavar="FILE.html", help="write a report")
-    parser.add_argument("--json", action="store_true", help="print the result as JSON")
-
-
-def _option(text: str) -> tuple[str, Any]:
-    name, equals, value = text.partition("=")
-    if not equals:
-        raise argparse.ArgumentTypeError(f"an option must be NAME=VALUE, not {text!r}")
-    for kind in (int, float):
-        try:
-            return name, kind(value)
-        except ValueError:
-            continue
-    return name, value
-
-
-def _run(arguments: argparse.Namespace) -> int:
-    play = _play_seed if arguments.seeds is None else _search
-    run = bad_paths(arguments) or play(arguments)
-    if isinstance(run, str):
-        sys.stderr.writelines(f"{harmless(line)}\n" for line in f"chaos: {run}".splitlines())
-        return Verdict.USAGE.exit_code
-    if arguments.json:
-        sys.stdout.write(f"{json.dumps(run.as_json(), indent=1)}\n")
-    else:
-        show(run, arguments.report)
-    if arguments.report is not None:
-        from chaos.report.page import write  # noqa: PLC0415 - only where there is a report to write
-
-        write(run, arguments.report)
-    return run.verdict.exit_code
-
-
-def _play_seed(arguments: argparse.Namespace) -> Run | str:
-    """Load and play the scenario; return the run, or why there is none."""
-    random.seed(arguments.seed)  # for the application: its jitter has to repeat, too
-    try:
-        scenario = load(arguments.scenario)
-    except ScenarioError as error:
-        return str(error)
-    folder = arguments.trace or _folder(scenario, arguments.seed)
-    return _rejected_if_untested(_play(scenario, arguments, folder))
-
-
-def _search(arguments: argparse.Namespace) -> Run | str:
-    """Play seed after seed, advancing `arguments.seed`, and print how many have held.
-
-    Return the first run that does not hold, or else the last one. A text says why there is no run.
-    """
-    run: Run | str = f"--seeds: must be at least 1, not {arguments.seeds}"
-    held = 0
-    while held < arguments.seeds:
-        run = _play_apart(arguments)
-        if isinstance(run, str) or run.verdict is not Verdict.HELD:
-            break
-        held += 1
-        arguments.seed += 1
-    if held and not arguments.json:
-        _say(f"seeds that held: {held}; the {'last' if held == arguments.seeds else 'next'} one:")
-    return run
-
-
-def _play_apart(arguments: argparse.Namespace) -> Run | str:
-    """Play one seed in a child process, so that it leaves no state to the next one.
-
-    A replay of the next seed alone would lack that state of the application.
-    """
-    reader, writer = multiprocessing.Pipe(duplex=False)
-    context = (
-        multiprocessing.get_context("fork") if IS_UNIX else multiprocessing.get_context("spawn")
-    )
-    child = context.Process(target=_play_in_child, args=(arguments, reader, writer), daemon=True)
-    with reader, writer:
-        child.start()
-        writer.close()
-        try:
-            run: Run | str = reader.recv()
-        except EOFError:
-            run = f"the process of seed {arguments.seed} exited without a result"
-    child.join()
-    return run
-
-
-def _play_in_child(arguments: argparse.Namespace, reader: Connection, writer: Connection) -> None:
-    signal.signal(signal.SIGINT, signal.SIG_DFL)  # the parent reports it
-    logger.remove()  # a spawned process starts with the default handler
-    reader.close()
-    writer.send(_play_seed(arguments))
-
-
 def bad_paths(arguments: argparse.Namespace) -> str:
     """Return why an output path cannot be written, to say so before a long run; empty: all can."""
     if arguments.trace is not None and (why := why_no_folder(arguments.trace)):
@@ -173,7 +49,7 @@ def bad_paths(arguments: argparse.Namespace) -> str:
     return ""
 
 
-def _rejected_if_untested(run: Run) -> Run:
+def rejected_if_untested(run: Run) -> Run:
     """Turn a run without any client operation into a usage error: it has tested nothing."""
     if run.verdict is not Verdict.HELD or run.outcomes or run.calls:
         return run
@@ -182,30 +58,6 @@ def _rejected_if_untested(run: Run) -> Run:
         "`async with world.cache() as cache: ...`"
     )
     return attrs.evolve(run, verdict=Verdict.USAGE, error=error)
-
-
-def _folder(scenario: Scenario, seed: int) -> Path:
-    """Return an unused path for what a failed run leaves.
-
-    The folder is created when it is needed.
-    """
-    made = tempfile.mkdtemp(prefix=f"chaos-{scenario.name}-seed{seed}-")
-    Path(made).rmdir()
-    return Path(made)
-
-
-def _play(scenario: Scenario, arguments: argparse.Namespace, folder: Path) -> Run:
-    options = dict(arguments.option)
-    if arguments.replication_factor is not None:
-        options["replication_factor"] = arguments.replication_factor
-    is_traced = bool(arguments.trace or arguments.report)
-    how = {"seed": arguments.seed, "nodes": arguments.nodes, "trace": is_traced}
-    if arguments.processes:
-        from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - needs what simulations do not
-
-        return run_processes(scenario, options=options, trace_dir=folder, **how)
-    with ending_at_once():
-        return run_simulated(scenario, options=options, trace_dir=folder, **how)
 
 
 @contextmanager
@@ -234,8 +86,8 @@ def _end(_signal: int, _frame: FrameType | None) -> None:
 # ---------------------------------------------------------------------- for people
 
 
-def show(run: Run, report: Path | None = None) -> None:
-    """Print a run for people, and the path of its report."""
+def show(run: Run, report: Path | None = None, notes: Iterable[str] = ()) -> None:
+    """Print a run, further lines about it, and the path of its report."""
     _say(f"{run.scenario}: {run.verdict.value.upper()}")
     where = "virtual" if run.simulated else "real"
     _say(f"  seed {run.seed}, {counted(run.nodes, 'node')}, {run.duration_s:.1f} {where} seconds")
@@ -243,6 +95,8 @@ def show(run: Run, report: Path | None = None) -> None:
         _say(f"  {line}")
     if run.verdict is not Verdict.USAGE:
         _show_what_happened(run)
+    for line in notes:
+        _say(f"  {line}")
     if run.trace_dir:
         _say()
         _say(f"  traces, log and history: {run.trace_dir}")

@@ -19,6 +19,7 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
+from types import TracebackType
 from typing import Any, Final
 
 import attrs
@@ -37,12 +38,10 @@ from chaos.runner.node_options import by_field
 from chaos.runner.program import program
 from chaos.simulated.cluster import SimulatedCluster
 from chaos.simulated.watch import Stuck, counters_of, replicator_counters
+from chaos.simulated.workers.points import is_users
+from chaos.simulated.workers.watchdog import WorkerHung
 from chaos.simulated.world import DISK_LATENCY_S, SimulatedWorld, checked_options, crash_text
 from chaos.world import Client, Workload, World
-from chaos.world.bursts import Bursts
-from chaos.world.faults import Faults
-from chaos.world.open_loads import OpenLoads
-from chaos.world.settling import Settling
 from cluster.environment import BuggifySites
 from cluster.errors import ConfigError, WrongContext
 
@@ -53,7 +52,6 @@ BOOTS_MAX: Final = 4
 """Most boots of a node, as the process of a real one allows."""
 LOG_LINES_KEPT: Final = 20_000
 TRACEBACKS_MAX: Final = 5
-NOT_THE_USERS: Final = sys.stdlib_module_names | {"actors", "chaos", "cluster", "outcome", "trio"}
 NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unrecognized yield")
 """How code for asyncio fails on trio."""
 TRANSPORT_IGNORED: Final = "the simulation ignores the option transport; use --processes to test it"
@@ -146,6 +144,7 @@ def run_simulated(
     flows: bool = True,
     buggify_sites: BuggifySites | None = None,
     horizon_s: float = HORIZON_S,
+    on_error: Callable[[BaseException], object] | None = None,
 ) -> Run:
     """Play a scenario under virtual time; equal arguments give equal runs.
 
@@ -159,11 +158,13 @@ def run_simulated(
         flows: keep frames, for the report.
         buggify_sites: buggify sites of the product that are on.
         horizon_s: most virtual seconds that the run may take.
+        on_error: receives the exception that ended the run, if any.
     """
     stage = _SimulatedStage(
         scenario, seed, nodes, options, buggify_sites, keep_frames=flows, keep_records=trace
     )
-    stage.play(horizon_s)
+    if (error := stage.play(horizon_s)) is not None and on_error is not None:
+        on_error(error)
     run = stage.result()
     if trace_dir is not None and (trace or stage.is_worth_keeping(run)):
         cluster = stage.cluster
@@ -312,20 +313,30 @@ class _SimulatedStage(ScenarioStage):
             at_s = self.cluster.clock.current_time()
             self.lines.append(f"{at_s:.6f} {node} {level} {record['message']}")
 
-    def play(self, horizon_s: float) -> None:
-        """Play the whole run; errors become its verdict."""
+    def play(self, horizon_s: float) -> BaseException | None:
+        """Play the whole run. An exception becomes its verdict, and is returned."""
         handler = logger.add(self.log, format="{message}", level="DEBUG")
         try:
             with awaited(self._scenario.path):
                 run_virtual(self._run, seed=self._seed, horizon_s=horizon_s)
-        except (Deadlock, HorizonPassed, Spinning) as error:
-            self.fail(Verdict.NOT_LIVE, f"{type(error).__name__}: {error}")
-        except ConfigError as error:
-            self.fail(Verdict.USAGE, str(error))
         except BaseException as error:  # noqa: BLE001 - see `judged`
-            self.fail(*judged(error, self._scenario.path))
+            return self._record_failure(_unwrapped(error))
         finally:
             logger.remove(handler)
+            if self.world is not None:
+                self.world.supervisor.patches.close()
+        return None
+
+    def _record_failure(self, error: BaseException) -> BaseException:
+        if isinstance(error, Deadlock | HorizonPassed | Spinning | WorkerHung):
+            stacks = [] if self.world is None else [*self.world.supervisor.describe_unfinished()]
+            error.args = ("\n".join([str(error), *stacks]),)
+            self.fail(Verdict.NOT_LIVE, f"{type(error).__name__}: {error}")
+        elif isinstance(error, ConfigError):
+            self.fail(Verdict.USAGE, str(error))
+        else:
+            self.fail(*judged(error, self._scenario.path))
+        return error
 
     async def _run(self) -> None:
         options = checked_options(self._nodes, by_field(self._options))
@@ -337,8 +348,11 @@ class _SimulatedStage(ScenarioStage):
                 await self._play(nursery, options)
             except Exception as error:  # noqa: BLE001 - raised below, without the nursery's group
                 failure = error
-            self.end_s = trio.current_time()
-            nursery.cancel_scope.cancel("the run is over")
+            finally:
+                self.end_s = trio.current_time()
+                nursery.cancel_scope.cancel("the run is over")
+                if self.world is not None:
+                    self.world.supervisor.end()
         if failure is not None:
             raise failure
 
@@ -427,23 +441,22 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
     """
     if BaseExceptionGroup("", [error]).subgroup(KeyboardInterrupt):
         raise KeyboardInterrupt from None
-    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
-        error = error.exceptions[0]
+    error = _unwrapped(error)
     if isinstance(error, Stuck):
         return Verdict.NOT_LIVE, f"Stuck: {error}"
     if isinstance(error, NeverAwaited):
         return Verdict.USAGE, str(error)
-    if isinstance(error, AttributeError) and isinstance(error.obj, World | Client | Workload):
-        return (
-            Verdict.USAGE,
-            f"{_error_line(error, path)}; there are {', '.join(_offers(error.obj))}",
-        )
     text = _error_line(error, path)
-    if isinstance(error, ScenarioError):
+    owner = error.obj if isinstance(error, AttributeError) else None
+    if isinstance(owner, Client | Workload):
+        names = sorted(name for name in vars(type(owner)) if not name.startswith("_"))
+        return Verdict.USAGE, f"{text}; there are {', '.join(names)}"
+    if isinstance(error, ScenarioError) or isinstance(owner, World):
         return Verdict.USAGE, text
     if isinstance(error, WrongContext) or NOT_TRIO.search(text):
         hint = (
-            "a scenario runs on trio: test asyncio and threads with the hypercache_cluster fixture"
+            "a scenario runs on trio: run blocking code with world.run_worker, and test asyncio "
+            "with the hypercache_cluster fixture"
         )
         return Verdict.USAGE, f"{text}\n{hint}"
     scenario_traceback = _traceback_of(error) if path else ""
@@ -456,20 +469,24 @@ def _traceback_of(error: BaseException) -> str:
     """Return a new line and the traceback from the user's first frame on; empty without one."""
     if isinstance(error, BaseExceptionGroup):
         return "".join(dict.fromkeys(map(_traceback_of, error.exceptions[:TRACEBACKS_MAX])))
-    step = error.__traceback__
-    while step and step.tb_frame.f_globals.get("__name__", "").partition(".")[0] in NOT_THE_USERS:
-        step = step.tb_next
+    step = from_users_frame(error)
     lines = traceback.format_exception(type(error), error, step) if step else ()
     return "".join(("\n", *lines)).rstrip()
 
 
-def _offers(thing: object) -> list[str]:
-    """List what a scenario may use of a world, a client or a workload."""
-    kinds = (
-        (Faults, Bursts, OpenLoads, Settling, World) if isinstance(thing, World) else (type(thing),)
-    )
-    names = {name for kind in kinds for name in vars(kind)} | {"cache", "client"}
-    return sorted(name for name in names if not name.startswith("_"))
+def from_users_frame(error: BaseException) -> TracebackType | None:
+    """Return an exception's traceback from the user's first frame on."""
+    step = error.__traceback__
+    while step and not is_users(step.tb_frame):
+        step = step.tb_next
+    return step
+
+
+def _unwrapped(error: BaseException) -> BaseException:
+    """Remove the groups that nurseries have put around a single exception."""
+    while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
+        error = error.exceptions[0]
+    return error
 
 
 def _error_line(error: BaseException, path: str) -> str:

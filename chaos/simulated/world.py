@@ -8,8 +8,8 @@ actor runtime.
 
 import math
 from collections import Counter
-from collections.abc import Callable, Mapping
-from contextlib import AbstractAsyncContextManager, suppress
+from collections.abc import AsyncIterator, Callable, Iterable, Mapping
+from contextlib import AbstractAsyncContextManager, asynccontextmanager, suppress
 from functools import partial
 from typing import Any, ClassVar, Final
 
@@ -33,7 +33,11 @@ from chaos.simulated.watch import (
     unreachable,
     void_members,
 )
-from chaos.world import World
+from chaos.simulated.workers.clients import add_fault_points
+from chaos.simulated.workers.patches import current_process
+from chaos.simulated.workers.process import Simulation
+from chaos.simulated.workers.supervisor import Supervisor
+from chaos.world import Worker, World
 from chaos.world.base import (
     CRASHED,
     STOPPED,
@@ -166,7 +170,92 @@ class SimulatedWorld(World):
         cluster.network.delivery.on_backlog = self._take_backlog
         cluster.network.faults.on_hit = self.traces.hits.append
         self.traces.anchor_s = WALL_START_MS / 1000
+        self.supervisor: Final = Supervisor(Simulation(self, cluster, nursery))
+        self.open_random_faults: Callable[..., AbstractAsyncContextManager[None]] | None = None
+        """Implements `random_faults`. It is provided by `chaos.search`, which shrinks them."""
         self.spawn(self._watch)
+
+    # ------------------------------------------------------------------ the application
+
+    def start_worker(self, function: Callable[..., Any], *arguments: Any) -> Worker:
+        """See `World.start_worker`."""
+        return self.supervisor.start(function, *arguments)
+
+    def at_worker_exit(self, callback: Callable[[], object]) -> None:
+        """See `World.at_worker_exit`."""
+        process = current_process()
+        if process is None or process.environment is None:
+            super().at_worker_exit(callback)  # raises
+        else:
+            process.at_exit.callback(callback)
+
+    def random_faults(
+        self, *kinds: str, without: str | Iterable[str] = ()
+    ) -> AbstractAsyncContextManager[None]:
+        """See `World.random_faults`."""
+        if self.open_random_faults is None:
+            return super().random_faults()  # raises
+        return self.open_random_faults(kinds, [without] if isinstance(without, str) else without)
+
+    def pause(self, node: str) -> FaultHandle:
+        """Pause a node or worker. Of a scenario's own client, only the traffic is held."""
+        if node not in self.clients:
+            return super().pause(node)
+        worker = self.supervisor.workers.get(node)
+        end = self._hold_frames(node).stop if worker is None else worker.process.pause()
+        return self._traced(self._handle(f"pause {node}", end, node), node, "paused")
+
+    def resume(self, node: str) -> None:
+        """End every pause of a node, worker or client."""
+        if node not in self.clients:
+            super().resume(node)
+        else:
+            self._end_faults_of(node)
+
+    def isolate(self, node: str) -> FaultHandle:
+        """Cut a node, worker or client off from all others."""
+        return self.partition(node, "n*") if node in self.clients else super().isolate(node)
+
+    async def crash(self, node: str) -> None:
+        """Kill a node or worker. A scenario's own client loses its connections for good."""
+        if node not in self.clients:
+            return await super().crash(node)
+        self.kill_client(node)
+        return await trio.lowlevel.checkpoint()
+
+    def kill_client(self, name: str) -> None:
+        """Crash a worker or another client, without waiting."""
+        if (worker := self.supervisor.workers.get(name)) is None:
+            self.cluster.network.kill(name)
+        else:
+            worker.kill()
+        self.traces.effects[self.event("fault", f"crash {name}", name)] = name, "killed"
+        self._end_faults_of(name)
+
+    async def restart(self, node: str) -> None:
+        """Restart a node or worker."""
+        if node not in self.clients:
+            return await super().restart(node)
+        worker = self.supervisor.workers.get(node)
+        if worker is None or worker.process.is_alive:
+            raise NotPossible(f"{node} is not a worker that has ended, so it cannot be restarted")
+        self.event("fault", f"restart {node}", node)
+        worker.start()
+        return await trio.lowlevel.checkpoint()
+
+    def survives_a_crash(self) -> bool:
+        """Whether any one node can lose its memory without losing an acknowledged write."""
+        lives = self.cluster.lives
+        is_ready = all(name in lives and lives[name].node.serving.is_set() for name in self.nodes)
+        replicas: int = min(self._replicas, self._founders)
+        return is_ready and not void_members(self.cluster) and quorum(replicas) < replicas
+
+    async def is_whole(self) -> bool:
+        """Whether the nodes that are up are ready and reach each other."""
+        with suppress(ClusterError):
+            reached = [{*await self.cluster.reachable(name)} for name in self.up()]
+            return all(each >= {*self.up()} for each in reached) and not await self.recovering()
+        return False
 
     # ------------------------------------------------------------------ what goes on
 
@@ -318,7 +407,8 @@ class SimulatedWorld(World):
         """Return the leaves in which the digests of two owners differ."""
         return differing_leaves(self.cluster, self.up())
 
-    def connect(
+    @asynccontextmanager
+    async def connect(
         self,
         name: str,
         *,
@@ -326,11 +416,15 @@ class SimulatedWorld(World):
         near_s: float | None = None,
         direct: bool | None = None,
         **options: Any,
-    ) -> AbstractAsyncContextManager[Cache]:
+    ) -> AsyncIterator[Cache]:
         """Connect a client of that name, which knows all nodes."""
         options = {"timeout": timeout_s, "near": near_s, "direct": direct} | options
         on_call = partial(self.traces.called, name)
-        return self.cluster.client_at(name, *self.nodes, on_call=on_call, **options)
+        async with self.cluster.client_at(name, *self.nodes, on_call=on_call, **options) as cache:
+            if self.supervisor.is_active:
+                reach = partial(self.supervisor.simulation.reach, name)
+                add_fault_points(cache._driver, reach)  # noqa: SLF001 - the client has no hook
+            yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
         """Return the connection of a Redis client, which knows all nodes."""
@@ -359,12 +453,15 @@ class SimulatedWorld(World):
     def _pause(self, node: str) -> None:
         """Suspend all actors of a node, and hold the frames from and to it."""
         self._holds_of(node).hold()
+        self._clogs[node] = self._hold_frames(node)
+
+    def _hold_frames(self, node: str) -> NetworkFault:
         alone, rest = Selection((node,)), Selection((EVERYONE,), frozenset((node,)))
         placeholder = frozenset((node,))
         template = FaultRule(kind="clog", sources=placeholder, targets=placeholder)
         clog = NetworkFault(template, ((alone, rest), (rest, alone)), self._network_fault)
         clog.start(self.everyone())
-        self._clogs[node] = clog
+        return clog
 
     def _resume(self, node: str) -> None:
         self._clogs.pop(node).stop()

@@ -13,7 +13,7 @@ import multiprocessing
 import os
 import signal
 import time
-from collections.abc import Callable, Iterator
+from collections.abc import Callable, Generator
 from multiprocessing.connection import Connection, wait
 from multiprocessing.context import SpawnProcess
 from typing import Any, Final, Generic, TypeVar
@@ -64,6 +64,7 @@ class Pool(Generic[TaskT, DoneT]):
         jobs: int,
         limit_s: Callable[[TaskT], float],
         hash_seed: int = 1,
+        fresh_by: str = "",
     ) -> None:
         """Prepare the pool; `run` starts the processes.
 
@@ -72,15 +73,21 @@ class Pool(Generic[TaskT, DoneT]):
             jobs: most processes at a time.
             limit_s: returns the seconds of processor time that a task may take.
             hash_seed: hash seed of the first worker; each further one has the next.
+            fresh_by: a `multiprocessing` start method. If given, each task gets a new process, with
+                this process's hash seed and without a limit on processor time.
         """
-        require_unix("this command")  # for the limit on CPU time
+        if not fresh_by:
+            require_unix("this command")  # for the limit on CPU time
         self._work: Final = work
         self._jobs: Final = jobs
         self._limit_s: Final = limit_s
         self._hash_seed = hash_seed
-        self._context: Final = multiprocessing.get_context("spawn")
+        self._is_fresh: Final = bool(fresh_by)
+        self._context: Final[Any] = multiprocessing.get_context(fresh_by or "spawn")
 
-    def run(self, next_task: Callable[[], TaskT | None]) -> Iterator[tuple[TaskT, DoneT | Lost]]:
+    def run(
+        self, next_task: Callable[[], TaskT | None]
+    ) -> Generator[tuple[TaskT, DoneT | Lost], None, None]:
         """Yield every task with its result, in the order in which they end.
 
         Args:
@@ -98,9 +105,10 @@ class Pool(Generic[TaskT, DoneT]):
                     task = worker.task
                     assert task is not None, "only busy workers are heard"
                     done = self._result(worker)
-                    if isinstance(done, Lost):
-                        workers.remove(worker)
                     worker.task = None
+                    if isinstance(done, Lost) or self._is_fresh:
+                        workers.remove(worker)
+                        _end(worker)
                     yield task, done
         finally:
             for worker in workers:
@@ -126,15 +134,17 @@ class Pool(Generic[TaskT, DoneT]):
 
     def _start(self) -> _Worker[TaskT]:
         ours, theirs = self._context.Pipe()
-        process = self._context.Process(target=_serve, args=(theirs, self._work), daemon=True)
+        serve = _serve_once if self._is_fresh else _serve
+        process = self._context.Process(target=serve, args=(theirs, self._work), daemon=True)
         before = os.environ.get(HASH_SEED)
-        os.environ[HASH_SEED] = str(self._hash_seed)
+        if not self._is_fresh:
+            os.environ[HASH_SEED] = str(self._hash_seed)
         self._hash_seed += 1
         try:
             process.start()
         finally:
             if before is None:
-                del os.environ[HASH_SEED]
+                os.environ.pop(HASH_SEED, None)
             else:
                 os.environ[HASH_SEED] = before
         theirs.close()
@@ -181,6 +191,12 @@ def _serve(pipe: "Connection[Any, Any]", work: Callable[[Any], Any]) -> None:
             resource.RLIMIT_CPU, (math.ceil(time.process_time() + limit_s), hard_limit)
         )
         pipe.send(work(task))
+
+
+def _serve_once(pipe: "Connection[Any, Any]", work: Callable[[Any], Any]) -> None:
+    signal.signal(signal.SIGINT, signal.SIG_DFL)  # the parent reports it
+    task, _ = pipe.recv()
+    pipe.send(work(task))
 
 
 def _end(worker: _Worker[Any]) -> None:

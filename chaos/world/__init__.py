@@ -8,9 +8,10 @@ are awaited.
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
 from contextlib import asynccontextmanager, suppress
+from difflib import get_close_matches
 from functools import partial
 from itertools import count
-from typing import Any, Final
+from typing import TYPE_CHECKING, Any, Final, NoReturn
 
 import trio
 
@@ -30,6 +31,7 @@ from chaos.world.faults import FaultHandle
 from chaos.world.gauges import BASELINE, INSIDE_ONLY, LIMITS
 from chaos.world.open_loads import OpenLoads
 from chaos.world.settling import NOT_LOOKED_AT, Settling
+from chaos.world.workers import Application, Worker
 from cluster.environment import random_stream
 
 __all__ = [
@@ -40,12 +42,21 @@ __all__ = [
     "Period",
     "ScenarioError",
     "UnknownName",
+    "Worker",
     "Workload",
     "World",
 ]
 
+_SYNONYMS: Final = {
+    "kill": "crash",
+    "stop": "stop_node or crash",
+    "freeze": "pause",
+    "disconnect": "isolate",
+    "time": "now_s",
+}
 
-class World(OpenLoads, Changes, Settling):
+
+class World(Application, OpenLoads, Changes, Settling):
     """The running cluster that is passed to a scenario.
 
     Attributes:
@@ -67,6 +78,14 @@ class World(OpenLoads, Changes, Settling):
         """Nodes that count as stopped, but still run until their shutdown has ended."""
         self._has_reported_unseen = False
 
+    if not TYPE_CHECKING:  # type checkers find such mistakes only without this method
+
+        def __getattr__(self, name: str) -> NoReturn:
+            known = [each for each in dir(World) if not each.startswith("_")]
+            close = _SYNONYMS.get(name) or " or ".join(get_close_matches(name, known, 2, 0.7))
+            hint = f"did you mean {close}?" if close else "see docs/reference/testing.md"
+            raise AttributeError(f"the world has no {name!r}; {hint}", name=None, obj=self)
+
     # ------------------------------------------------------------------ time
 
     async def sleep(self, seconds: float) -> None:
@@ -79,7 +98,7 @@ class World(OpenLoads, Changes, Settling):
     # ------------------------------------------------------------------ lives of nodes
 
     async def crash(self, node: str) -> None:
-        """Kill a node like SIGKILL: no cleanup runs, and its memory is lost."""
+        """Kill a node or worker like SIGKILL: no cleanup runs, and its memory is lost."""
         if self.node(node) in self._stopping:
             self._stopping.remove(node)
             self._to_state(node, CRASHED)
@@ -118,7 +137,7 @@ class World(OpenLoads, Changes, Settling):
         self._end_faults_of(node)
 
     async def restart(self, node: str) -> None:
-        """Start a node that is down, without its old memory, under the same name and address."""
+        """Restart a node without its old memory, or a worker from the start of its function."""
         self.node(node, CRASHED, STOPPED, FAILED)
         await self.confirmed()
         self._to_state(node, STARTING)

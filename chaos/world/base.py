@@ -210,6 +210,8 @@ class WorldBase(abc.ABC):
             NotPossible: it is in another state.
         """
         if name not in self.states:
+            if type(name) is not str:
+                raise UnknownName(f"expected a name such as 'n1' or worker.name, not {name!r:.80}")
             raise UnknownName(f"unknown node {name!r:.80}; choose from {', '.join(self.states)}")
         if states and self.states[name] not in states:
             raise NotPossible(f"node {name} is {self.states[name]}, not {' or '.join(states)}")

@@ -219,6 +219,11 @@ class Cache:
             driver.close()
         return session
 
+    def _start(self) -> None:
+        """Connect now instead of at the first call."""
+        _, _, settings, _ = self._arguments
+        self._driver.start(settings.timeout_s)
+
     @property
     def _driver(self) -> ThreadsDriver:
         session: Any = self._session
@@ -404,7 +409,7 @@ def connect(
     cache = Cache(seeds, codec, settings, access)
     if required:
         try:
-            cache._driver.start(settings.timeout_s)  # noqa: SLF001 - the other half of its making
+            cache._start()  # noqa: SLF001 - the other half of its making
         except BaseException:
             cache.close()
             raise

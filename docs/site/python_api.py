@@ -25,6 +25,14 @@ SECTION = re.compile(r"(Args|Attributes|Raises|Returns|Yields):\n(.*)", re.DOTAL
 SIGNATURE_WIDTH = 90
 COMMON_USES = 3
 """A parameter or exception is described only once if this many methods share it."""
+MAIN_METHODS = {
+    "World": (
+        *("run_workers", "run_worker", "start_worker", "at_worker_exit", "cache", "random_faults"),
+        *("pause", "resume", "crash", "restart", "isolate", "cut", "drop", "delay", "heal"),
+        *("sleep", "now_s"),
+    )
+}
+"""The methods that most users need, which come before the other methods of their class."""
 
 
 def markdown(text: str) -> str:
@@ -230,7 +238,12 @@ def _methods(owner: str, methods: dict[str, Any]) -> Iterator[str]:
     for name in types | texts:
         term = f"`{name}: {types[name]}`" if name in types else f"`{name}`"
         yield f"* {term}: {texts[name]}" if name in texts else f"* {term}"
-    for name, method in methods.items():
+    main = MAIN_METHODS.get(owner, ())
+    for number, name in enumerate(dict.fromkeys([*main, *methods])):
+        if main and number == len(main):
+            yield f"### Advanced methods of `{owner}`"
+            yield "These mainly test the cluster itself."
+        method = methods[name]
         yield from (f"#### `{owner}.{name}`", _signature(name, method, types.items()))
         yield from _paragraphs(inspect.getdoc(method), texts.items())
 

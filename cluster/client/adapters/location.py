@@ -62,6 +62,10 @@ class Location:
         self._store: Final = FrameworkStore(self._client, options.get("timeout", TIMEOUT_S_DEFAULT))
         self._config_error = ""
 
+    def copy_at(self, address: str) -> "Location":
+        """Return an unused location with the same options, for a simulated process."""
+        return Location([address], self._options)
+
     def begin_call(self) -> FrameworkStore:
         """Return the store. The wait for a shared node counts for the timeout of the call.
 

@@ -13,10 +13,10 @@ import pytest
 
 from chaos.__main__ import EXIT_INTERRUPTED, EXIT_PIPE, main
 from chaos.history.result import Verdict
-from chaos.runner import command
 from chaos.runner.catalogue import built_in
 from chaos.runner.command import folded
 from chaos.runner.scenario import Scenario, command_of
+from chaos.search import command
 from chaos.swarm.kinds import DEFAULT_KINDS
 from chaos.swarm.show import command as swarm_command
 from tests.chaos.kit.playing import DIFFERS, HOLDS

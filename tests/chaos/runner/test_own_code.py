@@ -39,7 +39,7 @@ def run(written, tmp_path, monkeypatch, capsys):
 
 @pytest.mark.slow
 @pytest.mark.parametrize(
-    "start", ["## Test your application", pytest.param("", id="all", marks=pytest.mark.nightly)]
+    "start", ["## More examples", pytest.param("", id="all", marks=pytest.mark.nightly)]
 )
 def test_the_manual_shows_real_output(start, tmp_path):
     check_walk_through(GUIDE, tmp_path, start=start)

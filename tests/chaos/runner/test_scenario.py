@@ -83,7 +83,7 @@ def test_a_scenario_that_holds(written, tmp_path):
         ("await world.sleep(-1)", Verdict.USAGE, "mine.py:3: ScenarioError: sleep"),
         ("await world.settle(timeout=0)", Verdict.USAGE, "ScenarioError: settle"),
         ("raise KeyError('k')", Verdict.FAILED, "mine.py:3: KeyError: 'k'"),
-        ("world.explode('n1')", Verdict.USAGE, "'explode'; there are add_node, blackhole"),
+        ("world.kill('n1')", Verdict.USAGE, "'kill'; did you mean crash?"),
         ("len(7)", Verdict.FAILED, "mine.py:3: TypeError: "),
         ("world.crash('n1')", Verdict.USAGE, "mine.py:3: crash(...) was never awaited: `await` is"),
         ("await world.crash('n1'); x = world.sleep(1)", Verdict.USAGE, "mine.py:3: sleep(...) was"),

@@ -1,0 +1,212 @@
+"""The command `run`: tries seeds of a scenario, and prints the first failure or the last run.
+
+Every further run gets a new process, so that the application's state cannot affect a replay.
+"""
+
+import argparse
+import json
+import math
+import multiprocessing
+import os
+import random
+import sys
+import tempfile
+from collections.abc import Callable
+from contextlib import closing, redirect_stderr, redirect_stdout
+from functools import partial
+from io import StringIO
+from pathlib import Path
+from typing import Any
+
+import attrs
+from loguru import logger
+
+from chaos.errors import ScenarioError
+from chaos.history.result import Verdict
+from chaos.runner.command import (
+    EXIT_CODES,
+    SEED_DEFAULT,
+    bad_paths,
+    ending_at_once,
+    rejected_if_untested,
+    show,
+)
+from chaos.runner.scenario import Scenario, load
+from chaos.search.findings import Finding, is_repeatable, shrink
+from chaos.search.trials import Trial, TrialResult, format_faults, parse_faults, play_trial
+from chaos.swarm.pool import Lost, Pool
+from cluster.cli.terminal.quoting import harmless
+from cluster.unix import IS_UNIX
+
+
+def add_run_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
+    """Add the command `run` and its arguments."""
+    parser = commands.add_parser(
+        "run", help="run one scenario", description="Run one scenario and check the results.",
+        epilog=EXIT_CODES,
+    )  # fmt: skip
+    parser.set_defaults(act=_run, folder="")
+    parser.add_argument("scenario", metavar="SCENARIO", help="a file, or a name from `list`")
+    parser.add_argument("--seed", type=int, default=SEED_DEFAULT, help="random seed (default: 1)")
+    parser.add_argument(
+        "--seeds", type=int, metavar="N", help="try N seeds starting at --seed, until one fails"
+    )
+    parser.add_argument(
+        "--jobs", type=int, metavar="N", help="processes for --seeds (default: one per core)"
+    )
+    parser.add_argument(
+        "--faults", type=parse_faults, metavar="IDS", help="run once with only these random faults"
+    )
+    parser.add_argument("--nodes", type=int, help="number of nodes (default: the scenario's, or 5)")
+    parser.add_argument(
+        "--replication-factor", type=int, metavar="N", help="number of replicas per key"
+    )
+    parser.add_argument(
+        "--option", action="append", default=[], metavar="NAME=VALUE", type=_option,
+        help="an option for all nodes, such as memory_max=64MiB; repeatable",
+    )  # fmt: skip
+    parser.add_argument("--processes", action="store_true", help="run on real node processes")
+    parser.add_argument(
+        "--trace", type=Path, metavar="DIR",
+        help="save full traces, the log and the history in this directory",
+    )  # fmt: skip
+    parser.add_argument("--report", type=Path, metavar="FILE.html", help="write a report")
+    parser.add_argument("--json", action="store_true", help="print the result as JSON")
+
+
+def _option(text: str) -> tuple[str, Any]:
+    name, equals, value = text.partition("=")
+    if not equals:
+        raise argparse.ArgumentTypeError(f"an option must be NAME=VALUE, not {text!r}")
+    for kind in (int, float):
+        try:
+            return name, kind(value)
+        except ValueError:
+            continue
+    return name, value
+
+
+def _run(arguments: argparse.Namespace) -> int:
+    try:
+        finding = _find(arguments)
+    except ScenarioError as error:
+        sys.stderr.writelines(f"{harmless(line)}\n" for line in f"chaos: {error}".splitlines())
+        return Verdict.USAGE.exit_code
+    run, faults = finding.result.run, finding.result.faults
+    if finding.found_with or arguments.faults is not None:
+        run = attrs.evolve(run, command=f"{run.command} --faults {format_faults(faults)}")
+    if arguments.json:
+        more = {"random_faults": [*map(attrs.asdict, faults)], "replay_warning": finding.warning}
+        sys.stdout.write(f"{json.dumps(run.as_json() | more, indent=1)}\n")
+    else:
+        show(run, arguments.report, finding.lines())
+    if arguments.report is not None:
+        from chaos.report.page import write  # noqa: PLC0415 - only where there is a report to write
+
+        write(run, arguments.report)
+    return run.verdict.exit_code
+
+
+def _find(arguments: argparse.Namespace) -> Finding:
+    """Return the run to report. A simulated failure is shrunk and replayed first."""
+    if why := bad_paths(arguments):
+        raise ScenarioError(why)
+    for flag, number in (("--seeds", arguments.seeds), ("--jobs", arguments.jobs)):
+        if number is not None and number < 1:
+            raise ScenarioError(f"{flag}: must be at least 1, not {number}")
+    if arguments.seeds is None:
+        first = _checked(_play(arguments, Trial(arguments.seed, arguments.faults, is_final=True)))
+    elif arguments.faults is None:
+        first = _search(arguments)
+    else:
+        raise ScenarioError("--faults belongs to one seed: leave out --seeds")
+    if first.has_held:
+        return Finding(first, 0)
+    if arguments.processes or arguments.faults is not None or not is_repeatable(first):
+        return Finding(first, len(first.faults))
+    arguments.folder = first.run.trace_dir
+    pool = _pool(_play_quietly, arguments, jobs=1)
+
+    def play(trial: Trial) -> TrialResult:
+        [(_, result)] = pool.run(partial(next, iter([trial]), None))
+        return _checked(result)
+
+    finding = shrink(first, play)
+    return finding.confirmed_by(play(finding.trial))
+
+
+def _search(arguments: argparse.Namespace) -> TrialResult:
+    """Return the result of the lowest seed that fails, or else of the last seed."""
+    seeds = range(arguments.seed, arguments.seed + arguments.seeds)
+    trials = (Trial(seed, is_final=seed == seeds[-1] or arguments.processes) for seed in seeds)
+    jobs = 1 if arguments.processes else arguments.jobs or os.cpu_count() or 1
+    results = _pool(_play, arguments, jobs).run(partial(next, trials, None))
+    early: dict[int, TrialResult | str | Lost] = {}
+    held = 0
+    with closing(results):
+        for seed in seeds:
+            while seed not in early:
+                trial, done = next(results)
+                early[trial.seed] = done
+            if not (result := _checked(early.pop(seed))).has_held:
+                break
+            held += 1
+    if held and not arguments.json:
+        sys.stdout.write(
+            f"seeds that held: {held}; the {'last' if result.has_held else 'next'} one:\n"
+        )
+    return result
+
+
+def _pool(
+    play: Callable[..., TrialResult | str], arguments: argparse.Namespace, jobs: int
+) -> Pool[Trial, TrialResult | str]:
+    method = "fork" if IS_UNIX else "spawn"
+    if IS_UNIX and arguments.seeds is None:  # the application has run in this process
+        method = "forkserver"
+        multiprocessing.set_forkserver_preload([__name__])
+    return Pool(partial(play, arguments), jobs=jobs, limit_s=lambda _: math.inf, fresh_by=method)
+
+
+def _checked(result: TrialResult | str | Lost) -> TrialResult:
+    if isinstance(result, TrialResult):
+        return result
+    raise ScenarioError(result if isinstance(result, str) else f"a run was lost: {result.reason}")
+
+
+def _play_quietly(arguments: argparse.Namespace, trial: Trial) -> TrialResult | str:
+    with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
+        return _play(arguments, trial)
+
+
+def _play(arguments: argparse.Namespace, trial: Trial) -> TrialResult | str:
+    """Load and run the scenario; return the result, or why it cannot be loaded."""
+    logger.remove()  # a new interpreter starts with the default handler
+    random.seed(trial.seed)
+    try:
+        scenario = load(arguments.scenario)
+    except ScenarioError as error:
+        return str(error)
+    options = dict(arguments.option)
+    if arguments.replication_factor is not None:
+        options["replication_factor"] = arguments.replication_factor
+    how = {"nodes": arguments.nodes, "options": options}
+    if trial.is_final:
+        how["trace"] = bool(arguments.trace or arguments.report)
+        how["trace_dir"] = arguments.trace or arguments.folder or _folder(scenario, trial.seed)
+    if arguments.processes:
+        from chaos.runner.on_processes import run_processes  # noqa: PLC0415 - slow to import
+
+        return TrialResult(rejected_if_untested(run_processes(scenario, seed=trial.seed, **how)))
+    with ending_at_once():
+        return play_trial(scenario, trial, **how)[0]
+
+
+def _folder(scenario: Scenario, seed: int) -> Path:
+    """Return an unused path for what a failed run leaves.
+
+    The folder is created when it is needed.
+    """
+    made = tempfile.mkdtemp(prefix=f"chaos-{scenario.name}-seed{seed}-")
+    Path(made).rmdir()
+    return Path(made)

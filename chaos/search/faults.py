@@ -1,0 +1,213 @@
+"""Random faults that strike where application code waits.
+
+Invariant: a fault is identified by the seed and a visit, such as "c2 is about to send its third
+request from this line". Removing other faults shifts all times but leaves this fault in place, so
+failures shrink well.
+
+A line becomes a less likely target with every visit and hit, or a polling loop would attract all
+faults. Durations are aimed too: a pause often just outlasts a TTL that the worker has set, and
+lost replies just outlast the request's timeout.
+"""
+
+import math
+import random
+from collections import Counter
+from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
+from contextlib import asynccontextmanager, suppress
+from contextvars import Context
+from functools import partial
+from typing import Final
+
+import attrs
+import trio
+
+from chaos.errors import NotPossible, ScenarioError
+from chaos.simulated.workers.points import BEFORE_REQUEST, Point
+from chaos.simulated.world import SimulatedWorld
+from chaos.swarm import kinds as swarm
+from chaos.world.base import UP
+from cluster.environment import random_stream
+
+WEIGHTS: Final = {"pause": 8, "crash": 3, "isolate": 1, "lose_replies": 4, "network": 1, "nodes": 1}
+FOCUS: Final = 0.7
+"""The share of a seed's faults that are of its main kind. Different kinds often mask each other."""
+SWARM_KINDS: Final = {
+    "network": ("drop", "delay", "cut", "clog", "blackhole", "partition"),
+    "nodes": ("pause", "lag", "isolate", "crash"),
+}
+RATES: Final = (0.05, 0.2, 0.35, 0.5, 0.5)
+"""Each seed picks one as the probability of a fault at a line's first visit."""
+FAULTS_MAX: Final = 12
+"""The limit for one block."""
+OUTLAST_SHARE: Final = 0.7
+OUTLASTED_S_MAX: Final = 60.0
+"""Longer TTLs and timeouts are not aimed at, since idle nodes cost CPU time too."""
+RECOVERY_S: Final = 30.0
+RECONNECT_S: Final = 2.0
+
+
+@attrs.frozen
+class InjectedFault:
+    """A random fault that has struck. Its `id` selects it in a replay of the same seed."""
+
+    id: str
+    at_s: float
+    text: str
+    source: str
+
+
+class RandomFaults:
+    """The random faults of one run.
+
+    Args:
+        world: where to inject them.
+        only: the ids of the faults that strike; None: they are drawn.
+    """
+
+    def __init__(self, world: SimulatedWorld, only: Collection[str] | None) -> None:
+        self.injected: Final[list[InjectedFault]] = []
+        self._world: Final = world
+        self._only: Final = only
+        self._rate: Final = random_stream(world.seed, "fault rate").choice(RATES)
+        self._visits: Final = Counter[tuple[str, ...]]()
+        self._hits: Final = Counter[tuple[str, str]]()
+        self._ttls_s: Final[dict[str, set[float]]] = {}
+        self._left = 0
+        self._ending = trio.Event()
+        self._repairs: Final[list[trio.Event]] = []
+        self._needs_recovery = False
+        self._is_crashing = False
+
+    @asynccontextmanager
+    async def block(self, kinds: Iterable[str], without: Iterable[str]) -> AsyncIterator[None]:
+        """Implement `World.random_faults`."""
+        __tracebackhide__ = True
+        simulation, visits = self._world.supervisor.simulation, self._visits.total()
+        if simulation.on_point is not None:
+            raise NotPossible("random_faults blocks cannot overlap")
+        simulation.on_point = partial(self._visit, _chosen([*kinds], [*without]))
+        self._left, self._ending = FAULTS_MAX, trio.Event()
+        try:
+            yield
+        finally:
+            simulation.on_point = None
+            self._ending.set()
+        if self._visits.total() == visits:
+            raise ScenarioError(
+                "random_faults had nothing to hit: wait for workers or use a client in its block"
+            )
+        await self._recover()
+
+    async def _recover(self) -> None:
+        while self._repairs:
+            await self._repairs.pop().wait()
+        if self._needs_recovery:
+            self._needs_recovery = False
+            with trio.move_on_after(RECOVERY_S):  # the scenario's own faults may prevent it
+                while not await self._world.is_whole():  # noqa: ASYNC110 - virtual time
+                    await trio.sleep(RECONNECT_S / 4)
+            await trio.sleep(RECONNECT_S)
+
+    def _visit(self, kinds: list[str], client: str, point: Point) -> bool:
+        if 0 < point.ttl_s <= OUTLASTED_S_MAX and point.moment != BEFORE_REQUEST:
+            self._ttls_s.setdefault(client, set()).add(point.ttl_s)
+        site, line = (client, point.source, point.moment, point.request), (client, point.source)
+        self._visits[site] += 1
+        rng = random_stream(self._world.seed, f"fault/{site}/{self._visits[site]}")
+        fault_id = rng.randbytes(4).hex()
+        is_main = rng.random() < FOCUS
+        kind_rng = random_stream(self._world.seed, "main fault") if is_main else rng
+        [kind] = kind_rng.choices(kinds, [WEIGHTS[kind] for kind in kinds])
+        rate = self._rate / math.sqrt(self._visits[site]) / (1 + self._hits[line]) ** 2
+        is_drawn = rng.random() < rate and self._left > 0
+        is_due = is_drawn if self._only is None else fault_id in self._only
+        if not (is_due and self._is_possible(kind, client, point)):
+            return False
+        try:  # in an empty context, or the fault's tasks would belong to the worker
+            what = Context().run(self._inject, kind, client, point, rng)
+        except NotPossible:  # such as pausing a node that is down
+            return False
+        self._left -= 1
+        self._hits[line] += 1
+        text = f"{what} at {point.place}, {point.moment}"
+        self.injected.append(InjectedFault(fault_id, self._world.now_s(), text, point.source))
+        return True
+
+    def _is_possible(self, kind: str, client: str, point: Point) -> bool:
+        if kind in SWARM_KINDS:
+            return len(self._world.nodes) > 1
+        if kind == "lose_replies":
+            return point.moment == BEFORE_REQUEST
+        return kind == "isolate" or client in self._world.supervisor.workers
+
+    def _inject(self, kind: str, client: str, point: Point, rng: random.Random) -> str:
+        """Start a fault, schedule its end, and describe it."""
+        world, scene = self._world, swarm.Scene(rng=rng, names=self._world.nodes)
+        seconds, margin = scene.span(0.05, 5.0), rng.uniform(1.1, 1.6)
+        if kind == "crash":
+            world.supervisor.workers[client].will_restart = True
+            world.kill_client(client)
+            self._run(self._restart_after, seconds, client)
+            return f"{client} was killed (and restarted after {seconds:g} s)"
+        self._needs_recovery = True
+        if kind in SWARM_KINDS:
+            return f"{self._inject_in_cluster(kind, scene)} when {client} was"
+        if kind == "lose_replies":
+            seconds = margin * min(max(point.timeout_s, 0.0), OUTLASTED_S_MAX)
+            handle, what = world.cut("n*", client), "lost all replies"
+        else:
+            if client in self._ttls_s and rng.random() < OUTLAST_SHARE:
+                seconds = margin * rng.choice(sorted(self._ttls_s[client]))
+            handle, what = getattr(world, kind)(client), f"was {kind}d"
+        self._run(self._stop_after, seconds, handle.stop)
+        return f"{client} {what} for {seconds:.3g} s"
+
+    def _inject_in_cluster(self, kind: str, scene: swarm.Scene) -> str:
+        world = self._world
+        [step] = swarm.KINDS[scene.rng.choice(SWARM_KINDS[kind])](scene)
+        seconds = step.for_s or scene.span()
+        if step.method != "crash":
+            handle = getattr(world, step.method)(*step.subjects, **step.options)
+            self._run(self._stop_after, seconds, handle.stop)
+            return f"{handle.text} for {seconds:g} s"
+        node = world.node(str(step.subjects[0]), UP)
+        if self._is_crashing or not world.survives_a_crash():
+            raise NotPossible("another crash could lose acknowledged writes")
+        self._is_crashing = True
+        self._run(self._crash_node, seconds, node)
+        return f"crash {node} for {seconds:g} s"
+
+    def _run(self, function: Callable[..., Awaitable[None]], *arguments: object) -> None:
+        """Start a task for which the end of the block waits."""
+
+        async def run() -> None:
+            with suppress(NotPossible):  # the scenario has crashed or restarted the same target
+                await function(*arguments)
+            done.set()
+
+        self._repairs.append(done := trio.Event())
+        self._world.spawn(run)
+
+    async def _stop_after(self, seconds: float, stop: Callable[[], None]) -> None:
+        with trio.move_on_after(seconds):
+            await self._ending.wait()
+        stop()
+
+    async def _restart_after(self, seconds: float, name: str) -> None:
+        with trio.move_on_after(seconds):
+            await self._ending.wait()
+        await self._world.restart(name)
+
+    async def _crash_node(self, seconds: float, node: str) -> None:
+        await self._world.crash(node)
+        await self._restart_after(seconds, node)
+        self._is_crashing = False
+
+
+def _chosen(kinds: list[str], without: list[str]) -> list[str]:
+    for kind in (*kinds, *without):
+        if str(kind) not in WEIGHTS:
+            raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(WEIGHTS)}")
+    if chosen := [kind for kind in WEIGHTS if kind in (kinds or WEIGHTS) and kind not in without]:
+        return chosen
+    raise ScenarioError("random_faults: `without` leaves no fault kind")

@@ -1,0 +1,103 @@
+"""Replays a failure, shrinks its random faults, and describes what remains."""
+
+import time
+from collections.abc import Callable, Iterator
+from functools import cache
+from itertools import zip_longest
+from typing import Final
+
+import attrs
+
+from chaos.checkers.phrases import counted
+from chaos.history.result import Verdict
+from chaos.search.trials import Trial, TrialResult
+from chaos.swarm.shrink import TIME_MAX_S, minimize
+
+LEFTOVER: Final = "state left by an earlier run (a global, a file, a database row or its id)"
+
+
+@attrs.frozen
+class Finding:
+    """A failure.
+
+    Attributes:
+        result: the smallest run that fails.
+        found_with: the number of random faults before shrinking.
+        warning: why it may not replay; empty if it does.
+    """
+
+    result: TrialResult
+    found_with: int
+    warning: str = ""
+
+    @property
+    def trial(self) -> Trial:
+        """The trial that repeats it for the report."""
+        ids = tuple(each.id for each in self.result.faults)
+        return Trial(self.result.run.seed, ids, is_final=True)
+
+    def confirmed_by(self, replay: TrialResult) -> "Finding":
+        """Return the finding after another run of its `trial`."""
+        warning = self.warning or _difference(self.result, replay)
+        result = replay if replay.failure == self.result.failure else self.result
+        return Finding(result, self.found_with, warning)
+
+    def lines(self) -> Iterator[str]:
+        """Describe the remaining faults, and warn if the replay differed."""
+        faults = () if self.result.has_held else self.result.faults
+        if self.found_with:
+            shrunk = f" (shrunk from {self.found_with})" if len(faults) < self.found_with else ""
+            yield f"it fails with {counted(len(faults), 'random fault')}{shrunk}"
+        for each in faults:
+            yield f"{each.at_s:9.3f} s  {each.text}"
+            if each.source:
+                yield f"{'':15}{each.source}"
+        if self.warning:
+            yield f"warning: {self.warning}"
+
+
+def is_repeatable(result: TrialResult) -> bool:
+    """Whether a failure is worth replaying and shrinking."""
+    return result.run.verdict is not Verdict.USAGE and not result.has_hung
+
+
+def shrink(first: TrialResult, play: Callable[[Trial], TrialResult]) -> Finding:
+    """Remove the faults that a failure does not need. The caller must then confirm the finding."""
+    found = Finding(first, len(first.faults))
+    if not (first.faults and is_repeatable(first)):
+        return found
+    seed, deadline = first.run.seed, time.monotonic() + TIME_MAX_S  # noqa: TID251 - between runs
+    replay = play(Trial(seed))
+    found = found.confirmed_by(replay)
+
+    @cache
+    def fails(ids: tuple[str, ...]) -> bool:
+        nonlocal found
+        if time.monotonic() > deadline:  # noqa: TID251 - as above
+            return False
+        result = play(Trial(seed, ids))
+        if result.failure == first.failure:
+            found = attrs.evolve(found, result=result)
+        return result.failure == first.failure
+
+    if replay.failure == first.failure:
+        minimize([each.id for each in replay.faults], fails)
+    return found
+
+
+def _difference(first: TrialResult, replay: TrialResult) -> str:
+    """Explain why two runs of one trial differ; empty if they do not."""
+    outcome = "passed" if replay.has_held else "differed"
+    pairs = zip_longest(first.points, replay.points)
+    one, other = next(((one, other) for one, other in pairs if one != other), (None, None))
+    if visit := one or other:
+        client, point = visit
+        if one and other and (client, point.place) == (other[0], other[1].place):
+            return (
+                f"the replay {outcome}: {client} sent another request at {point.place}. Likely "
+                f"causes: datetime.now(), id(), a process id or an unseeded Random, or {LEFTOVER}"
+            )
+        outcome += f": {client} took another path near {point.place}"
+    elif (first.failure, first.run.digest) == (replay.failure, replay.run.digest):
+        return ""
+    return f"the replay {outcome}. Likely causes: {LEFTOVER}, datetime.now() or a real service"

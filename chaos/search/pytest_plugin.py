@@ -1,0 +1,24 @@
+"""The pytest options and hook for `chaos.test`.
+
+Pytest loads this file in every project that has the package, even one with its own `chaos`. So it
+is installed as `pytest_hypercache_chaos`, and imports nothing of ours.
+"""
+
+import pytest
+
+
+def pytest_addoption(parser: pytest.Parser) -> None:
+    """Add the options."""
+    add = parser.getgroup("hypercache", "HyperCache simulations (chaos.test)").addoption
+    add("--hypercache-seeds", type=int, metavar="N", help="try N seeds in each test")
+    add("--hypercache-seed", type=int, metavar="SEED", help="run this seed, or start from it")
+    add("--hypercache-faults", metavar="IDS", help="run once with only these random faults")
+    add("--hypercache-trace", metavar="DIR", help="save the traces of each test's last run")
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_protocol(item: pytest.Item) -> None:
+    """Search for a failing seed before pytest runs and reports a simulated test."""
+    function = item.function if isinstance(item, pytest.Function) else None
+    if search := getattr(function, "__dict__", {}).get("hypercache_search"):
+        search(item)

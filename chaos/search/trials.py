@@ -1,0 +1,109 @@
+"""Runs a scenario once, with application code and random faults."""
+
+import traceback
+from collections.abc import Iterable
+from typing import Any, Final
+
+import attrs
+
+from chaos.history.result import Run, Verdict
+from chaos.runner.command import rejected_if_untested
+from chaos.runner.scenario import Scenario, run_simulated
+from chaos.search.faults import InjectedFault, RandomFaults
+from chaos.simulated.workers.points import Point, is_users
+from chaos.simulated.workers.watchdog import WorkerHung
+from chaos.simulated.world import SimulatedWorld
+from chaos.world import World
+
+NO_FAULTS: Final = "none"
+
+
+@attrs.frozen
+class Trial:
+    """What to run.
+
+    Attributes:
+        seed: the source of all randomness.
+        faults: the ids of the random faults to keep; None: all.
+        is_final: whether the run is meant to be reported, and so keeps its traces.
+    """
+
+    seed: int
+    faults: tuple[str, ...] | None = None
+    is_final: bool = False
+
+
+@attrs.frozen
+class TrialResult:
+    """The picklable result of a trial.
+
+    Attributes:
+        run: what has happened.
+        faults: the random faults that have struck.
+        points: the fault points that were visited, each with its client's name.
+        origin: the type and place of the exception that ended the run, if any.
+        has_hung: whether a worker hung, which takes too long to repeat.
+    """
+
+    run: Run
+    faults: tuple[InjectedFault, ...] = ()
+    points: tuple[tuple[str, Point], ...] = ()
+    origin: str = ""
+    has_hung: bool = False
+
+    @property
+    def has_held(self) -> bool:
+        """Whether the run has passed."""
+        return self.run.verdict is Verdict.HELD
+
+    @property
+    def failure(self) -> object:
+        """A value that is equal for runs that fail in the same way."""
+        return self.run.verdict, self.origin, {each.property for each in self.run.violations}
+
+
+def parse_faults(text: str) -> tuple[str, ...]:
+    """Parse the fault ids of a command line."""
+    return () if text == NO_FAULTS else tuple(text.split(","))
+
+
+def format_faults(faults: Iterable[InjectedFault]) -> str:
+    """Format fault ids for a command line."""
+    return ",".join(each.id for each in faults) or NO_FAULTS
+
+
+def play_trial(
+    scenario: Scenario, trial: Trial, **options: Any
+) -> tuple[TrialResult, BaseException | None]:
+    """Return the result, and the exception that ended the run; see `run_simulated` for options."""
+    faults: list[InjectedFault] = []
+    points: list[tuple[str, Point]] = []
+    errors: list[BaseException] = []
+
+    async def play(world: World) -> None:
+        nonlocal faults, points
+        assert isinstance(world, SimulatedWorld), "trials are simulated"
+        random_faults = RandomFaults(world, trial.faults)
+        faults, points = random_faults.injected, world.supervisor.simulation.points
+        world.open_random_faults = random_faults.block
+        world.supervisor.activate()
+        await scenario.play(world)
+
+    wrapped = attrs.evolve(scenario, play=play)
+    run = run_simulated(wrapped, seed=trial.seed, on_error=errors.append, **options)
+    run = run if points else rejected_if_untested(run)
+    missed = sorted({*(trial.faults or ())} - {each.id for each in faults})
+    if missed and run.verdict is Verdict.HELD:
+        text = f"fault {missed[0]} did not strike: if the code has changed, search the seeds again"
+        run = attrs.evolve(run, verdict=Verdict.USAGE, error=text)
+    error = errors[0] if errors else None
+    has_hung = isinstance(error, WorkerHung)
+    return TrialResult(run, tuple(faults), tuple(points), _origin(error), has_hung), error
+
+
+def _origin(error: BaseException | None) -> str:
+    if error is None:
+        return ""
+    frames = traceback.walk_tb(error.__traceback__)
+    places = [f"{frame.f_code.co_filename}:{line}" for frame, line in frames if is_users(frame)]
+    return " ".join([type(error).__name__, *places[-1:]])

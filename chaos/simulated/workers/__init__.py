@@ -1,0 +1,11 @@
+"""Runs unchanged application code as simulated processes.
+
+supervisor   starts, kills and restarts the workers of a world
+clients      gives each process its own clients, on the simulated network
+django       schedules ORM queries, and rolls back the transactions of killed processes
+patches      redirects clocks, randomness and threads while a simulation runs
+threads      runs blocking code in threads, one at a time
+process      a group of tasks that can be paused and killed
+points       the places in application code where faults can strike
+watchdog     interrupts code that never gives control back
+"""

@@ -1,0 +1,286 @@
+"""Gives each simulated process its own clients, whatever addresses the application has configured.
+
+Workers share module-level objects, such as a blocking client or a cached function. Everything that
+these keep for one process is stored in `Process.local` instead, so it starts empty after a restart
+and for each seed. The client has no hooks for this, because real calls would pay for them.
+"""
+
+import os
+import weakref
+import zlib
+from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
+from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
+from contextvars import copy_context
+from functools import partial
+from typing import Any, Final
+
+import attrs
+import trio
+
+from chaos.simulated.cluster import PORT
+from chaos.simulated.workers.patches import Patches, current_process
+from chaos.simulated.workers.points import (
+    AFTER_REQUEST,
+    BEFORE_REQUEST,
+    Point,
+    is_importing,
+    point_here,
+)
+from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.threads import WorkerThread, block_on, on_loop, wait_at
+from cluster.client import Cache, blocking, caching
+from cluster.client import trio as trio_client
+from cluster.client.adapters.location import Location
+from cluster.client.caching.results.codec import ResultCodec
+from cluster.client.drivers import host, trio_block
+from cluster.client.drivers.access import ClientAccess
+from cluster.client.drivers.background import result_of
+from cluster.client.drivers.base import Block
+from cluster.client.drivers.on_trio import TrioDriver
+from cluster.client.machine.operation import BatchOperation
+from cluster.client.methods import error_log
+from cluster.client.methods.arguments import URL_VARIABLE, CacheSettings, near_cache, near_identity
+from cluster.client.near.shared_table import PlainMemory
+from cluster.core.telemetry.calls import Call
+from cluster.core.telemetry.log_throttle import LogThrottle
+from cluster.core.values import MS_PER_S
+from cluster.environment import SimulatedEnvironment
+from cluster.errors import WrongContext
+
+PLACEHOLDER: Final = f"simulated.invalid:{PORT}"
+"""The address of applications that have none. It is never dialled."""
+
+
+def simulate_clients(patches: Patches) -> None:
+    """Redirect the trio client, the blocking client, and everything that is built on them."""
+    patches.redirect(host, "now", lambda process, _: process.simulation.world.now_s())
+    patches.redirect(trio_block, "opened", _opened)
+    patches.redirect(trio_client, "near_cache", _near_cache)
+    patches.redirect(blocking.Cache, "_begin", lambda *_: None)  # `_session` begins it when needed
+    patches.redirect(blocking.Cache, "_start", _start)
+    patches.redirect(blocking.Cache, "_session", _session)
+    patches.redirect(Location, "begin_call", _begin_call)
+    patches.set(caching._Results, "_codec", _CodecPerProcess())  # noqa: SLF001 - see the module
+    patches.set(error_log, "_lines", LogThrottle())
+    if URL_VARIABLE not in os.environ:
+        os.environ[URL_VARIABLE] = f"hypercache://{PLACEHOLDER}"
+        patches.callback(os.environ.pop, URL_VARIABLE, None)
+
+
+def add_fault_points(driver: Any, reach: Callable[[Point], bool]) -> None:
+    """Make a trio driver visit a fault point before and after each request."""
+    run = driver.run
+
+    async def run_between_points(operation: BatchOperation, name: str = "") -> None:
+        send = partial(run, operation, name)
+        await _request(driver, operation, name, point_here(BEFORE_REQUEST), reach, send)
+
+    driver.run = run_between_points
+
+
+async def _request(
+    driver: TrioDriver,
+    operation: BatchOperation,
+    name: str,
+    here: Point,
+    reach: Callable[[Point], bool],
+    send: Callable[[], Awaitable[object]],
+) -> None:
+    point = attrs.evolve(
+        here,
+        request=name,
+        content=zlib.crc32(b"".join([*operation.keys, *getattr(operation, "bodies", ())])),
+        timeout_s=operation.deadline - driver.now(),
+        ttl_s=getattr(operation, "ttl_ms", 0) / MS_PER_S,
+    )
+    if reach(point):
+        await trio.lowlevel.checkpoint()
+        operation.deadline = driver.now() + point.timeout_s  # a pause precedes the timeout's start
+    await send()
+    if reach(attrs.evolve(point, moment=AFTER_REQUEST)):
+        await trio.lowlevel.cancel_shielded_checkpoint()
+
+
+def _route(
+    process: Process, access: ClientAccess
+) -> tuple[list[str], SimulatedEnvironment, ClientAccess]:
+    """Return the seeds, environment and access of a new client."""
+    if process.environment is None:
+        raise WrongContext(
+            "the application's clients work only in workers: use `await world.run_worker(function)`"
+        )
+    world = process.simulation.world
+
+    def record(call: Call) -> None:
+        if process.is_alive:
+            world.traces.called(process.name, call)
+
+    environment = process.environment.with_new_seed()
+    environment.on_call = record
+    seeds = [f"{node}:{PORT}" for node in world.nodes]
+    return seeds, environment, ClientAccess(token=access.token, direct=access.direct)
+
+
+@asynccontextmanager
+async def _opened(
+    process: Process,
+    opened: Callable[..., Any],
+    seeds: list[str],
+    codec: str,
+    environment: object,
+    timeout_s: float,
+    access: ClientAccess,
+    **options: Any,
+) -> AsyncIterator[TrioDriver]:
+    is_applications = not isinstance(environment, SimulatedEnvironment)
+    if is_applications:
+        seeds, environment, access = _route(process, access)
+    async with opened(seeds, codec, environment, timeout_s, access, **options) as driver:
+        if is_applications:
+            add_fault_points(driver, process.reach)
+        yield driver
+
+
+def _near_cache(
+    process: Process,
+    create: Callable[..., Any],
+    settings: CacheSettings,
+    driver: Any,
+    _now: object,
+    identity: bytes,
+    **options: Any,
+) -> Any:
+    """Create a near cache. A shared one is kept in this run's memory instead of a file."""
+    near, memories = settings.near, process.simulation.near_memories
+    if near is not None and near.shared and isinstance(near.shared, bool | str):
+        memory = memories.setdefault((identity, near.bytes), PlainMemory(near.bytes))
+        settings = attrs.evolve(settings, near=attrs.evolve(near, shared=memory))
+    return create(settings, driver, driver.now, identity, **options)
+
+
+def _session(process: Process, _original: object, cache: blocking.Cache) -> Cache:
+    sessions = process.local(blocking.Cache, weakref.WeakKeyDictionary[blocking.Cache, Cache])
+    if cache not in sessions:
+        seeds, codec, settings, access = cache._arguments  # noqa: SLF001 - see the module
+        driver = _BlockingDriver(process, codec, access)
+        identity = near_identity(settings.near, seeds, access)
+        near = _near_cache(process, near_cache, settings, driver, None, identity, rest_every=1)
+        sessions[cache] = Cache(driver, settings, near)
+        process.at_exit.callback(weakref.finalize(cache, driver.abandon).detach)
+    return sessions[cache]
+
+
+def _start(_: Process, start: Callable[..., None], cache: blocking.Cache) -> None:
+    if not is_importing():  # a module-level client connects in each worker, as after a fork
+        start(cache)
+
+
+def _begin_call(process: Process, begin_call: Callable[[Location], Any], shared: Location) -> Any:
+    return begin_call(process.local(shared, partial(shared.copy_at, PLACEHOLDER)))
+
+
+class _CodecPerProcess:
+    """Replaces the codec of cached functions, which remembers the classes that it has seen."""
+
+    def __get__(self, results: Any, _owner: type) -> Any:
+        if (process := current_process()) is None:
+            return vars(results)["_codec"]
+        return process.local(results, partial(ResultCodec, vars(results)["_function"]))
+
+    def __set__(self, results: object, codec: ResultCodec) -> None:
+        vars(results)["_codec"] = codec
+
+
+class _BlockingDriver:
+    """A `Driver` for worker threads. It behaves like `ThreadsDriver`, on top of a trio driver."""
+
+    def __init__(self, process: Process, codec: Any, access: ClientAccess) -> None:
+        seeds, environment, access = _route(process, access)
+        nursery = process.simulation.nursery
+        create = partial(TrioDriver, seeds, environment, nursery, codec, access, "")
+        self._process: Final = process
+        self._driver: Final[TrioDriver] = on_loop(create)
+        self._is_started = False
+        self.core: Final = self._driver.core
+        self.rng: Final = self._driver.rng
+        self.now: Final = self._driver.now
+        self.deadline: Final = self._driver.deadline
+        self.statistics: Final = self._driver.statistics
+        self.waits: Final[list[trio.CancelScope]] = []
+        """The waits for events, which end when the client is closed."""
+
+    @property
+    def is_closed(self) -> bool:
+        return self._driver.is_closed
+
+    def start(self, timeout_s: float, *, required: bool = True) -> None:
+        self._is_started = True
+        block_on(partial(self._driver.start, timeout_s, required=required))
+
+    def close(self) -> None:
+        on_loop(self._close)
+
+    def abandon(self) -> None:
+        """Close after the client was garbage-collected, which can happen in any thread."""
+        self._process.simulation.cluster.clock.call_later(0, self._close)
+
+    def _close(self) -> None:
+        self._driver.close()
+        for wait in self.waits:
+            wait.cancel()
+
+    async def run(self, operation: BatchOperation, name: str = "") -> None:
+        if not self._is_started:
+            self.start(0.0, required=False)
+        send = partial(copy_context().run, self._driver.run, operation, name)
+        here = point_here(BEFORE_REQUEST)
+        block_on(partial(_request, self._driver, operation, name, here, self._process.reach, send))
+
+    async def sleep(self, seconds: float) -> None:
+        if seconds > 0:
+            await self.new_event().wait(seconds)
+        else:  # after an answer from memory, such as a near cache hit
+            wait_at(self._process, point_here(AFTER_REQUEST), 0)
+
+    def new_event(self) -> "_Event":
+        return _Event(self)
+
+    def new_block(self) -> AbstractContextManager[Block]:
+        return nullcontext(self)
+
+    def cancel(self) -> None:
+        """Do nothing: as in a real thread, the block of a lost lock continues."""
+
+    def start_soon(self, function: Callable[..., Any], *arguments: Any) -> None:
+        def work() -> None:
+            coroutine: Coroutine[Any, Any, None] = function(*arguments)
+            result_of(coroutine)
+
+        thread = WorkerThread(self._process, work, copy_context())
+        on_loop(partial(self._process.spawn, thread.serve))
+
+    def finish(self, function: Callable[[], Awaitable[None]], _limit_s: float) -> Awaitable[None]:
+        return function()
+
+
+class _Event:
+    """A `OneShotEvent` for worker threads."""
+
+    def __init__(self, driver: _BlockingDriver) -> None:
+        self._driver: Final = driver
+        self._event: Final = trio.Event()
+        self.is_set: Final = self._event.is_set
+
+    def set(self) -> None:
+        on_loop(self._event.set)
+
+    async def wait(self, timeout_s: float) -> bool:
+        if not (self.is_set() or self._driver.is_closed):
+            block_on(partial(self._wait, max(0.0, timeout_s)))
+        return self.is_set() or self._driver.is_closed
+
+    async def _wait(self, timeout_s: float) -> None:
+        with trio.move_on_after(timeout_s) as scope:
+            self._driver.waits.append(scope)
+            await self._event.wait()
+        self._driver.waits.remove(scope)

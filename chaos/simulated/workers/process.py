@@ -1,0 +1,175 @@
+"""A simulated process: a group of trio tasks that are paused and killed together.
+
+Invariant: until the run is over, no task of a paused or killed process takes a step.
+
+Every task of a process runs behind a `_Gate`. Suppose that a lock holder is paused, and its renewal
+timer fires. Trio wakes the task, but the gate keeps the wake-up and parks the task again, so the
+lock expires. A kill is a pause that lasts for the rest of the run, and also resets the process's
+connections. Nothing is raised in the application, so its `finally` blocks do not run.
+"""
+
+import random
+import traceback
+from collections.abc import Awaitable, Callable, Hashable
+from contextlib import ExitStack
+from contextvars import Context, ContextVar
+from typing import Any, Final, TypeVar
+
+import attrs
+import trio
+
+from chaos.simulated.cluster import SimulatedCluster
+from chaos.simulated.workers.points import Point, format_stack
+from chaos.simulated.workers.watchdog import Hung, Watchdog, WorkerHung
+from chaos.world import World
+from cluster.client.near.shared_table import PlainMemory
+from cluster.environment import SimulatedEnvironment, random_stream
+
+T = TypeVar("T")
+
+POINTS_KEPT: Final = 20_000
+
+OWNER: Final = ContextVar["Process | None"]("process", default=None)
+"""The process of the current task, which its child tasks inherit."""
+
+
+@attrs.define(eq=False)
+class Simulation:
+    """What the processes of one run share.
+
+    Attributes:
+        points: the first visits of fault points, each with its client's name.
+        on_point: may inject a fault at a point, and returns whether it did.
+        near_memories: the shared near caches, as if all workers were on one host.
+    """
+
+    world: World
+    cluster: SimulatedCluster
+    nursery: trio.Nursery
+    points: list[tuple[str, Point]] = attrs.field(factory=list)
+    on_point: Callable[[str, Point], bool] | None = None
+    near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
+
+    def reach(self, client: str, point: Point) -> bool:
+        """Record a visit of a fault point, and return whether a fault has struck."""
+        if len(self.points) < POINTS_KEPT:
+            self.points.append((client, point))
+        return self.on_point is not None and self.on_point(client, point)
+
+
+class Process:
+    """One life of a worker. The scenario has a process too, without an `environment`.
+
+    Attributes:
+        at_exit: releases the resources that the operating system would release.
+        last_stacks: where its threads were waiting when the run ended.
+    """
+
+    def __init__(
+        self, simulation: Simulation, name: str, environment: SimulatedEnvironment | None = None
+    ) -> None:
+        seed = simulation.world.seed if environment is None else environment.seed
+        self.simulation: Final = simulation
+        self.name: Final = name
+        self.environment: Final = environment
+        self.entropy: Final = random_stream(seed, "urandom").randbytes
+        self.random_state = random_stream(seed, "random").getstate()
+        self.at_exit: Final = ExitStack()
+        self.last_stacks: Final[list[str]] = []
+        self.is_alive = True
+        self.is_stopped = False
+        self.parked: Final[list[trio.lowlevel.Task]] = []
+        self._pauses = 0
+        self._locals: Final[dict[Hashable, Any]] = {}
+
+    def local(self, key: Hashable, create: Callable[[], T]) -> T:
+        """Return this process's own instance of something, creating it on first use."""
+        if key not in self._locals:
+            self._locals[key] = create()
+        found: T = self._locals[key]
+        return found
+
+    def spawn(self, function: Callable[[], Awaitable[object]]) -> None:
+        """Start a task in this process, without the caller's context variables."""
+        context = Context()
+        context.run(OWNER.set, self)
+        context.run(lambda: self.simulation.nursery.start_soon(function, name=self.name))
+
+    def reach(self, point: Point) -> bool:
+        """Like `Simulation.reach`, but only for a living worker."""
+        is_target = self.is_alive and self.environment is not None
+        return is_target and self.simulation.reach(self.name, point)
+
+    def pause(self) -> Callable[[], None]:
+        """Stop all tasks until the returned function is called. Pauses can overlap."""
+
+        def resume() -> None:
+            self._pauses -= 1
+            if self.is_alive and not self._pauses:
+                self.release()
+
+        self._pauses += 1
+        self.is_stopped = True
+        return resume
+
+    def release(self) -> None:
+        """Let the tasks run again, after a pause or to cancel them at the end of the run."""
+        self.is_stopped = False
+        while self.parked:
+            trio.lowlevel.reschedule(self.parked.pop())
+
+    def kill(self) -> None:
+        """End the process without running any more of its code. This is idempotent."""
+        if self.is_alive:
+            self.is_alive, self.is_stopped = False, True
+            if self.environment is not None:
+                self.simulation.cluster.network.kill(self.name)
+            self.at_exit.close()
+
+
+class Gates(trio.abc.Instrument):
+    """Puts each new task of a process behind a gate."""
+
+    def __init__(self, watchdog: Watchdog) -> None:
+        self._watchdog: Final = watchdog
+
+    def task_spawned(self, task: trio.lowlevel.Task) -> None:
+        """Replace the task's coroutine before its first step."""
+        if (process := task.context.get(OWNER)) is not None:
+            gate: Any = _Gate(process, task.coro, self._watchdog)
+            task.coro = gate
+
+
+class _Gate:
+    """A coroutine proxy that postpones steps while its process is stopped."""
+
+    def __init__(self, process: Process, coroutine: Any, watchdog: Watchdog) -> None:
+        self._process: Final = process
+        self._coroutine: Final = coroutine
+        self._watchdog: Final = watchdog
+        self._postponed: Final[list[object]] = []
+
+    def __getattr__(self, name: str) -> Any:
+        return getattr(self._coroutine, name)
+
+    def send(self, wake_up: object) -> object:
+        process = self._process
+        if self._postponed:
+            wake_up = self._postponed.pop()
+        if process.is_stopped:
+            self._postponed.append(wake_up)
+            process.parked.append(trio.lowlevel.current_task())
+            wait = trio.lowlevel.wait_task_rescheduled(lambda _: trio.lowlevel.Abort.FAILED)  # noqa: ASYNC105 - started below
+            return wait.send(None)
+        outer_state = random.getstate()
+        random.setstate(process.random_state)
+        self._watchdog.step = object()
+        try:
+            return self._coroutine.send(wake_up)
+        except Hung as error:
+            stack = format_stack(traceback.walk_tb(error.__traceback__))
+            raise WorkerHung(process.name, stack) from None
+        finally:
+            self._watchdog.step = None
+            process.random_state = random.getstate()
+            random.setstate(outer_state)

@@ -1,0 +1,143 @@
+"""Runs blocking code in real threads that take turns with the event loop.
+
+Invariant: exactly one thread runs at any time, so the seed alone decides the order.
+
+Each thread has a trio task, which blocks the event loop while the thread runs. When the thread
+calls `time.sleep(1)`, it passes that request to the task and blocks. The task sleeps in virtual
+time, and then passes control back. Unlike greenlets, threads keep `threading.local` state apart,
+such as Django's database connections.
+"""
+
+import inspect
+import sys
+import threading
+import traceback
+from collections.abc import Callable
+from contextlib import suppress
+from contextvars import Context
+from functools import partial
+from queue import Empty, SimpleQueue
+from typing import Any, Final
+
+import outcome
+import trio
+
+from chaos.errors import NotPossible
+from chaos.simulated.workers.points import Point, format_stack, is_importing
+from chaos.simulated.workers.process import Process
+from chaos.simulated.workers.watchdog import TICK_S, Hung, WorkerHung, interrupt
+
+STEP_S: Final = 0.001
+"""The shortest sleep, so that virtual time advances in a polling loop."""
+UNWIND_ATTEMPTS: Final = 1000
+"""A thread that catches `RunOver` this often stays blocked for good."""
+
+
+class RunOver(BaseException):
+    """Unwinds the threads that remain after a run."""
+
+
+class WorkerThread(threading.Thread):
+    """A thread of a simulated process."""
+
+    start = threading.Thread.start  # the original, since workers may not start other threads
+
+    def __init__(self, process: Process, function: Callable[[], Any], context: Context) -> None:
+        super().__init__(name=process.name, daemon=True)
+        self.process: Final = process
+        self._function: Final = partial(context.run, function)
+        self._requests: Final = SimpleQueue[Callable[[], Any] | None]()
+        self._replies: Final[SimpleQueue[outcome.Outcome[Any]]] = SimpleQueue()
+        self._result: outcome.Outcome[Any] = outcome.Value(None)
+
+    def run(self) -> None:
+        """Call the function; this is the body of the thread."""
+        self._result = outcome.capture(self._function)
+        self._requests.put(None)
+
+    def ask(self, request: Callable[[], Any]) -> Any:
+        """From this thread, have its task call a function and await the result if necessary."""
+        __tracebackhide__ = True
+        self._requests.put(request)
+        return self._replies.get().unwrap()
+
+    async def serve(self) -> Any:
+        """Start the thread, serve its requests, and return the function's result."""
+        __tracebackhide__ = True
+        await trio.lowlevel.checkpoint_if_cancelled()
+        self.start()
+        while (request := self._next_request()) is not None:
+            try:
+                reply = await _answer(request)
+                await trio.lowlevel.checkpoint_if_cancelled()
+            except BaseException:
+                self._unwind()
+                raise
+            self._replies.put(reply)
+        self.join()
+        return self._result.unwrap()
+
+    def _next_request(self) -> Callable[[], Any] | None:
+        try:
+            return self._poll()
+        except Hung:
+            error = WorkerHung(self.name, self._stack())
+            interrupt(self, RunOver)
+            raise error from None
+
+    def _poll(self) -> Callable[[], Any] | None:
+        """Wait in slices, between which the watchdog's exception can arrive."""
+        while True:
+            with suppress(Empty):
+                return self._requests.get(timeout=TICK_S)
+
+    def _unwind(self) -> None:
+        self.process.last_stacks.append(self._stack())
+        for _ in range(UNWIND_ATTEMPTS):
+            self._replies.put(outcome.Error(RunOver()))
+            if self._next_request() is None:
+                self.join()
+                return
+
+    def _stack(self) -> str:
+        frame = sys._current_frames()[self.ident or 0]  # noqa: SLF001 - documented
+        return format_stack(reversed(list(traceback.walk_stack(frame))))
+
+
+async def _answer(request: Callable[[], Any]) -> "outcome.Outcome[Any]":
+    try:
+        value = request()
+        return outcome.Value(await value if inspect.isawaitable(value) else value)
+    except Exception as error:  # noqa: BLE001 - raised in the thread
+        return outcome.Error(error)
+
+
+def on_loop(function: Callable[[], Any]) -> Any:
+    """Call a synchronous function in the event loop's thread."""
+    thread = threading.current_thread()
+    return thread.ask(function) if isinstance(thread, WorkerThread) else function()
+
+
+def block_on(function: Callable[[], Any]) -> Any:
+    """Block the calling thread until an async function has finished.
+
+    Raises:
+        NotPossible: the caller is async code, or holds an import lock that other workers may need.
+    """
+    __tracebackhide__ = True
+    thread = threading.current_thread()
+    if not isinstance(thread, WorkerThread):
+        raise NotPossible(
+            "a blocking call in an async worker would stop the simulation: await its trio "
+            "equivalent, or use trio.to_thread.run_sync"
+        )
+    if is_importing():
+        raise NotPossible("a worker cannot sleep or use the cache while it imports a module")
+    return thread.ask(function)
+
+
+def wait_at(process: Process, point: Point | None, seconds: float) -> None:
+    """Sleep in the calling thread, after visiting a fault point if one is given."""
+    if point is not None:
+        on_loop(partial(process.reach, point))
+    block_on(partial(process.simulation.world.sleep, max(seconds, STEP_S)))

@@ -1,0 +1,76 @@
+"""The methods of a world that run application code. `chaos.simulated.workers` implements them."""
+
+import abc
+from collections.abc import Callable, Iterable
+from contextlib import AbstractAsyncContextManager
+from typing import Any
+
+from chaos.errors import NotPossible, ScenarioError
+
+
+class Worker(abc.ABC):
+    """A simulated application process, created by `World.start_worker`.
+
+    Attributes:
+        name: `c1`, `c2` and so on. Pass it to faults such as `pause`, `crash` and `isolate`.
+    """
+
+    name: str
+
+    @abc.abstractmethod
+    async def wait(self) -> Any:
+        """Return the function's result, or raise its exception.
+
+        It returns None if the scenario has crashed the worker. After a random crash, it waits for
+        the restarted function.
+        """
+
+
+class Application:
+    """Runs the application under test."""
+
+    def start_worker(self, function: Callable[..., Any], *arguments: Any) -> Worker:
+        """Start a blocking or trio function as a simulated process with its own clients.
+
+        An uncaught exception fails the run, unless `Worker.wait` is waiting to raise it. Workers
+        that outlive the scenario are killed.
+        """
+        del function, arguments
+        raise NotPossible("workers run only in the simulation, not with --processes")
+
+    async def run_worker(self, function: Callable[..., Any], *arguments: Any) -> Any:
+        """Run a function in a new worker, and return its result."""
+        __tracebackhide__ = True
+        return await self.start_worker(function, *arguments).wait()
+
+    async def run_workers(
+        self, function: Callable[..., Any], *arguments: Any, count: int = 2
+    ) -> list[Any]:
+        """Run a function in `count` concurrent workers, and return their results."""
+        __tracebackhide__ = True
+        if type(count) is not int or count < 1:
+            raise ScenarioError(f"run_workers: count must be 1 or more, not {count!r:.80}")
+        workers = [self.start_worker(function, *arguments) for _ in range(count)]
+        return [await worker.wait() for worker in workers]
+
+    def at_worker_exit(self, callback: Callable[[], object]) -> None:
+        """Call a function when the calling worker returns or is killed.
+
+        Use it for what the operating system would do, such as closing a database connection. It
+        runs in the scenario's thread.
+        """
+        del callback
+        raise NotPossible("at_worker_exit must be called in a worker")
+
+    def random_faults(
+        self, *kinds: str, without: str | Iterable[str] = ()
+    ) -> AbstractAsyncContextManager[None]:
+        """Inject random faults during an `async with` block, and recover from them at its end.
+
+        Args:
+            kinds: any of `pause`, `crash`, `isolate`, `lose_replies`, `network` and `nodes`. The
+                default is all of them.
+            without: the kinds to leave out.
+        """
+        del kinds, without
+        raise NotPossible("random faults need `chaos.test`, or `chaos run` without --processes")
