@@ -37,6 +37,8 @@ if IS_UNIX:
 DIRECTORY: Final = Path("/dev/shm")  # noqa: S108 - only a private subdirectory is used
 OPEN_ATTEMPTS: Final = 200
 """An attempt fails only if another process has just opened or removed the file."""
+RESERVE_BYTES: Final = 16 * 1024 * 1024
+"""A new file leaves this much free for other programs, or a quarter of a smaller file system."""
 
 _BOOT_ID: Final = Path("/proc/sys/kernel/random/boot_id")
 _CLOCK_OFFSETS: Final = Path("/proc/self/timens_offsets")
@@ -153,10 +155,20 @@ def _is_supported() -> bool:
 def _map(file: _Descriptor, size: int) -> mmap.mmap:
     flags = mmap.MAP_SHARED
     if sys.platform == "linux":
+        _check_space(file, size)
         # Touching an unallocated page on a full file system would raise SIGBUS.
         os.posix_fallocate(file.number, 0, size)
         flags |= mmap.MAP_POPULATE  # much cheaper than a fault per page during requests
     return mmap.mmap(file.number, size, flags)
+
+
+def _check_space(file: _Descriptor, size: int) -> None:
+    """Refuse a file that leaves too little space. A failing allocation briefly takes all of it."""
+    space = os.fstatvfs(file.number)  # first, since another process may be allocating this file
+    missing = size - os.fstat(file.number).st_blocks * 512
+    reserve = min(RESERVE_BYTES, space.f_blocks * space.f_frsize // 4)  # 0 without a size limit
+    if missing > 0 and reserve and space.f_bavail * space.f_frsize < missing + reserve:
+        raise OSError(errno.ENOSPC, f"{DIRECTORY} needs {size + reserve:,} free bytes")
 
 
 def _private_directory(parent: Path) -> Path:

@@ -12,6 +12,7 @@ import sys
 import time
 from concurrent.futures import ThreadPoolExecutor
 from contextlib import ExitStack, contextmanager
+from types import SimpleNamespace
 
 import pytest
 
@@ -94,6 +95,25 @@ def test_other_platforms_are_refused(platform, monkeypatch):
         patch.setattr(sys, "platform", platform)
         with pytest.raises(OSError, match=f"Errno {errno.ENOTSUP}"):
             opened()
+
+
+@pytest.mark.parametrize(
+    ("total_mib", "free_mib", "fits"),
+    [(64, 17, True), (64, 16, False), (4096, 17, True), (8, 3, True), (8, 2, False), (0, 0, True)],
+)
+def test_a_new_file_leaves_space_for_other_programs(total_mib, free_mib, fits, root, monkeypatch):
+    mib = 1 << 20
+    existing = opened(size=mib)
+    space = SimpleNamespace(f_frsize=mib, f_blocks=total_mib, f_bavail=free_mib)
+    monkeypatch.setattr(os, "fstatvfs", lambda _: space)
+    assert are_shared(existing, opened(size=mib))
+    if fits:
+        assert len(opened(b"new", mib).buffer) == mib
+    else:
+        monkeypatch.delattr(os, "posix_fallocate")
+        with pytest.raises(OSError, match=f"Errno {errno.ENOSPC}"):
+            opened(b"new", mib)
+        assert len(list(root.iterdir())) == 1
 
 
 @pytest.mark.parametrize(
