@@ -617,9 +617,9 @@ class ClientCore:
             if late := self._direct.tick(now):
                 self._avoid_late_owners(late, now)
             self.actions.wake_by(self._direct.wake_at)
-        operations_at = self._operations.tick(now)
         if self._polls is not None:
-            self._polls.settle()
+            self._polls.settle(now)
+        operations_at = self._operations.tick(now)
         if self._operations.fail_fast.awaits_signs:
             self._operations.fail_fast.awaits_signs = False
             self._silence.ask_for_signs(now)

@@ -360,7 +360,11 @@ class PollOperation(BatchOperation):
     polls: Mapping[str, Poll]
     wait_s: float
     """Nodes with a longer round trip are not asked."""
+    replica_sets: set[frozenset[str]]
+    continues: "PollOperation | None" = None
+    """The operation that has sent the requests, if this one only waits for more replies."""
     replies: dict[str, PollReply] = attrs.field(factory=dict)
+    """Replies are still added after the operation is done."""
 
 
 @attrs.define(eq=False)

@@ -1,19 +1,22 @@
 """Connects a client to the near cache that it shares with other processes; see `shared_store`.
 
-There is no background task. Twice per `age`, one reader per host polls the nodes before it reads.
-The others never wait for that poll: they are served from the cache, or ask the nodes.
+Twice per `age`, one reader per host starts a poll in a short-lived task or thread. It waits only if
+its key has an entry that the last poll no longer covers, and then only for a majority. Other
+readers never wait for the poll: they are served from the cache, or ask the nodes.
 """
 
 import logging
 import os
 import weakref
 from collections import deque
-from collections.abc import Callable
+from collections.abc import Awaitable, Callable
+from contextlib import suppress
 from math import inf
 from typing import TYPE_CHECKING, Any, Final
 
 import attrs
 
+from cluster.client.drivers.background import Background
 from cluster.client.drivers.time_check import check_time
 from cluster.client.machine.operation import BatchOperation, PollOperation, ReadOperation
 from cluster.client.machine.statistics import NearStatistics
@@ -28,7 +31,7 @@ from cluster.client.near.store import Asked
 from cluster.core.ring.ring import RingView
 from cluster.core.storage.record import ENCODING_MASK, FLAGS_AT, has_value, is_lease
 from cluster.core.values import Level
-from cluster.errors import InvalidValue
+from cluster.errors import InvalidValue, Unavailable, WrongContext
 
 if TYPE_CHECKING:
     from cluster.client.drivers.base import Driver
@@ -84,7 +87,11 @@ class SharedCache(BaseNearCache[_Request]):
         """None while nothing may be served."""
         self._check_at = -inf
         """When to check whether a poll is due."""
+        self._due_key = b""
+        """The key of the read that calls `rest` next. A race only affects whether it waits."""
         self._used: Final = deque[bytes](maxlen=USED_MAX)
+        self._threads = None if rest_every else Background()
+        """Polls without an event loop. Unlike the driver's threads, these end before a fork."""
         self._polls = self._failed_polls = 0
         self._cleared = 0, -inf
         """The id of the last `clear` on this host, and when this client noticed it."""
@@ -111,8 +118,14 @@ class SharedCache(BaseNearCache[_Request]):
             self._file_check_at = now + (REOPEN_S if self._store is None else CHECK_S)
         return self._store
 
+    def join_polls(self) -> None:
+        """Wait for the threads that poll, since they keep the file open."""
+        if self._threads is not None:
+            self._threads.end()
+
     def close(self) -> None:
         """Release the file and its mapping. A client that is still open maps it again on demand."""
+        self.join_polls()
         file, self._file, self._store = self._file, None, None
         self._file_check_at = -inf
         if file is not None:
@@ -136,6 +149,7 @@ class SharedCache(BaseNearCache[_Request]):
         """Whether a poll may be due, or other tasks should run."""
         if self._now() >= self._check_at:
             self._used.append(key)  # so that the poll asks for its confirmation
+            self._due_key = key
             return True
         return self._rest_every > 0 and self._hits >= self._rest_at
 
@@ -143,6 +157,7 @@ class SharedCache(BaseNearCache[_Request]):
         """Poll if no other client has done so recently; see `BaseNearCache.rest`."""
         self._driver.deadline(0.0)  # raises `WrongContext`
         self._rest_at = self._hits + self._rest_every - 1
+        key = self._due_key
         await self._driver.sleep(0)
         now = self._now()
         if now < self._check_at:
@@ -156,7 +171,19 @@ class SharedCache(BaseNearCache[_Request]):
         if due_in_s := store.claim_poll(now, every_s):
             self._check_at = now + due_in_s
             return timeout_s
-        await self._poll(store, view, min(self._near.age, POLL_WAIT_S_MAX, timeout_s / 2))
+        wait_s, remainder = min(self._near.age, POLL_WAIT_S_MAX, timeout_s / 2), None
+        if store.needs_poll(key, view, self._since(store, now), now):
+            remainder = await self._poll(store, view, wait_s)
+
+        async def finish() -> None:
+            with suppress(Unavailable, WrongContext):  # the client was closed or forked meanwhile
+                apply_others = remainder or await self._poll(store, view, wait_s)
+                await apply_others()
+
+        try:
+            (self._threads or self._driver).start_soon(finish)
+        except RuntimeError:  # the process cannot start a thread
+            await finish()
         return max(timeout_s - (self._now() - now), timeout_s / 2)
 
     def _usable_view(self) -> RingView | None:
@@ -169,17 +196,40 @@ class SharedCache(BaseNearCache[_Request]):
         ring = core.home.ring  # `core.view` may only be computed under the driver's lock
         return view if view is not None and view.digest == ring.digest else RingView.of(ring)
 
-    async def _poll(self, store: SharedStore, view: RingView, wait_s: float) -> None:
+    async def _poll(
+        self, store: SharedStore, view: RingView, wait_s: float
+    ) -> Callable[[], Awaitable[None]]:
+        """Poll until a majority has replied; returns a function that applies the other replies."""
         plan = store.plan(view, list(self._used.copy()), self._now())
         self._used.clear()
         deadline = self._driver.deadline(wait_s)
-        operation = PollOperation(Level.QUORUM, deadline, [b"poll"], plan.polls, wait_s)
+        sets = {frozenset(owners) for both in view.owner_sets for owners in both}
+        operation = PollOperation(Level.QUORUM, deadline, [b"poll"], plan.polls, wait_s, sets)
+        pending, replies = set(plan.polls), operation.replies
+
+        def apply() -> None:
+            new = {node: reply for node, reply in replies.copy().items() if node in pending}
+            if new and store.apply(plan, new):
+                pending.difference_update(new)
+
+        async def apply_others() -> None:
+            if len(replies) < len(plan.polls):
+                await self._driver.run(attrs.evolve(operation, continues=operation))
+            apply()
+            self._failed_polls += bool(pending) or any(each.has_more for each in replies.values())
+
         self._polls += 1
         await self._driver.run(operation)
-        replies = operation.replies
-        is_applied = bool(replies) and store.apply(plan, replies)
-        complete = sum(not reply.has_more for reply in replies.values())
-        self._failed_polls += not is_applied or complete < len(plan.polls)
+        apply()
+        return apply_others
+
+    def _since(self, store: SharedStore, now: float) -> float:
+        """Return the time after which an entry must have been current to be served."""
+        known_clear, cleared_at = self._cleared
+        if (last_clear := store.last_clear()) != known_clear:
+            cleared_at = self._now()
+            self._cleared = last_clear, cleared_at
+        return max(now - self._near.age, cleared_at)
 
     def get(
         self, key: bytes, fresh_s: float = 0.0, decode: Callable[[bytes], Any] | None = None
@@ -191,11 +241,7 @@ class SharedCache(BaseNearCache[_Request]):
         store = self._store if now < self._file_check_at else self._current_store()
         found = None
         if store is not None and view is not None and not self._driver.is_closed:
-            known_clear, cleared_at = self._cleared
-            if (last_clear := store.last_clear()) != known_clear:
-                cleared_at = self._now()
-                self._cleared = last_clear, cleared_at
-            since = max(now - self._near.age, cleared_at)
+            since = self._since(store, now)
             if current_blocks():
                 since = max(since, fresh_since(self, now))
             found = store.get(key, view, since, now + fresh_s, now - self._absent_s)
@@ -269,6 +315,11 @@ class SharedCache(BaseNearCache[_Request]):
 _caches: Final = weakref.WeakSet[SharedCache]()
 
 
+def _join_polls() -> None:
+    for cache in list(_caches):
+        cache.join_polls()
+
+
 def _close_inherited_files() -> None:
     """Close the parent's descriptors in a forked child.
 
@@ -276,8 +327,9 @@ def _close_inherited_files() -> None:
     daemon may have reused their numbers by then.
     """
     for cache in list(_caches):
+        cache._threads = None  # noqa: SLF001 - a thread of the parent may hold their lock
         cache.close()
 
 
 if hasattr(os, "register_at_fork"):
-    os.register_at_fork(after_in_child=_close_inherited_files)
+    os.register_at_fork(before=_join_polls, after_in_child=_close_inherited_files)

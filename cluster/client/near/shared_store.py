@@ -253,6 +253,15 @@ class SharedStore:
         hints[_POLLED_AT] = now_us
         return 0.0
 
+    def needs_poll(self, key: bytes, view: RingView, since: float, until: float) -> bool:
+        """Whether a key has an entry that no recent request or poll covers; see `get`."""
+        hashed, cursors = hash_of(key), self.reload(view)
+        item = self._table.get(hashed)
+        if item is None or (entry := _unpack(item)).expires_at <= until:
+            return False
+        all_runs = b"".join(each.run for each in cursors.by_node.values())
+        return max(entry.sent_at, cursors.confirmed_at(hashed, all_runs)) <= since
+
     def plan(self, view: RingView, used: list[bytes], now: float) -> PollPlan:
         """Prepare a poll that asks for the missing confirmations of new and recently used keys."""
         cursors = self.reload(view).by_node
@@ -277,7 +286,7 @@ class SharedStore:
         return PollPlan(view, now, polls, queued)
 
     def apply(self, plan: PollPlan, replies: Mapping[NodeId, PollReply]) -> bool:
-        """Apply the replies to a poll; returns False if another client is applying one."""
+        """Apply some replies to a poll; returns False if another client is applying one."""
         return self._table.with_state_lock(partial(self._apply, plan, replies))
 
     def _apply(self, plan: PollPlan, replies: Mapping[NodeId, PollReply]) -> bool:

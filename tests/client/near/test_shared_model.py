@@ -169,9 +169,11 @@ class World:
         plan = worker.plan(VIEW, [key], self.now - 0.5)  # the fraction marks confirmed hits
         yield
         reached = [name for name in NODES if name != self.unreachable]
-        replies = {name: self.nodes[name].answer(plan.polls[name]) for name in reached}
-        yield from self.delay()
-        worker.apply(plan, replies)
+        self.rng.shuffle(reached)
+        for names in (reached[:2], reached[2:]):  # the majority first, and then the rest
+            replies = {name: self.nodes[name].answer(plan.polls[name]) for name in names}
+            yield from self.delay()
+            worker.apply(plan, replies)
 
     def fault(self, _worker, key):
         name = self.rng.choice(NODES)

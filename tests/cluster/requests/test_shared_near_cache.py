@@ -7,15 +7,18 @@ import trio
 
 from actors.testing import virtual
 from cluster.client import Consistency, Near
+from cluster.client.drivers.on_trio import TrioDriver
 from cluster.client.near import near_cache, shared_cache, shared_file
 from cluster.client.near.shared_store import SharedStore
 from cluster.client.near.shared_table import PlainMemory
 from cluster.core.identity.proofs import digest_of
+from cluster.core.ring_tenders import absence
 from cluster.core.storage.change_log import REPORT
 from cluster.core.storage.memory.popularity import Popularity
 from cluster.core.values import hash_of
 from cluster.errors import ConfigError, InvalidValue, Timeout, Unavailable
 from tests.cluster.kit.memory_cluster import QUIET, memory_cluster
+from tests.cluster.ring import test_absence
 
 pytestmark = pytest.mark.slow
 
@@ -48,6 +51,18 @@ async def misses_within(cache, seconds):
         assert await cache.get_many(ITEMS) == ITEMS
         await trio.sleep(AGE / 3)
     return cache.statistics().near.misses - before
+
+
+async def longest_hit_s(cache, pause_s, items=ITEMS):
+    """Read a page ten times, and return the longest virtual time that it took."""
+    misses, times = cache.statistics().near.misses, []
+    for _ in range(10):
+        await trio.sleep(pause_s)
+        began = trio.current_time()
+        assert {key: await cache.get(key) for key in items} == items
+        times.append(trio.current_time() - began)
+    assert cache.statistics().near.misses == misses
+    return max(times)
 
 
 async def expire_soon(cache, key):
@@ -106,6 +121,113 @@ async def test_clients_share_entries_writes_and_polls():
 
 
 @virtual()
+async def test_a_value_in_its_stale_period_is_reloaded():
+    async with host(1) as (_, reader, _local, _remote):
+        values = iter((1, 2))
+
+        async def load():
+            return next(values)
+
+        for pause_s, expected in ((0, 1), (1, 1), (2, 2)):
+            await trio.sleep(pause_s)
+            assert await reader.get_or_load("page", load, ttl=2, stale=60) == expected
+
+
+@virtual()
+async def test_a_read_waits_only_for_a_poll_that_it_needs():
+    async with host() as (cluster, reader, _local, _remote):
+        cluster.network.faults.delay(cluster.names, "client-1", 0.02, 0.02)
+        assert await longest_hit_s(reader, AGE / 4) == 0
+        assert 0.02 <= await longest_hit_s(reader, 2 * AGE) < 0.03
+        await trio.sleep(2 * AGE)
+        with trio.fail_after(0.03):
+            assert await reader.get("never read") is None
+
+
+@pytest.mark.parametrize("nodes", [3, 5])
+@virtual()
+async def test_a_distant_node_delays_no_read_but_still_confirms(nodes):
+    async with host(nodes) as (cluster, reader, _local, _remote):
+        cluster.network.faults.delay("n3", "client-1", 0.08, 0.08)
+        assert await longest_hit_s(reader, AGE / 4) == 0
+        assert await longest_hit_s(reader, 0.7) < 0.005  # the client learns the distance meanwhile
+        failed = reader.statistics().near.failed_polls
+        assert await longest_hit_s(reader, 2 * AGE) < 0.005
+        assert reader.statistics().near.failed_polls == failed
+
+
+@virtual()
+async def test_keys_that_need_a_distant_node_do_not_delay_the_others():
+    async with host(5) as (cluster, reader, _local, _remote):
+        distant, view = {"n4", "n5"}, reader._driver.core.view
+        cluster.network.faults.delay(sorted(distant), "client-1", 0.04, 0.04)
+        await longest_hit_s(reader, 0.7, {"k0": b""})  # the client learns the distances
+        nearby = {
+            key: value
+            for key, value in ITEMS.items()
+            if not distant.issubset(view.rows[view.partition_of(key.encode())])
+        }
+        assert 0 < len(nearby) < len(ITEMS)
+        assert await longest_hit_s(reader, 2 * AGE, nearby) < 0.005
+
+
+@virtual()
+async def test_with_a_void_member_a_poll_needs_both_other_owners(monkeypatch):
+    monkeypatch.setattr(absence, "LONG_AWAY_S", absence.AWAY_S)
+    monkeypatch.setattr(absence, "SYNC_INTERVALS_MIN", 1)
+    async with test_absence.filled() as cluster:
+        test_absence.cut_off(cluster, "n3")  # clients still reach it
+        await test_absence.delete_without(cluster, "n3")
+        await test_absence.ring_becomes(cluster, "n3")
+        async with (
+            cluster.client("n1", host="web", near=shared()) as reader,
+            cluster.client("n1") as remote,
+        ):
+            cluster.network.faults.delay("n2", "web", 0.03, 0.03)
+            assert await reader.get("kept:1") == 1
+            assert 0.03 <= await longest_hit_s(reader, 2 * AGE, {"kept:1": 1}) < 0.04
+            await remote.set("kept:1", 2)
+            await trio.sleep(AGE)
+            assert await reader.get("kept:1") == 2
+
+
+@virtual()
+async def test_no_read_waits_for_a_poll_that_cannot_reach_a_majority():
+    async with (
+        memory_cluster(3, **QUIET) as cluster,
+        cluster.only("n1", near=shared()) as reader,
+    ):
+        await reader.set("page", 1)
+        cluster.network.faults.delay("n1", "client-1", 0.02, 0.02)
+        await trio.sleep(2 * AGE)
+        with trio.fail_after(0.03):
+            assert await reader.get("page") == 1
+        assert reader.statistics().near.hits == 0
+
+
+@virtual()
+async def test_a_reader_that_cannot_start_a_thread_polls_by_itself(monkeypatch):
+    def refuse(*_):
+        raise RuntimeError("can't start new thread")
+
+    monkeypatch.setattr(TrioDriver, "start_soon", refuse)
+    async with host() as (_, reader, _local, _remote):
+        assert await longest_hit_s(reader, AGE / 4) > 0
+
+
+@virtual()
+async def test_a_cancelled_poll_with_lost_replies_is_dropped():
+    async with host() as (cluster, reader, _local, _remote):
+        await trio.sleep(2 * AGE)
+        cluster.network.faults.blackhole(cluster.names, "client-1")
+        with trio.move_on_after(0.01) as scope:
+            await reader.get("k1")
+        assert scope.cancelled_caught
+        await trio.sleep(4 * AGE)
+        assert [link.outstanding for link in reader.statistics().links] == [0, 0, 0]
+
+
+@virtual()
 async def test_a_rolling_restart_causes_no_misses():
     async with host() as (cluster, reader, _local, _remote):
         for name in cluster.names:
@@ -143,10 +265,9 @@ async def test_hits_need_a_majority_of_the_owners():
 
 
 @virtual()
-async def test_silent_nodes_delay_one_poll_and_extend_no_timeout():
+async def test_silent_nodes_delay_no_hit_and_extend_no_timeout():
     async with host() as (cluster, reader, _local, _remote):
         cluster.network.faults.blackhole("n1", "client-1")
-        await misses_within(reader, 0.5)
         for _ in range(20):
             with trio.fail_after(AGE / 2):
                 assert await misses_within(reader, AGE / 10) == 0

@@ -59,7 +59,7 @@ gc.disable()
 shared_file.DIRECTORY = Path(sys.argv[1])
 with connect(*sys.argv[2:], timeout=60, near=Near(shared=True, age=600)) as cache:
     cache.set("forking", 1)
-    assert cache.get("forking") == 1 and descriptors()
+    assert descriptors() and cache.get("forking") == 1  # starts a poll
     if not os.fork():
         inherited = descriptors()
         cache.set("forking", 2)

@@ -1,21 +1,24 @@
 """Sends the polls of a shared near cache to the nodes, and collects their replies.
 
-A poll is never retried or sent to another node. It ends at its deadline, or as soon as only a
-minority of late nodes is left to wait for. Missing replies can only cause cache misses.
+A poll is never retried or sent to another node. Its operation ends once each replica set has a
+majority, and a second operation waits for the other replies. Missing ones can only cause misses.
 """
 
 from bisect import bisect_right
 from itertools import accumulate
+from math import inf
 from typing import Any, Final
 
 from cluster.client.machine.in_flight.operations import OperationsInFlight
 from cluster.client.machine.links import ClientLink, Links
 from cluster.client.machine.operation import POLL_TAG, PollOperation
 from cluster.core.messages.operations import Poll, PollReply, Refused
-from cluster.core.values import ITEM_BYTES
+from cluster.core.values import ITEM_BYTES, quorum
 
 LIST_BYTES_MAX: Final = 64 * 1024
 """Maximum size of each list of keys in a poll."""
+DISTANT_RATIO: Final = 2
+"""A node is distant if its round trip exceeds those of the nodes that replied by this factor."""
 
 
 class Polls:
@@ -28,9 +31,20 @@ class Polls:
         """Each poll with the nodes that it still waits for, by request id."""
 
     def submit(self, operation: PollOperation) -> None:
-        """Queue a request for each node that can be expected to answer in time."""
+        """Start a poll, or wait for the remaining replies to one."""
         if not self._operations.open.admit(operation):
             return
+        if operation.continues is None:
+            self._send(operation)
+            return
+        for request_id, (first, awaited) in self._open.items():
+            if first is operation.continues:
+                self._open[request_id] = operation, awaited
+                return
+        self._complete(operation)
+
+    def _send(self, operation: PollOperation) -> None:
+        """Queue a request for each node that can be expected to answer in time."""
         requests = self._operations.requests
         request_id = requests.new_id()
         asked = []
@@ -70,21 +84,44 @@ class Polls:
         if link in awaited:
             awaited.remove(link)
             link.outstanding -= 1
-            if type(reply) is PollReply and not operation.done:
+            if type(reply) is PollReply:
                 operation.replies[link.node_id] = reply
             self.settle()
         return True
 
-    def settle(self) -> None:
-        """End the polls that have nothing left to wait for, or whose callers have returned."""
+    def settle(self, now: float = -inf) -> None:
+        """Complete the operations that have enough replies, and drop finished or overdue polls."""
         for request_id, (operation, awaited) in list(self._open.items()):
-            left = [link for link in awaited if link.is_up]
-            can_spare = len(left) < len(operation.replies) and all(x.is_awaited for x in left)
-            if left and not can_spare and not operation.done:
+            left = [link for link in awaited if link.is_up and now < operation.deadline]
+            if not operation.done and self._awaits_majority(operation, left):
                 continue
-            del self._open[request_id]
-            # The silence of these nodes still counts, so that a frozen one becomes late.
-            for link in awaited:
-                link.outstanding -= 1
+            if all(link.is_awaited for link in left):
+                del self._open[request_id]
+                # The silence of these nodes still counts, so that a frozen one becomes late.
+                for link in awaited:
+                    link.outstanding -= 1
+                self._complete(operation)
+            elif operation.continues is None:
+                self._complete(operation)
+
+    def _awaits_majority(self, operation: PollOperation, left: list[ClientLink]) -> bool:
+        """Whether replies that are worth waiting for can give another replica set its majority."""
+        replied = set(operation.replies)
+        lacking = [each for each in operation.replica_sets if not _has_majority(each, replied)]
+        if len(lacking) < len(operation.replica_sets):  # slow sets must not hold up the others
+            distances = (
+                link.distance_s for node, link in self._links.up.items() if node in replied
+            )
+            reach_s = DISTANT_RATIO * max(distances, default=0.0)
+            left = [link for link in left if link.distance_s <= reach_s and not link.is_awaited]
+        expected = replied.union(link.node_id for link in left)
+        return any(_has_majority(each, expected) for each in lacking)
+
+    def _complete(self, operation: PollOperation) -> None:
+        if not operation.done:
             operation.set_outcome(0, None)
             self._operations.open.complete_if_ready(operation)
+
+
+def _has_majority(owners: frozenset[str], nodes: set[str]) -> bool:
+    return len(owners & nodes) >= quorum(len(owners))
