@@ -54,8 +54,8 @@ def rejected_if_untested(run: Run) -> Run:
     if run.verdict is not Verdict.HELD or run.outcomes or run.calls:
         return run
     error = (
-        "nothing was tested: no client did anything; use `async with world.workload(): ...` or "
-        "`async with world.cache() as cache: ...`"
+        "nothing was tested: no client did anything; wait for a worker, or use "
+        "`async with world.workload(): ...` or `async with world.cache() as cache: ...`"
     )
     return attrs.evolve(run, verdict=Verdict.USAGE, error=error)
 

@@ -19,7 +19,6 @@ import warnings
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from pathlib import Path
-from types import TracebackType
 from typing import Any, Final
 
 import attrs
@@ -469,17 +468,11 @@ def _traceback_of(error: BaseException) -> str:
     """Return a new line and the traceback from the user's first frame on; empty without one."""
     if isinstance(error, BaseExceptionGroup):
         return "".join(dict.fromkeys(map(_traceback_of, error.exceptions[:TRACEBACKS_MAX])))
-    step = from_users_frame(error)
-    lines = traceback.format_exception(type(error), error, step) if step else ()
-    return "".join(("\n", *lines)).rstrip()
-
-
-def from_users_frame(error: BaseException) -> TracebackType | None:
-    """Return an exception's traceback from the user's first frame on."""
     step = error.__traceback__
     while step and not is_users(step.tb_frame):
         step = step.tb_next
-    return step
+    lines = traceback.format_exception(type(error), error, step) if step else ()
+    return "".join(("\n", *lines)).rstrip()
 
 
 def _unwrapped(error: BaseException) -> BaseException:

@@ -14,6 +14,7 @@ from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial, wraps
 from pathlib import Path
+from types import TracebackType
 from typing import Any, Final
 
 import attrs
@@ -21,10 +22,16 @@ import pytest
 from _pytest.runner import runtestprotocol
 from loguru import logger
 
-from chaos.runner.scenario import Scenario, from_users_frame
+from actors.testing import HorizonPassed
+from chaos.errors import ScenarioError
+from chaos.runner.scenario import Scenario
 from chaos.search.findings import Finding, is_repeatable, shrink
 from chaos.search.trials import Trial, TrialResult, format_faults, parse_faults, play_trial
+from chaos.simulated.watch import Stuck
+from chaos.simulated.workers.points import is_users
+from cluster.errors import ClusterError
 
+OUR_TASK: Final = re.compile(r"  (/|chaos\.|cluster\.)\S+ waits at ")
 NO_PLUGIN: Final = "chaos.test needs pytest with its plugin: pass `-p pytest_hypercache_chaos`"
 
 
@@ -146,7 +153,7 @@ class _Test:
         run = finding.result.run
         error = error or AssertionError(run.error or "HyperCache has violated a guarantee")
         error.add_note("\n".join(["", *self._report(finding)]))
-        raise error.with_traceback(from_users_frame(error))
+        raise _shortened(error)
 
     def _play(self, play: Callable[..., Awaitable[object]]) -> TrialResult:
         folder = self._item.config.option.hypercache_trace if self._trial.is_final else None
@@ -174,6 +181,23 @@ class _Test:
             yield f"trace: python -m actors {shlex.quote(run.trace_dir)}/*.trace"
         else:
             yield "trace: add --hypercache-trace=DIR"
+
+
+def _shortened(error: BaseException) -> BaseException:
+    """Remove the simulation's own frames and tasks from an error."""
+    if isinstance(error, HorizonPassed | Stuck):
+        lines = [line for line in str(error).splitlines() if not OUR_TASK.match(line)]
+        error.args = ("\n".join([*lines, "If the test needs more time, raise its time_limit."]),)
+    steps, step = [], error.__traceback__
+    while step:
+        steps.append(step)
+        step = step.tb_next
+    is_shown = not isinstance(error, ClusterError | ScenarioError | AssertionError)
+    for each in reversed(steps):  # below the user's last frame, ours explain an unexpected error
+        is_shown = is_shown and not is_users(each.tb_frame)
+        if is_shown or is_users(each.tb_frame):
+            step = TracebackType(step, each.tb_frame, each.tb_lasti, each.tb_lineno)
+    return error.with_traceback(step)
 
 
 @contextmanager

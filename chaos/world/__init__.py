@@ -81,6 +81,7 @@ class World(Application, OpenLoads, Changes, Settling):
     if not TYPE_CHECKING:  # type checkers find such mistakes only without this method
 
         def __getattr__(self, name: str) -> NoReturn:
+            __tracebackhide__ = True
             known = [each for each in dir(World) if not each.startswith("_")]
             close = _SYNONYMS.get(name) or " or ".join(get_close_matches(name, known, 2, 0.7))
             hint = f"did you mean {close}?" if close else "see docs/reference/testing.md"

@@ -6,7 +6,6 @@ and for each seed. The client has no hooks for this, because real calls would pa
 """
 
 import os
-import weakref
 import zlib
 from collections.abc import AsyncIterator, Awaitable, Callable, Coroutine
 from contextlib import AbstractContextManager, asynccontextmanager, nullcontext
@@ -59,6 +58,7 @@ def simulate_clients(patches: Patches) -> None:
     patches.redirect(blocking.Cache, "_begin", lambda *_: None)  # `_session` begins it when needed
     patches.redirect(blocking.Cache, "_start", _start)
     patches.redirect(blocking.Cache, "_session", _session)
+    patches.redirect(blocking, "elsewhere", _only_in_workers)
     patches.redirect(Location, "begin_call", _begin_call)
     patches.set(caching._Results, "_codec", _CodecPerProcess())  # noqa: SLF001 - see the module
     patches.set(error_log, "_lines", LogThrottle())
@@ -101,14 +101,19 @@ async def _request(
         await trio.lowlevel.cancel_shielded_checkpoint()
 
 
+def _only_in_workers(*_: object) -> WrongContext:
+    return WrongContext(
+        "this client needs a worker of its kind: use `await world.run_worker(function)`, with a "
+        "plain function for the blocking client"
+    )
+
+
 def _route(
     process: Process, access: ClientAccess
 ) -> tuple[list[str], SimulatedEnvironment, ClientAccess]:
     """Return the seeds, environment and access of a new client."""
     if process.environment is None:
-        raise WrongContext(
-            "the application's clients work only in workers: use `await world.run_worker(function)`"
-        )
+        raise _only_in_workers()
     world = process.simulation.world
 
     def record(call: Call) -> None:
@@ -159,15 +164,16 @@ def _near_cache(
 
 
 def _session(process: Process, _original: object, cache: blocking.Cache) -> Cache:
-    sessions = process.local(blocking.Cache, weakref.WeakKeyDictionary[blocking.Cache, Cache])
-    if cache not in sessions:
+    """Return this process's session. It outlives garbage collection, whose timing could vary."""
+
+    def begin() -> Cache:
         seeds, codec, settings, access = cache._arguments  # noqa: SLF001 - see the module
         driver = _BlockingDriver(process, codec, access)
         identity = near_identity(settings.near, seeds, access)
         near = _near_cache(process, near_cache, settings, driver, None, identity, rest_every=1)
-        sessions[cache] = Cache(driver, settings, near)
-        process.at_exit.callback(weakref.finalize(cache, driver.abandon).detach)
-    return sessions[cache]
+        return Cache(driver, settings, near)
+
+    return process.local(cache, begin)
 
 
 def _start(_: Process, start: Callable[..., None], cache: blocking.Cache) -> None:
@@ -219,10 +225,6 @@ class _BlockingDriver:
 
     def close(self) -> None:
         on_loop(self._close)
-
-    def abandon(self) -> None:
-        """Close after the client was garbage-collected, which can happen in any thread."""
-        self._process.simulation.cluster.clock.call_later(0, self._close)
 
     def _close(self) -> None:
         self._driver.close()

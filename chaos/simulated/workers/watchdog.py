@@ -53,24 +53,23 @@ class Watchdog:
 
     def _run(self) -> None:
         """Add up CPU time and blocked time, but not the time lost to a busy machine."""
-        step, places, cpu_s, waited_s = self.step, _places(), time.process_time(), 0.0
+        step, places, cpu_s, waited_s = self.step, list[object](), 0.0, 0.0
         while not self._stopped.wait(TICK_S):
-            waited_s += TICK_S if places == _places() else time.process_time() - cpu_s
-            places, cpu_s = _places(), time.process_time()
+            before, cpu_before_s, cpu_s = places, cpu_s, time.process_time()
             if self.step is None or self.step is not step or _is_debugging():
                 step, waited_s = self.step, 0.0
-            elif waited_s >= HANG_S:
+                continue
+            places = [(frame.f_code, frame.f_lasti) for frame in _frames()]
+            waited_s += TICK_S if places == before else cpu_s - cpu_before_s
+            if waited_s >= HANG_S:
                 waited_s = 0.0
                 interrupt(self._watched, Hung)
 
 
 def _frames() -> list[FrameType]:
     frames = sys._current_frames()  # noqa: SLF001 - documented
-    return [frame for thread, frame in frames.items() if thread != threading.get_ident()]
-
-
-def _places() -> list[object]:
-    return [(frame.f_code, frame.f_lasti) for frame in _frames()]
+    del frames[threading.get_ident()]  # a reference cycle would keep the workers' objects alive
+    return list(frames.values())
 
 
 def _is_debugging() -> bool:

@@ -23,6 +23,12 @@ def test_the_bug_is_found_and_shrunk(program):
     assert not finding.warning
 
 
+def test_seeds_replay(program):
+    for seed in range(1, 6):
+        first, second = (holds(program, seed, nodes=3, is_fixed=True) for _ in range(2))
+        assert (first.points, first.run.digest) == (second.points, second.run.digest)
+
+
 def test_the_fixed_version_holds(program):
     began_s = time.process_time()
     faults = sum(len(holds(program, seed, nodes=3, is_fixed=True).faults) for seed in range(1, 201))
