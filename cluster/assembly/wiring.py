@@ -198,7 +198,9 @@ class Wiring:
             if self.say("error", text, about="spans are lost"):
                 self.happened("spans", self.config.node_id, text)
 
-    def say(self, level: str, text: str, about: str = "", *, peer: str = "") -> bool:
+    def say(
+        self, level: str, text: str, about: str = "", *, peer: str = "", depth: int = 1
+    ) -> bool:
         """Log a line; lines that repeat are counted instead, see `telemetry.log_throttle`.
 
         Args:
@@ -208,6 +210,7 @@ class Wiring:
                 text does.
             peer: id or address of the other node that the line is about, for programs that read
                 logs.
+            depth: which caller is logged as the source; 1 is the direct one.
 
         Returns:
             Whether the line was logged; False: it was counted.
@@ -215,7 +218,7 @@ class Wiring:
         suffix = self._lines.suffix(f"{level} {about or text}", self.environment.now())
         if suffix is not None:
             log = self.log.bind(peer=peer) if peer else self.log
-            log.log(level.upper(), "{}{}", text, suffix)
+            log.opt(depth=depth).log(level.upper(), "{}{}", text, suffix)
         return suffix is not None
 
     def say_held(self) -> None:

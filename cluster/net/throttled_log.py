@@ -31,4 +31,4 @@ class ThrottledLog:
 
         level = "WARNING" if error is None else "ERROR"
         log = logger.bind(peer=peer) if peer else logger
-        log.opt(exception=error).log(level, "{}{}", text, more)
+        log.opt(exception=error, depth=1).log(level, "{}{}", text, more)

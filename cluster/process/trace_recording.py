@@ -4,6 +4,7 @@ The trace itself, its file format and the program that reads the files belong to
 """
 
 import errno
+import stat
 from collections.abc import AsyncIterator
 from contextlib import asynccontextmanager
 from pathlib import Path
@@ -113,7 +114,18 @@ def _keep_earlier(path: Path) -> None:
         if previous.is_file() and _has_run(previous):
             previous.replace(earlier)
         path.replace(previous)
-        path.touch(previous.stat().st_mode)
+        if _has_keys(previous):  # otherwise its mode was not chosen with secrets in mind
+            path.touch(previous.stat().st_mode)
+            if path.stat().st_mode & stat.S_IROTH:
+                logger.warning("all users can read the keys in {}: run chmod o-r on it", path)
+
+
+def _has_keys(path: Path) -> bool:
+    try:
+        with TraceReader(path) as reader:
+            return reader.header.has_keys
+    except TraceFormatError:
+        return False
 
 
 def _has_run(path: Path) -> bool:

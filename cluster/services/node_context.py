@@ -19,7 +19,7 @@ from cluster.services.spans import Spans
 class SayLine(Protocol):
     """Writes a line to the log of a node. Returns False if it only counted a repeated line."""
 
-    def __call__(self, level: str, text: str, *, peer: str = "") -> bool: ...  # noqa: D102
+    def __call__(self, level: str, text: str, *, peer: str = "", depth: int = 1) -> bool: ...  # noqa: D102
 
 
 @attrs.frozen(kw_only=True)
@@ -82,7 +82,7 @@ class NodeContext:
             peer: id or address of the other node that it is about; empty: none.
             subject: of the event; None: the peer, or this node if there is no peer.
         """
-        self.log(level, text, peer=peer)
+        self.log(level, text, peer=peer, depth=2)
         self.happened(kind, (peer or self.node_id) if subject is None else subject, text)
         for each in decisions:
             record_decision(self.trace, actor, each.what, each.peers, each.amount)

@@ -126,3 +126,15 @@ async def test_the_file_of_a_running_node_is_not_taken_away(tmp_path):
         with pytest.raises(NodeFailed, match="another process is writing"):
             await boot(path, 2, chain=7)
     assert boots_in(tmp_path) == {"n1.trace": 0}
+
+
+@pytest.mark.parametrize(("has_keys", "mode"), [(False, 0o600), (True, 0o640)])
+@virtual()
+async def test_only_a_trace_with_keys_passes_on_its_mode(tmp_path, has_keys, mode):
+    path = tmp_path / "n1.trace"
+    await boot(path, 1, chain=7)
+    if not has_keys:
+        path.write_bytes(path.read_bytes().replace(b"keys", b"none"))
+    path.chmod(0o640)
+    await boot(path, 2, chain=7)
+    assert path.stat().st_mode & 0o777 == mode

@@ -66,7 +66,7 @@ def context_of(actor, environment, *, log=None, events=None, boot=1, absent=OPTI
     registry = Registry()
     lines, happened = [] if log is None else log, [] if events is None else events
 
-    def say(level, text, peer=""):
+    def say(level, text, peer="", depth=1):
         lines.append((level, text))
         return True
 

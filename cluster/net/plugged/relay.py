@@ -16,6 +16,7 @@ from cluster.net.forking import notify_after_fork
 from cluster.net.interface import CLOSE_TIMEOUT_S, SEND_TIMEOUT_S
 from cluster.net.plugged.calls import TransportFailed, call
 from cluster.net.tcp.stream import RECEIVE_BYTES_DEFAULT, TcpStream
+from cluster.parsing.plugin_errors import described
 
 OnFailure: TypeAlias = Callable[[TransportFailed], None]
 
@@ -116,6 +117,8 @@ class _Relay:
             self._end_soon()
         except TransportFailed as failure:
             if isinstance(failure.__cause__, _ENDED):
+                if reason := failure.__cause__.__cause__:  # where trio's streams put it
+                    self.far_end.trouble = f"{failure} ({described(reason)})"
                 self._end_soon()
                 return
             self.far_end.trouble = str(failure)

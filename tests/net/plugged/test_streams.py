@@ -4,6 +4,7 @@ import errno
 
 import pytest
 import trio
+import trio.testing
 from loguru import logger
 
 from cluster.client import connect
@@ -183,3 +184,19 @@ async def test_the_client_takes_an_object(transport):
     with pytest.raises(ConfigError, match="give an object with the method dial"):
         async with connect("n1:1", transport=transport):
             pass
+
+
+async def test_a_broken_stream_keeps_its_cause():
+    async def fail():
+        raise trio.BrokenResourceError from OSError("bad certificate")
+
+    stream, _ = trio.testing.memory_stream_pair()
+    stream.receive_stream.receive_some_hook = fail
+    failures = []
+    async with trio.open_nursery() as nursery:
+        adopted = await relay.adopt(nursery, stream, "n1:1", failures.append)
+        assert await adopted.receive_some() == b""
+        adopted.close()
+        nursery.cancel_scope.cancel()
+    assert "bad certificate" in adopted.trouble
+    assert failures == []

@@ -55,13 +55,18 @@ def refused_repeat(part: NodePart, said: str) -> Timeout:
     """The error if a node may have executed a request, and refuses the retry."""
     what = _shown(part.operation, part.all_indices())
     silence = f"node {part.link.node_id} gave no answer and refused the retry"
-    return Timeout(f"{what}: {silence} ({said}); {_UNKNOWN}")
+    return Timeout(_with_advice(f"{what}: {silence} ({said})"))
 
 
 def may_be_done(operation: BatchOperation, indices: Sequence[int], why: str) -> Timeout:
     """The error if owners got a write directly, and no coordinator can tell its outcome."""
     asked = f"owners were asked{_silent(operation)}"
-    return Timeout(f"{_shown(operation, indices)}: {asked}, then {why}; {_UNKNOWN}")
+    return Timeout(_with_advice(f"{_shown(operation, indices)}: {asked}, then {why}"))
+
+
+def _with_advice(text: str) -> str:
+    """Append the advice for an unknown outcome, unless a quoted node has given it already."""
+    return text if "read it back" in text else f"{text}; {_UNKNOWN}"
 
 
 def error_of(operation: BatchOperation, refusal: RefusedKey) -> ClusterError:
