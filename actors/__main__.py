@@ -23,6 +23,8 @@ from typing import Any, Final
 from actors._calls.handlers import handlers_of
 from actors._calls.search import Source, files_as_source
 from actors._errors import TraceFormatError
+from actors._key_log import OUTCOME_SEPARATOR
+from actors._trace_files.boots import boots_in
 from actors._trace_files.entries import Entry, Filter, entries_of, merged
 from actors._trace_files.reader import TraceReader
 from actors._views import calls as calls_view
@@ -37,6 +39,7 @@ from actors._views import stats as stats_view
 from actors._views import story as story_view
 from actors._views import tree as tree_view
 from actors._views.options import parse
+from actors._views.period import TimeOfDay, resolve_period
 
 EXIT_NOTHING_FOUND: Final = 1
 EXIT_BAD_FILE: Final = 2
@@ -59,9 +62,16 @@ def _of_failed_calls(
     if len(calls) > args.failed:
         warnings.append("earlier failed calls are not shown: see --failed N")
     warnings += calls_view.missing_failures(source)
-    if not (calls or warnings or args.json):
-        return ["no call failed"]
-    return _listed(calls[: args.failed], args)
+    if calls or warnings:
+        return _listed(calls[: args.failed], args)
+    entries = (x for x in wanted.in_period(source()) if any(wanted.of_file(x[1], [x[2]])))
+    messages = calls_view.failed_messages(entries, args.failed)
+    if args.json:
+        warnings += ["messages between actors failed: omit --json to see them"] if messages else []
+        return []
+    if messages:
+        return ["only messages between actors failed:", *map(lines_view.text, messages)]
+    return ["no call failed"]
 
 
 def _of_calls(
@@ -81,9 +91,17 @@ def _of_calls(
 
 
 def _lines(
-    streams: list[Iterator[Entry]], nodes: set[str], chain: int, args: argparse.Namespace
+    streams: list[Iterator[Entry]], nodes: set[str], wanted: Filter, args: argparse.Namespace
 ) -> Iterator[str]:
     """The lines to print."""
+    if args.story:
+        if not args.json:  # whose rows stay as released
+            boots = boots_in(args.files, errors=[])  # the streams report the same errors
+            streams = [*streams, story_view.ends_of(boots, wanted)]
+        story = story_view.gather(merged(streams), args.story, args.since, args.until)
+        return story_view.as_json_lines(story) if args.json else story_view.table(story)
+    streams = list(map(wanted.in_period, streams))
+    chain = wanted.chain or 0
     if args.stats:
         sums = stats_view.sum_up(itertools.chain(*streams))
         return stats_view.as_json_lines(sums) if args.json else stats_view.table(sums)
@@ -91,9 +109,6 @@ def _lines(
         slowest = slow_view.gather(itertools.chain(*streams), args.slow)
         return slow_view.as_json_lines(slowest) if args.json else slow_view.tables(slowest)
     entries = merged(streams)
-    if args.story:
-        story = story_view.gather(entries, args.story, args.since, args.until)
-        return story_view.as_json_lines(story) if args.json else story_view.table(story)
     if args.tree:
         tree = tree_view.gather(entries, chain)
         return tree_view.as_json_lines(tree) if args.json else tree_view.text(tree)
@@ -114,6 +129,11 @@ def _open(files: list[str], stack: ExitStack, errors: list[str]) -> list[TraceRe
         except TraceFormatError as error:
             errors.append(str(error))
     return readers
+
+
+def _needs_several_passes(args: argparse.Namespace) -> bool:
+    views = args.slow, args.failed, args.tree, args.sequence, args.handlers, args.key, args.story
+    return any(views) or (TimeOfDay in map(type, (args.since, args.until)) and not args.follow)
 
 
 def _as_file(name: str, stack: ExitStack) -> str:
@@ -152,7 +172,7 @@ def _show(args: argparse.Namespace) -> int:
                 _print(iter(calls))
                 try:
                     if not (calls or args.failed) or (args.slow and args.json):
-                        _print(_lines(non_empty or streams, shown, chain or 0, args))
+                        _print(_lines(non_empty or streams, shown, wanted, args))
                 except perfetto_view.OutputError as error:
                     errors.append(str(error))
                 break
@@ -179,12 +199,13 @@ def _show_handlers(args: argparse.Namespace) -> int:
         _print(show(found.steps))
         warnings += found.gaps
     elif readers and not args.chains:
-        _print(handlers_view.work_lines(source(), as_json=args.json))
+        entries = _filter(args, None).in_period(source())
+        _print(handlers_view.work_lines(entries, as_json=args.json))
     return _conclude(args, readers, errors, warnings, is_found=found is not None)
 
 
 def _show_key(args: argparse.Namespace) -> int:
-    """Show the history of a key, and say why it may be incomplete."""
+    """Show the history of some keys, and say why it may be incomplete."""
     errors: list[str] = []
     warnings: list[str] = []
     with ExitStack() as stack:
@@ -195,11 +216,16 @@ def _show_key(args: argparse.Namespace) -> int:
     if older := ", ".join(sorted({each.node for each in headers if not each.has_keys})):
         warnings.append(f"events may be missing: {older} ran a release that traced few keys")
     source = files_as_source([reader.path for reader in readers], errors, hops=True, keys=True)
-    key = key_view.key_of(args.key)
+    keys = list(map(key_view.key_of, args.key))
     nodes = {each.node for each in headers}
-    events = key_view.key_history(source, nodes, key, args.since, args.until, warnings)
+    locks = [key + key_view.LOCK_SUFFIX for key in keys]
+    events = key_view.key_history(source, nodes, keys + locks, args.since, args.until, warnings)
+    if args.json:
+        unasked = sorted({each.key for each in events}.difference(keys))
+        warnings += [f"a lock has this name: see --key {os.fsdecode(key)}" for key in unasked]
+        events = [each for each in events if each.key in keys]
     if events:
-        _print(key_view.as_json_lines(events) if args.json else key_view.table(events))
+        _print(key_view.as_json_lines(events) if args.json else key_view.table(events, keys))
     return _conclude(args, readers, errors, warnings, is_found=bool(events))
 
 
@@ -231,8 +257,9 @@ def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
 
 def _filters(args: argparse.Namespace) -> str:
     """Return the filters as they were typed; empty if there are none."""
-    given = {name: getattr(args, name) for name in ("chain", "actor", "type", "node", "key")}
-    return " ".join(f"--{name} {value}" for name, value in given.items() if value is not None)
+    given = [(name, getattr(args, name)) for name in ("chain", "actor", "type", "node")]
+    given += [("key", key) for key in args.key or ()]
+    return " ".join(f"--{name} {value}" for name, value in given if value is not None)
 
 
 def _filter(args: argparse.Namespace, chain: int | None) -> Filter:
@@ -251,7 +278,10 @@ def _filter(args: argparse.Namespace, chain: int | None) -> Filter:
         type=args.type,
         node=args.node,
         carriers=bool(args.sequence or args.perfetto),
-        keys=not any(views),
+        # A key record without an outcome has the same type as the end of its request.
+        keys=not any(views) and (args.type is None or OUTCOME_SEPARATOR in args.type),
+        since_s=args.since,
+        until_s=args.until,
     )
 
 
@@ -260,7 +290,7 @@ def _follow(args: argparse.Namespace) -> int:
     wanted = _filter(args, next(iter(args.chains), None))
     show = lines_view.as_json if args.json else lines_view.text
     for entries in follow_view.follow(args.files, wanted, time.sleep, _tell):
-        _print(map(show, entries))
+        _print(map(show, wanted.in_period(entries)))
     return 0
 
 
@@ -276,8 +306,13 @@ def main(argv: list[str] | None = None) -> int:
     args = parse(argv)
     try:
         with ExitStack() as stack:
-            if args.slow or args.failed or args.tree or args.sequence or args.handlers or args.key:
+            if _needs_several_passes(args):
                 args.files = [_as_file(name, stack) for name in args.files]
+            dated = [] if args.follow else args.files
+            args.since, args.until = resolve_period(args.since, args.until, dated)
+            if args.since > args.until:
+                _tell("error: --since is later than --until")
+                sys.exit(EXIT_BAD_FILE)
             if args.key is not None:
                 return _show_key(args)
             if args.handlers:

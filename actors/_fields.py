@@ -10,6 +10,7 @@ SEQ: Final = 0
 AT: Final = 1
 KIND: Final = 2
 ACTOR: Final = 3
+INCARNATION: Final = 4
 MESSAGE_ID: Final = 5
 CAUSE_ID: Final = 6
 CHAIN_ID: Final = 7

@@ -8,8 +8,10 @@ A record of the kind `key` uses its fields as follows:
 * `actor` is the client or peer that caused the event; empty if another record names it.
 * `outcome` has the keys, separated by spaces. A large batch therefore needs few records.
 * `message_id` and `cause_id` are the two halves of the version, or 0.
+* `incarnation` is the `KeyEffect`, and `queue_len` the remaining TTL in milliseconds, or 0.
 """
 
+import enum
 import itertools
 from collections.abc import Callable, Iterable, Iterator
 from typing import Final
@@ -21,6 +23,26 @@ RECORD_CHARS: Final = 1000
 TRACED_KEY_BYTES_MAX: Final = 2048
 """Longer keys are truncated, so that readers accept every record."""
 OUTCOME_SEPARATOR: Final = ": "
+
+
+class KeyEffect(enum.IntEnum):
+    """What a read found or a write did. The numbers are part of the file format."""
+
+    NONE = 0
+    HIT = 1
+    MISS = 2
+    MISS_DELETED = 3
+    MISS_EXPIRED = 4
+    MISS_EXPIRED_OR_EVICTED = 5
+    STORED = 6
+    DELETED = 7
+    EXPIRED = 8
+    EVICTED = 9
+    FLUSHED = 10
+    FLUSHED_PREFIX = 11
+    """The record names prefixes instead of keys. It is written regardless of sampling."""
+    UNCERTAIN = 12
+    """A write failed, but may have taken effect."""
 
 
 def key_text(key: bytes) -> str:
@@ -53,16 +75,17 @@ class KeyLog:
     def add(
         self, event: str, keys: Iterable[bytes], *,
         chain: int = 0, by: str = "", outcome: str = "", version: bytes = b"", ago: float = 0.0,
+        effect: KeyEffect = KeyEffect.NONE, ttl_ms: int = 0,
     ) -> None:  # fmt: skip
         """Record an event that happened `ago` seconds before now. A version has 16 bytes."""
-        if self.skips(chain or next(self._numbers)):
+        if self.skips(chain or next(self._numbers)) and effect is not KeyEffect.FLUSHED_PREFIX:
             return
         name = f"{event}{OUTCOME_SEPARATOR}{outcome}" if outcome else event
         high, low = divmod(int.from_bytes(version), 1 << 64)
         for texts in _in_records(keys):
             self._sink((
-                self._next_seq(), self.clock(), KEY_KIND, by, 0, high, low, chain,
-                name, 0, ago, 0.0, " ".join(texts), len(texts),
+                self._next_seq(), self.clock(), KEY_KIND, by, effect.value, high, low, chain,
+                name, ttl_ms, ago, 0.0, " ".join(texts), len(texts),
             ))  # fmt: skip
 
 

@@ -14,7 +14,9 @@ from actors._calls.structure import CallStructure as CallStructure
 from actors._fields import LEAVES_OUT as LEAVES_OUT
 from actors._fields import REASON as REASON
 from actors._hops import HopLog as HopLog
+from actors._key_log import KeyEffect as KeyEffect
 from actors._key_log import KeyLog as KeyLog
+from actors._trace_files.ids import client_name as client_name
 from actors._views.calls import call_diagram as call_diagram
 from actors._views.calls import calls_in as calls_in
 from actors._views.calls import listed_calls as listed_calls

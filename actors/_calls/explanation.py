@@ -223,6 +223,12 @@ def _begins_round(exchange: PeerExchange, trips: list[_Leg], at_s: float) -> boo
     return not any(trip.begin_s < at_s - PROMPT_S for trip in same_request)
 
 
+def _is_failed_hedge(later: PeerExchange, earlier: PeerExchange) -> bool:
+    """Whether a second coordinator refused a read, so that the client still needs the first."""
+    are_reads = later.sends[0].record.type == earlier.sends[0].record.type == "Read"
+    return are_reads and any(each.record.type != "ok" for each in later.answers)
+
+
 def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
     """Return what a place waited for until it took a step."""
     begun = [each for each in legs if each.begin_s < at_s - SAME_S]
@@ -240,7 +246,9 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
         and each.exchanges
         and newest.exchanges
         and (
-            each.exchanges[0].id == newest.exchanges[0].id or each.begin_s > newest.begin_s - SAME_S
+            each.exchanges[0].id == newest.exchanges[0].id
+            or each.begin_s > newest.begin_s - SAME_S
+            or _is_failed_hedge(newest.exchanges[0], each.exchanges[0])
         )
     ]
     if unanswered and (last_ended.end_s <= newest.begin_s or at_s - last_ended.end_s > prompt_s):
@@ -340,7 +348,7 @@ class _CriticalPath:
         if conditions.is_watched(peer, leg.begin_s, until_s):
             stall = conditions.stall_after(peer, at_s, served_s)
             return _Blame(peer, stall) if stall else self._by_exclusion(exchange, leg)
-        silence = self._silent(peer, due_s, served_s) if is_overdue else ""
+        silence = self._silent(exchange, due_s, served_s) if is_overdue else ""
         return _Blame(peer, silence or _why_unknown(exchange))
 
     def _by_exclusion(self, exchange: PeerExchange, leg: _Leg) -> _Blame:
@@ -391,15 +399,16 @@ class _CriticalPath:
         reasons = halts + stalls + frozen + queued
         return reasons[0] if reasons else ""
 
-    def _silent(self, place: str, at_s: float, until_s: float) -> str:
+    def _silent(self, exchange: PeerExchange, at_s: float, until_s: float) -> str:
         """Describe a gap in the trace of a node. Its timers show only the last part of a stall."""
+        place, sender = exchange.peer, exchange.sends[0].place
         for hold in self._holds_at(place, at_s, until_s):
             if hold.record.type == "Silence":
                 last = self._holds_at(place, hold.end_s - PROMPT_S)
                 stalls = [
                     self._conditions.stalled(each) for each in last if each.record.type == "Stall"
                 ]
-                return stalls[0] if stalls else "it stalled, or nothing reached it"
+                return stalls[0] if stalls else f"it stalled, or nothing reached it from {sender}"
         return ""
 
 

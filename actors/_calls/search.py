@@ -203,8 +203,9 @@ def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> 
                 took_s = record[TOOK] - blocked.pop(record[CHAIN_ID], 0.0)
                 if failed and record[OUTCOME] == "ok":
                     continue
-                if any(wanted.of_file(node, [record])):
-                    _, end_s = span_of(entry)
+                begin_s, end_s = span_of(entry)
+                is_in_period = end_s >= wanted.since_s and begin_s <= wanted.until_s
+                if is_in_period and any(wanted.of_file(node, [record])):
                     rank = end_s if failed else took_s
                     yield rank, entry
 

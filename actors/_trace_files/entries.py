@@ -5,6 +5,7 @@ on the records of each file before the files are merged, so that only what is sh
 """
 
 import heapq
+import math
 from collections import deque
 from collections.abc import Iterable, Iterator
 from typing import Final, TypeAlias
@@ -40,6 +41,14 @@ class Filter:
     """Whether to include the records that say which work a message carries."""
     keys: bool = False
     """Whether to include the records that say what happened to keys."""
+    since_s: float = -math.inf
+    until_s: float = math.inf
+
+    def in_period(self, entries: Iterable[Entry]) -> Iterator[Entry]:
+        """Return the entries that were recorded between `since_s` and `until_s`."""
+        if math.isinf(self.since_s) and math.isinf(self.until_s):
+            return iter(entries)
+        return (each for each in entries if self.since_s <= each[WALL_S] <= self.until_s)
 
     def of_file(self, node: str, records: Iterable[Record]) -> Iterable[Record]:
         """The records of one node that are shown."""

@@ -18,3 +18,8 @@ def ids_of(text: str) -> tuple[int, ...]:
         with contextlib.suppress(ValueError):
             found.append(int(digits, base))
     return tuple(dict.fromkeys(each for each in found if 0 < each <= ID_MAX))
+
+
+def client_name(chain: int) -> str:
+    """Return the name of a Python client, which is the upper half of all its trace ids."""
+    return f"client-{chain >> 32:x}"

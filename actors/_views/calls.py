@@ -1,5 +1,6 @@
 """Shows calls: one as a tree or a diagram, and the slowest or failed ones as a table."""
 
+import heapq
 import json
 from collections.abc import Iterable, Iterator
 from typing import Any, Final, NamedTuple
@@ -8,8 +9,8 @@ from actors._calls.conditions import milliseconds
 from actors._calls.explanation import explain, fault_text
 from actors._calls.search import Source, records_of, span_of, worst_calls
 from actors._calls.structure import CallEvent, CallStructure, PeerExchange, PlaceWork
-from actors._fields import BYTES, CHAIN_ID, LEAVES_OUT, OUTCOME, TOOK, TYPE
-from actors._trace_files.entries import RECORD, Filter
+from actors._fields import BYTES, CHAIN_ID, KIND, LEAVES_OUT, OUTCOME, TOOK, TYPE
+from actors._trace_files.entries import RECORD, Entry, Filter
 from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, as_json, printable, time_text
 from actors._views.mermaid import Diagram
@@ -196,6 +197,13 @@ def listed_calls(
         }
         rows.append(row)
     return rows
+
+
+def failed_messages(entries: Iterable[Entry], count: int) -> list[Entry]:
+    """Return the last crashes of actors, and the last asks that failed or timed out."""
+    ends = (each for each in entries if each[RECORD][KIND] in {"fail", "reply", "expire"})
+    failed = (each for each in ends if each[RECORD][OUTCOME] not in {"ok", "cancelled"})
+    return heapq.nlargest(count, failed)
 
 
 def missing_failures(source: Source) -> Iterator[str]:

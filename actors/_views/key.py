@@ -1,4 +1,4 @@
-"""Shows the history of one key: its calls, hints and repairs at all nodes.
+"""Shows the history of keys: their calls, hints and repairs at all nodes.
 
 The first pass collects the key records (`_key_log`), and merges those of one request into one row.
 The second pass adds what the records of whole calls know: their outcomes, and their requests.
@@ -13,31 +13,33 @@ from typing import Final
 
 import attrs
 
+from actors._calls.key_results import KeyHistoryRow, NodeAnswer, explain_misses
 from actors._calls.search import LINKS, RECORDS_MAX, Source, span_of
-from actors._fields import ACTOR, CAUSE_ID, CHAIN_ID, KEY_KIND, KIND, MESSAGE_ID, OUTCOME, TYPE
-from actors._key_log import OUTCOME_SEPARATOR, key_text
+from actors._fields import (
+    ACTOR,
+    CAUSE_ID,
+    CHAIN_ID,
+    INCARNATION,
+    KEY_KIND,
+    KIND,
+    MESSAGE_ID,
+    OUTCOME,
+    QUEUE_LEN,
+    TYPE,
+)
+from actors._key_log import OUTCOME_SEPARATOR, KeyEffect, key_text
 from actors._trace_files.entries import RECORD, Entry
+from actors._trace_files.ids import client_name
 from actors._trace_files.writer import DROPPED
 from actors._views.lines import aligned, printable, time_text
 
-HEADINGS: Final = ("since", "nodes", "event", "by", "outcome", "chain", "stamp")
+HEADINGS: Final = ("since", "key", "nodes", "event", "by", "outcome", "result", "chain", "stamp")
+LOCK_SUFFIX: Final = b":lock"
 NOTED_KEY_BYTES: Final = 100
 """The note `Key` of a reported call has at most this many bytes of its first key."""
 UNKNOWN: Final = "unknown"
 _ESCAPE: Final = re.compile(rb"\\(x[0-9A-Fa-f]{1,2}|[nrte'\\])")
 _ESCAPED: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"e": b"\x1b", b"'": b"'", b"\\": b"\\"}
-
-
-@attrs.define
-class KeyHistoryRow:
-    """One row. `outcomes` has the outcome at each node that recorded the event."""
-
-    at_s: float
-    event: str
-    chain: int
-    by: str = ""
-    stamp: str = ""
-    outcomes: dict[str, str] = attrs.field(factory=dict)
 
 
 def key_of(argument: str) -> bytes:
@@ -50,44 +52,58 @@ def key_of(argument: str) -> bytes:
 
 
 def key_history(
-    source: Source, nodes: set[str], key: bytes, since_s: float, until_s: float, warnings: list[str]
-) -> list[KeyHistoryRow]:
-    """Return the latest events of a key in order of time, and add a warning for each gap.
+    source: Source, nodes: set[str], keys: Sequence[bytes], since_s: float, until_s: float,
+    warnings: list[str],
+) -> list[KeyHistoryRow]:  # fmt: skip
+    """Return the latest events of some keys in order of time.
 
-    The source has the files of `nodes`, and must include hops.
+    The source has the files of `nodes`, and must include hops. `warnings` lists the known gaps, and
+    further ones are added. Events before `since_s` are read too, because they explain misses.
     """
-    naming = _naming(source(), nodes, key, warnings)
-    entries = heapq.nlargest(
-        RECORDS_MAX + 1, (each for each in naming if since_s <= span_of(each)[0] <= until_s)
-    )
-    if len(entries) > RECORDS_MAX:
+    naming = _naming(source(), nodes, keys, warnings)
+    named = heapq.nlargest(RECORDS_MAX + 1, (x for x in naming if span_of(x[0])[0] <= until_s))
+    named.reverse()
+    if not named:
+        return []
+    calls = _LinkedCalls(source(), {entry[RECORD][CHAIN_ID] for entry, _ in named} - {0})
+    history = []
+    for key in dict.fromkeys(keys):
+        entries = [entry for entry, its_key in named if its_key == key]
+        if all(each[RECORD][INCARNATION] == KeyEffect.FLUSHED_PREFIX for each in entries):
+            continue  # nothing suggests that this key has existed
+        events = _merged(each for each in entries if each[RECORD][KIND] == KEY_KIND)
+        events += calls.join(events, {each[RECORD][CHAIN_ID] for each in entries})
+        explain_misses(events, is_complete=not warnings)
+        history += [attrs.evolve(each, key=key) for each in events if each.at_s >= since_s]
+    if len(named) > RECORDS_MAX and span_of(named[0][0])[0] >= since_s:
         warnings.append("earlier events of this key are not shown: see --until")
-    entries.reverse()
-    events = _merged(each for each in entries if each[RECORD][KIND] == KEY_KIND)
-    if entries:
-        events += _join_calls(source(), events, {each[RECORD][CHAIN_ID] for each in entries} - {0})
-    return sorted(events, key=lambda each: each.at_s)
+    return sorted(history, key=lambda each: each.at_s)
 
 
 def _naming(
-    entries: Iterable[Entry], loaded: set[str], key: bytes, warnings: list[str]
-) -> Iterator[Entry]:
-    """Yield the records that name a key. A note that may be truncated names none."""
-    text = key_text(key)
-    noted = key.decode(errors="backslashreplace") if len(key) < NOTED_KEY_BYTES else None
+    entries: Iterable[Entry], loaded: set[str], keys: Sequence[bytes], warnings: list[str]
+) -> Iterator[tuple[Entry, bytes]]:
+    """Yield each record with each key that it names. A note that may be truncated names none."""
+    texts = {key: key_text(key) for key in keys}
+    noted = {x.decode(errors="backslashreplace"): x for x in keys if len(x) < NOTED_KEY_BYTES}
     incomplete = set()
     peers = set()
     for entry in entries:
         _, node, record = entry
         if record[KIND] == KEY_KIND:
-            if text in record[OUTCOME].split(" "):
-                yield entry
-        elif record[TYPE] == "Key" and record[OUTCOME] == noted:
-            yield entry
+            names = tuple(record[OUTCOME].split(" "))
+            are_prefixes = record[INCARNATION] == KeyEffect.FLUSHED_PREFIX
+            for key, text in texts.items():
+                if text.startswith(names) if are_prefixes else text in names:
+                    yield entry, key
+        elif record[TYPE] == "Key" and record[OUTCOME] in noted:
+            yield entry, noted[record[OUTCOME]]
         elif record[TYPE] == DROPPED:
             incomplete.add(node)
         elif record[KIND] in {"read", "carry"} and record[OUTCOME]:
             peers.add(record[OUTCOME])  # any peer may have coordinated a call for this key
+        elif record[KIND] == "decision" and record[ACTOR].endswith("/peers"):
+            peers.update(filter(None, record[OUTCOME].split(",")))  # sampled files have no hops
     if nodes := ", ".join(sorted(peers - loaded)):
         warnings.append(f"events may be missing: no trace file was loaded for {nodes}")
     if nodes := ", ".join(sorted(incomplete)):
@@ -105,56 +121,121 @@ def _merged(entries: Iterable[Entry]) -> list[KeyHistoryRow]:
         event = events.setdefault((chain or entry, name), KeyHistoryRow(begin_s, name, chain))
         event.by = event.by or record[ACTOR]
         event.outcomes[node] = outcome or event.outcomes.get(node, UNKNOWN)
-        if record[MESSAGE_ID]:  # of the versions that a read found, the newest counts
-            event.stamp = max(event.stamp, f"{record[MESSAGE_ID]:016x}-{record[CAUSE_ID]:016x}")
+        event.end_s = begin_s
+        if chain and not outcome and name.islower():  # the arrival of a Python client's request
+            event.caller = client_name(chain)
+        stamp = f"{record[MESSAGE_ID]:016x}-{record[CAUSE_ID]:016x}" if record[MESSAGE_ID] else ""
+        event.stamp = max(event.stamp, stamp)
+        if record[INCARNATION]:
+            event.answers.append(NodeAnswer(stamp, record[INCARNATION], record[QUEUE_LEN]))
+    for event in events.values():
+        event.conclude()
     return list(events.values())
 
 
-def _join_calls(
-    entries: Iterable[Entry], events: Sequence[KeyHistoryRow], chains: set[int]
-) -> list[KeyHistoryRow]:
-    """Complete events from the calls with these trace ids. Returns the calls without any event."""
-    ends: dict[int, Entry] = {}
-    requests = {chain: {chain} for chain in chains}
-    for entry in entries:
-        record = entry[RECORD]
-        if record[KIND] in LINKS and record[CHAIN_ID] in chains:
-            requests[record[CHAIN_ID]].add(record[MESSAGE_ID] or record[CHAIN_ID])
-            if record[KIND] == "call":
-                ends[record[CHAIN_ID]] = entry
-    # A port sends its requests in the name of its node, so only its calls name the real clients.
-    clients: dict[int, set[str]] = {}
-    for event in events:
-        end = ends.get(event.chain)
-        if end is not None and end[RECORD][ACTOR].startswith("/"):
-            event.outcomes = dict.fromkeys(event.outcomes, end[RECORD][OUTCOME])
-            for request in requests[event.chain] - {event.chain}:
-                clients.setdefault(request, set()).add(event.by)
-    for event in events:
-        event.by = ", ".join(sorted(clients.get(event.chain, [event.by])))
-    listed = {event.chain for event in events}
-    return [_event_of_call(end) for chain, end in ends.items() if not requests[chain] & listed]
+class _LinkedCalls:
+    """The whole calls that have some trace ids, or that sent requests with them."""
+
+    def __init__(self, entries: Iterable[Entry], chains: set[int]) -> None:
+        self._ends: dict[int, Entry] = {}
+        self._requests = {chain: {chain} for chain in chains}
+        self._clears: dict[str, list[Entry]] = {}
+        self._names = {name: name for name in map(client_name, chains)}
+        """A scenario gives its clients other names."""
+        for entry in entries:
+            record = entry[RECORD]
+            chain = record[CHAIN_ID]
+            if record[KIND] in LINKS and (chain in chains or record[MESSAGE_ID] in chains):
+                self._requests.setdefault(chain, {chain}).add(record[MESSAGE_ID] or chain)
+            if record[KIND] != "call":
+                continue
+            if chain in chains:
+                self._ends[chain] = entry
+            if client_name(chain) in self._names and not record[ACTOR].startswith("/"):
+                self._names[client_name(chain)] = record[ACTOR]
+                if record[TYPE] == "clear":
+                    self._clears.setdefault(record[ACTOR], []).append(entry)
+
+    def join(self, events: Sequence[KeyHistoryRow], chains: set[int]) -> list[KeyHistoryRow]:
+        """Complete the events of a key. Returns those of its calls that have no event."""
+        # A port sends its requests in the name of its node, so only its calls name the clients.
+        clients: dict[int, set[str]] = {}
+        for event in events:
+            end = self._ends.get(event.chain)
+            if end is not None and end[RECORD][ACTOR].startswith("/"):
+                event.outcomes = dict.fromkeys(event.outcomes, end[RECORD][OUTCOME])
+                for request in self._requests[event.chain]:
+                    clients.setdefault(request, set()).add(event.by)
+        for event in events:
+            if event.chain in clients:
+                event.by = ", ".join(sorted(clients[event.chain]))
+                event.caller = ""
+            event.caller = self._names.get(event.caller, event.by)
+            if event.result == "deleted":
+                event.result = self._kind_of_delete(event)
+        listed = {event.chain for event in events}
+        return [
+            _event_of_call(end)
+            for chain, end in self._ends.items()
+            if chain in chains and not self._requests[chain] & listed
+        ]
+
+    def _kind_of_delete(self, event: KeyHistoryRow) -> str:
+        """Tell `clear` from `delete`. A long call reports only its first and last requests."""
+        clears = self._clears.get(event.caller, ())
+        if any(event.chain in self._requests.get(end[RECORD][CHAIN_ID], ()) for end in clears):
+            return "cleared"
+        is_during = any(begin_s < event.at_s < end_s for begin_s, end_s in map(span_of, clears))
+        return "deleted during clear" if is_during else "deleted"
 
 
 def _event_of_call(end: Entry) -> KeyHistoryRow:
     _, node, record = end
     begin_s, _ = span_of(end)
+    by = record[ACTOR]
     outcomes = {node: record[OUTCOME]}
-    return KeyHistoryRow(begin_s, record[TYPE], record[CHAIN_ID], record[ACTOR], outcomes=outcomes)
+    return KeyHistoryRow(begin_s, record[TYPE], record[CHAIN_ID], by, outcomes=outcomes, caller=by)
 
 
-def table(events: Sequence[KeyHistoryRow]) -> Iterator[str]:
-    """Return the events as lines. Where nodes differ, their outcomes follow the order of nodes."""
-    rows = []
+def _without_polls(events: Iterable[KeyHistoryRow]) -> list[list[KeyHistoryRow]]:
+    """Group the repeated attempts of each client that waits for a lock."""
+    groups = []
+    polls: dict[object, list[KeyHistoryRow]] = {}
     for each in events:
+        group: list[KeyHistoryRow] = []
+        if each.key.endswith(LOCK_SUFFIX) and each.is_write:
+            polls.clear()
+        elif each.key.endswith(LOCK_SUFFIX):
+            same = each.key, each.caller, each.event, each.result, frozenset(each.outcomes.values())
+            group = polls.setdefault(same, group)
+        if not group:
+            groups.append(group)
+        group.append(each)
+    return groups
+
+
+def table(events: Sequence[KeyHistoryRow], keys: Sequence[bytes]) -> Iterator[str]:
+    """Return the events as lines. Where nodes differ, their outcomes follow the order of nodes."""
+    rows: list[Sequence[str]] = [HEADINGS]
+    for each, *repeats in _without_polls(events):
         nodes, outcomes = zip(*sorted(each.outcomes.items()), strict=True)
         outcome = outcomes[0] if len(set(outcomes)) == 1 else ",".join(outcomes)
+        event = f"{each.event} ({1 + len(repeats)} times)" if repeats else each.event
+        host = re.sub(r":\d+$", "", each.by)
+        by = each.caller if each.caller in {each.by, host} else f"{each.caller} ({host})"
+        detail = f"ttl {round(each.ttl_s, 2):.12g} s" if each.ttl_s else each.reason
+        result = f"{each.result}: {detail}" if detail else each.result
         chain = f"{each.chain:x}" if each.chain else ""
-        cells = (",".join(nodes), each.event, each.by, outcome, chain, each.stamp)
+        cells = (key_text(each.key), ",".join(nodes), event, by, outcome, result, chain, each.stamp)
         rows.append((time_text(each.at_s), *(printable(cell) or "-" for cell in cells)))
-    return aligned([HEADINGS, *rows], frozenset(range(len(HEADINGS))))
+    if len({*keys, *(each.key for each in events)}) == 1:
+        rows = [(since, *rest) for since, _, *rest in rows]
+    return aligned(rows, frozenset(range(len(HEADINGS))))
 
 
 def as_json_lines(events: Sequence[KeyHistoryRow]) -> Iterator[str]:
-    """Return one object for each event."""
-    return (json.dumps(attrs.asdict(each) | {"chain": f"{each.chain:x}"}) for each in events)
+    """Yield one object for each event."""
+    for each in events:
+        fields = attrs.asdict(each, filter=lambda field, _: field.name not in {"end_s", "answers"})
+        key = each.key.decode(errors="backslashreplace")
+        yield json.dumps(fields | {"chain": f"{each.chain:x}", "key": key})

@@ -1,7 +1,6 @@
 """The command line of `python -m actors`."""
 
 import argparse
-import datetime as dt
 import glob
 import math
 import os
@@ -9,6 +8,7 @@ import sys
 from pathlib import Path
 
 from actors._trace_files.ids import ids_of
+from actors._views.period import parse_time
 from actors._views.slow import COUNT, COUNT_MAX
 from actors._views.story import LINES
 
@@ -47,11 +47,9 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
     for shape in ("sequence", "perfetto"):
         if getattr(args, shape) and args.json:
             parser.error(f"--{shape} has its own format: omit --json")
-    has_period = math.isfinite(args.since) or math.isfinite(args.until)
-    if has_period and not args.story and args.key is None:
-        parser.error("--since and --until choose a period: add --story or --key")
-    if args.since > args.until:
-        parser.error("--since is later than --until")
+    has_period = (args.since, args.until) != (-math.inf, math.inf)
+    if has_period and args.chain and (args.tree or args.sequence or args.handlers):
+        parser.error("this view shows a whole request: omit --since and --until")
     if args.story and args.chain is not None:
         parser.error("--story is about nodes: for one request, use --tree")
     if args.handlers and (args.actor or args.type or args.node):
@@ -78,10 +76,10 @@ def _parser(name: str) -> argparse.ArgumentParser:
     add("--type", metavar="T", help="only messages of this type")
     add("--node", metavar="N", help="only this node")
     add(
-        "--since", type=_wall_s, default=-math.inf, metavar="TIME",
-        help="start of --story or --key, as in 2026-05-17T03:10; without a zone it is UTC",
+        "--since", type=parse_time, default=-math.inf, metavar="TIME",
+        help="start of the period, as in 03:10:25 or 2026-05-17T03:10; without a zone it is UTC",
     )  # fmt: skip
-    add("--until", type=_wall_s, default=math.inf, metavar="TIME", help="end of --story or --key")
+    add("--until", type=parse_time, default=math.inf, metavar="TIME", help="end of the period")
     add("--json", action="store_true", help="one JSON object per line")
     view = parser.add_mutually_exclusive_group().add_argument
     view("--tree", action="store_true", help="one request as a tree; needs --chain")
@@ -90,7 +88,9 @@ def _parser(name: str) -> argparse.ArgumentParser:
         "--handlers", action="store_true",
         help="the readers and actors that handle --chain; without it, list replays and repairs",
     )  # fmt: skip
-    view("--key", metavar="KEY", help="the calls, hints and repairs of this key")
+    view(
+        "--key", metavar="KEY", action="append", help="the history of this key or lock; repeatable"
+    )
     view("--stats", action="store_true", help="statistics per actor")
     view(
         "--slow", type=_count, nargs="?", const=COUNT, metavar="N",
@@ -111,16 +111,6 @@ def _parser(name: str) -> argparse.ArgumentParser:
         help="print the last records, then follow new ones until Ctrl-C",
     )
     return parser
-
-
-def _wall_s(text: str) -> float:
-    try:
-        time = dt.datetime.fromisoformat(text)
-    except ValueError:
-        raise argparse.ArgumentTypeError(
-            f"{text!r:.80} is not a time like 2026-05-17T03:10"
-        ) from None
-    return time.replace(tzinfo=time.tzinfo or dt.UTC).timestamp()
 
 
 def _count(text: str) -> int:

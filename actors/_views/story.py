@@ -7,6 +7,7 @@ the last lines are kept, so files can have any size.
 import datetime as dt
 import json
 import math
+import sys
 from collections import deque
 from collections.abc import Callable, Hashable, Iterable, Iterator, Sequence
 from typing import Final
@@ -15,12 +16,14 @@ import attrs
 
 from actors._fields import STORY_GAP_S, is_in_story
 from actors._trace import Kind, TraceLog, TraceRecord
-from actors._trace_files.entries import Entry
+from actors._trace_files.boots import TracedBoot
+from actors._trace_files.entries import Entry, Filter
 from actors._views.lines import WALL_FROM, aligned, printable, time_text
 
 LINES: Final = 50
 EPISODES_MAX: Final = 100_000
 NAMES_MAX: Final = 5
+NODES_GAP_S: Final = 0.5  # nodes that start or end further apart get separate lines
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
 _STANDS_STILL: Final = "stands still"
@@ -101,7 +104,8 @@ class _Lines:
         line = self.kept[number - self.forgotten]
         if episode.what == _STANDS_STILL:  # a node may note one stall twice
             return episode.since_s <= line.until_s
-        if episode.since_s > self._open_at(line) + STORY_GAP_S:
+        is_node_event = not (episode.actor or episode.amount)
+        if episode.since_s > self._open_at(line) + (NODES_GAP_S if is_node_event else STORY_GAP_S):
             return False
         return all(self._by_verdict.get(each, -1) < number for each in episode.verdicts)
 
@@ -123,6 +127,21 @@ def gather(
         by_nodes.add(episode)
     lines = list(by_nodes.kept)
     return Story(lines[-count:], is_cut=by_peers.forgotten > 0 or len(lines) > count)
+
+
+def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
+    """Yield a decision for the end of each boot, since a killed node cannot record one."""
+    latest = {boot.node: boot for boot in boots}
+    for boot in boots:
+        if boot.has_stopped:
+            what = "stops"
+        elif boot is latest[boot.node]:
+            what = "trace ends without a shutdown: died, or still running"
+        else:
+            what = "disappears without a shutdown"
+        record = sys.maxsize, 0.0, "decision", f"/{boot.node}", 0, 0, 0, 0, what, 0, 0.0, 0.0, "", 0
+        if boot.boot_id and any(wanted.of_file(boot.node, [record])):
+            yield boot.last_s, boot.node, record
 
 
 def kept_records(trace: TraceLog) -> list[TraceRecord]:

@@ -26,6 +26,7 @@ from actors import (
     SupervisorSpec,
     TraceLog,
 )
+from actors.tracing import Kind
 from cluster.assembly.gateway_actors import GatewayParts, gateway_spec
 from cluster.assembly.membership_actors import detector_spec, members_spec
 from cluster.assembly.repair_actors import repair_spec
@@ -255,6 +256,7 @@ class Node:
                 threads=self._threads,
                 bytes_max=config.trace_max_bytes,
             ):
+                trace.add(Kind.DECISION.value, f"/{config.node_id}", "starts")
                 await self.system.run(task_status=task_status)
         except (StartFailed, RestartLimit) as error:
             raise NodeFailed(_why(error)) from error

@@ -4,18 +4,21 @@ A request is recorded twice under one trace id and name. Its reader knows the cl
 replicator knows the outcome and the stamp. Nothing here runs unless the node writes a trace file.
 """
 
-from collections.abc import Iterable, Sequence
+from collections.abc import Iterable, Mapping, Sequence
 from itertools import chain as concatenated
 from itertools import repeat
-from typing import Any, Final
+from typing import Any, Final, NamedTuple
 
-from actors.calls import KeyLog
+from actors.calls import KeyEffect, KeyLog
+from actors.tracing import TraceLog
 from cluster.core.messages import operations as op
+from cluster.core.replicator.common.batch_time import BatchTime
 from cluster.core.replicator.common.output import Effects, NodeReply
 from cluster.core.replicator.common.request import DELETE, GET, OK, SET, PendingRequest
 from cluster.core.reserved_keys import PREFIX as RESERVED_PREFIX
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot, wall_ms_of
+from cluster.core.storage.memory.watermarks import is_watermark
 from cluster.services.hops import HINT_REPLAY, REPAIR
 
 _VERBS: Final = {
@@ -30,6 +33,16 @@ _DELIVERIES: Final[dict[int, str]] = {
 }
 _TOMBSTONE: Final = bytes((rec.TOMBSTONE,))
 _REQUESTED: Final = "requested"
+_MAY_KEEP_EXPIRY: Final = frozenset({"touch", "update", "incr", "command"})
+CHANGE: Final = "change"
+EXECUTED: Final = "executed"
+
+
+class _Result(NamedTuple):
+    outcome: str
+    stamp: bytes = b""
+    effect: KeyEffect = KeyEffect.NONE
+    ttl_ms: int = 0
 
 
 def verb_of(request: Any) -> str:
@@ -51,18 +64,31 @@ def trace_arrival(log: KeyLog, session_id: int, requests: Iterable[Any], client:
 
 
 def trace_direct(
-    log: KeyLog, chain: int, request: op.DirectRead | op.DirectWrite, reply: op.ReplicaReply | None
-) -> None:
+    log: KeyLog, chain: int, request: op.DirectRead | op.DirectWrite,
+    reply: op.ReplicaReply | None, wall_ms: int,
+) -> None:  # fmt: skip
     """Record how this replica has answered a request on the direct path."""
     if log.skips(chain):
         return
-    records: Iterable[bytes | None] = ()
-    if isinstance(request, op.DirectWrite):
-        records = request.records
-    elif isinstance(reply, op.ReplicaReadReply):
-        records = reply.records
     outcomes = _outcomes(reply, len(request.keys))
-    trace_records(log, verb_of(request), request.keys, records, outcomes, chain=chain)
+    results: Iterable[_Result] = map(_Result, outcomes)
+    if isinstance(request, op.DirectWrite):
+        results = map(_merged, request.records, outcomes)
+    elif isinstance(reply, op.ReplicaReadReply) and not reply.refused:
+        results = (_found(record, wall_ms) for record in reply.records)
+    _add(log, verb_of(request), request.keys, results, chain=chain)
+
+
+def trace_eviction(trace: TraceLog, key: bytes, marker: bytes) -> None:
+    """Record that this node has evicted a key from all replicas."""
+    if trace.keys:
+        _add(trace.keys, "evict", [key], [_Result(OK, _stamp(marker), KeyEffect.EVICTED)])
+
+
+def trace_changes(log: KeyLog, expiries: Mapping[bytes, int | None], wall_ms: int) -> None:
+    """Record the keys that an ordered database's leader has changed, but not yet committed."""
+    results = (_written(b"", each, wall_ms, EXECUTED) for each in expiries.values())
+    _add(log, CHANGE, expiries, results)
 
 
 def trace_delivery(
@@ -75,15 +101,15 @@ def trace_delivery(
         trace_records(log, event, write.keys, write.records, outcomes, chain=chain, by=sender)
 
 
-def trace_effects(log: KeyLog, effects: Effects, *, has_hints: bool) -> None:
+def trace_effects(log: KeyLog, effects: Effects, time: BatchTime, *, has_hints: bool) -> None:
     """Record the requests that a coordinator has answered, and the replicas that lack a write."""
     for node, key, record in effects.stale:
         trace_records(log, f"read repair for {node}", [key], [record], [_REQUESTED])
     for done in effects.finished:
         if not log.skips(done.chain):
-            results = [_result(done, index) for index in range(len(done.keys))]
-            records, outcomes = zip(*results, strict=True)
-            trace_records(log, done.verb, done.keys, records, outcomes, chain=done.chain)
+            started_ms = time.wall_ms_at(done.started)
+            results = [_result(done, index, started_ms) for index in range(len(done.keys))]
+            _add(log, done.verb, done.keys, results, chain=done.chain)
     for node, missed in effects.missed.items():
         outcomes = (_REQUESTED if has_hints else "disabled",) * len(missed.keys)
         trace_records(log, f"hint for {node}", missed.keys, missed.records, outcomes)
@@ -94,13 +120,24 @@ def trace_records(
     outcomes: Iterable[str] = repeat(OK), *, chain: int = 0, by: str = "",
 ) -> None:  # fmt: skip
     """Record an event with the outcome and stamp of each key. A stamp may replace a record."""
-    groups: dict[tuple[str, bytes], list[bytes]] = {}
-    padded = concatenated(records, repeat(None))
-    for key, record, outcome in zip(keys, padded, outcomes, strict=False):
+    stamps = (_stamp(record or b"") for record in concatenated(records, repeat(None)))
+    _add(log, event, keys, map(_Result, outcomes, stamps), chain=chain, by=by)
+
+
+def _add(
+    log: KeyLog, event: str, keys: Iterable[bytes], results: Iterable[_Result], *,
+    chain: int = 0, by: str = "",
+) -> None:  # fmt: skip
+    """Record an event. Keys with equal results share a record."""
+    groups: dict[_Result, list[bytes]] = {}
+    for key, result in zip(keys, results, strict=False):
         if not key.startswith(RESERVED_PREFIX):
-            groups.setdefault((outcome, _stamp(record or b"")), []).append(key)
-    for (outcome, stamp), same in groups.items():
-        log.add(event, same, chain=chain, by=by, outcome=outcome, version=stamp)
+            groups.setdefault(result, []).append(key)
+    for (outcome, stamp, effect, ttl_ms), same in groups.items():
+        log.add(
+            event, same, chain=chain, by=by, outcome=outcome, version=stamp,
+            effect=effect, ttl_ms=ttl_ms,
+        )  # fmt: skip
 
 
 def _stamp(record: bytes) -> bytes:
@@ -116,11 +153,53 @@ def _outcomes(reply: NodeReply | None, key_count: int) -> list[str]:
     return ["newer" if index in newer else OK for index in range(key_count)]
 
 
-def _result(done: PendingRequest, index: int) -> tuple[bytes | None, str]:
-    """Return the record that a request has read or the stamp that it wrote, and the outcome."""
-    stamp = (done.restamped or {}).get(index, done.stamp if done.op in (SET, DELETE) else None)
+def _found(record: bytes | None, wall_ms: int) -> _Result:
+    """Describe the record that a read found."""
+    if record is None:
+        return _Result(OK, effect=KeyEffect.MISS)
+    if rec.is_visible(record, wall_ms):
+        ttl_ms = max(0, rec.expiry_of(record) - wall_ms)
+        return _Result(OK, _stamp(record), KeyEffect.HIT, ttl_ms)
+    if rec.is_tombstone(record):
+        effect = KeyEffect.MISS_DELETED
+    elif rec.has_value(record):
+        effect = KeyEffect.MISS_EXPIRED
+    elif is_ballot(record) or is_watermark(record):  # the key may never have had a value
+        effect = KeyEffect.MISS
+    else:
+        effect = KeyEffect.MISS_EXPIRED_OR_EVICTED
+    return _Result(OK, _stamp(record), effect)
+
+
+def _written(stamp: bytes, expiry_ms: int | None, wall_ms: int, outcome: str = OK) -> _Result:
+    """Describe a write. A delete has None as its expiry."""
+    if expiry_ms is None:
+        return _Result(outcome, stamp, KeyEffect.DELETED)
+    if 0 < expiry_ms <= wall_ms:
+        return _Result(outcome, stamp, KeyEffect.EXPIRED)
+    return _Result(outcome, stamp, KeyEffect.STORED, max(0, expiry_ms - wall_ms))
+
+
+def _merged(record: bytes, outcome: str) -> _Result:
+    """Describe a direct write. A rejected record may be malformed."""
+    if outcome != OK:
+        return _Result(outcome, _stamp(record))
+    expiry_ms = None if rec.is_tombstone(record) else rec.expiry_of(record)
+    return _written(_stamp(record), expiry_ms, wall_ms_of(record))
+
+
+def _result(done: PendingRequest, index: int, started_ms: int) -> _Result:
+    """Describe what a coordinated request did with one key."""
+    stamp = (done.restamped or {}).get(index, done.stamp if done.op in (SET, DELETE) else b"")
     if done.failures and index in done.failures:
-        return stamp, done.failures[index].code.name.lower()
+        effect = KeyEffect.NONE if done.op == GET else KeyEffect.UNCERTAIN
+        return _Result(done.failures[index].code.name.lower(), stamp, effect)
     if done.op == GET:
-        return done.records[index], OK
-    return stamp, OK if stamp else "unchanged"
+        return _found(done.records[index], started_ms)
+    if not stamp or done.kind is op.AtomicKind.CLAIM:
+        return _Result(OK if stamp else "unchanged", stamp)
+    expiry_ms = rec.expiry_after(started_ms, done.ttl_ms) if done.ttl_ms else rec.NO_EXPIRY
+    if done.verb in _MAY_KEEP_EXPIRY and (record := done.records[index]):
+        expiry_ms = rec.expiry_of(record)
+    is_delete = done.verb == DELETE or expiry_ms == rec.LONG_AGO_MS  # as Redis commands report it
+    return _written(stamp, None if is_delete else expiry_ms, started_ms)

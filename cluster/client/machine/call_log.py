@@ -227,6 +227,7 @@ class CallLog:
             self._begin_period(call.ended)
         slowest = self._slowest_waiting if call.name in WAITING_CALLS else self._slowest
         is_slow = call.ended - call.started > slowest[0]
+        is_wanted = is_wanted or call.name == "clear"  # nodes see only ordinary deletes
         is_known = is_slow or is_wanted or call.outcome != OK or self.on_call is not None
         self._last, self._is_last_known = call, is_known
         if not is_known:

@@ -79,7 +79,7 @@ class Call:
     def first_request(self) -> int:
         """The chain of its first request; 0: it has sent none."""
         return next(
-            (step[_CHAIN] for group in self.steps for step in group if step[_KIND] != "note"), 0
+            (step[_CHAIN] for group in self.steps for step in group if step[_KIND] == "attempt"), 0
         )
 
     def kept_steps(self) -> list[Step]:

@@ -6,7 +6,7 @@ from math import inf
 from typing import Final
 
 from actors import Context
-from actors.calls import LEAVES_OUT
+from actors.calls import LEAVES_OUT, client_name
 from cluster.core.messages.operations import CallReport, chain_of, client_of
 from cluster.core.telemetry.calls import OK, REASON_CHARS_MAX, STEPS_MAX, Call
 from cluster.errors import ProtocolError
@@ -68,7 +68,7 @@ class CallReports:
             report.key_count, report.level, [steps], chain, report.outcome[:TEXT_MAX],
             report.reason[:REASON_CHARS_MAX],
         )  # fmt: skip
-        note_call(self._node, f"client-{client_of(chain):x}", call, now)
+        note_call(self._node, client_name(chain), call, now)
 
 
 class ClientAddresses:

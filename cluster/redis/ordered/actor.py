@@ -5,7 +5,7 @@ other nodes go by the links to them.
 """
 
 import random
-from collections.abc import Awaitable, Callable, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from functools import cached_property, partial
 from math import inf
 from typing import Any, Final, TypeAlias, TypeVar, assert_never
@@ -14,6 +14,7 @@ import attrs
 import trio
 
 from actors import Behaviour, Context, Ref, Reply
+from actors.calls import KeyEffect
 from cluster.core.messages.operations import FailureCode, Refused, Settled
 from cluster.core.messages.ordered import OrderedPart
 from cluster.core.reserved_keys import DATABASES
@@ -26,6 +27,7 @@ from cluster.redis.core.ordered.databases import OrderedDatabases
 from cluster.redis.core.ordered.head import VALUE_BYTES_MIN, head_of
 from cluster.redis.core.ordered.packing import UnpackError
 from cluster.redis.core.ordered.parts import batch_of
+from cluster.redis.core.ordered.pieces import name_of
 from cluster.redis.core.ordered.runtime.counts import OrderedCounts
 from cluster.redis.core.ordered.runtime.flows import (
     Flow,
@@ -75,6 +77,7 @@ from cluster.redis.ordered.coroutine import as_coroutine
 from cluster.redis.ordered.waiting_events import WaitingEvents
 from cluster.services.asking import ask
 from cluster.services.following import FollowedPeers, FollowedRing
+from cluster.services.key_events import CHANGE, EXECUTED, trace_changes
 from cluster.services.messages.front_door import CloseSlowClient, Drain, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.messages.peers import OrderedHeard, PeerDown, PeerProgress, PeersReset, PeerUp
@@ -224,6 +227,8 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             budget=self._budget,
             session=self._session_id,
             record=self._record,
+            record_changes=self._record_changes,
+            record_flush=self._record_flush,
             emit_commit=self._emit_commit,
             event_setting=self._event_setting,
             on_events=self._events.add,
@@ -244,6 +249,17 @@ class OrderedActor(Behaviour[OrderedActorMessage]):
             outcome=node,
             took=took,
         )
+
+    def _record_changes(
+        self, database: int, expiries: Mapping[bytes, int | None], wall_ms: int
+    ) -> None:
+        if log := self._node.trace.keys:
+            trace_changes(log, {name_of(database, x): expiries[x] for x in expiries}, wall_ms)
+
+    def _record_flush(self, database: int) -> None:
+        if log := self._node.trace.keys:
+            prefix = name_of(database, b"")
+            log.add(CHANGE, [prefix], outcome=EXECUTED, effect=KeyEffect.FLUSHED_PREFIX)
 
     def _emit_commit(self, parent: bytes, started: float) -> None:
         if (spans := self._node.spans) is not None:

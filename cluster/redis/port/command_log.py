@@ -13,6 +13,7 @@ from typing import Final
 
 import attrs
 
+from actors.calls import KeyEffect
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity, Scope
 from cluster.core.messages.operations import chain_of
@@ -227,6 +228,17 @@ class CommandLog:
             if principal.may((Scope.WRITE if command.is_write else Scope.READ,), keys):
                 event = f"Redis {command.name.upper()}"
                 log.add(event, keys, chain=chain, by=principal.traced_as, ago=ago)
+
+    def trace_flush(
+        self, event: str, client: RespClient, keys: Sequence[bytes], outcomes: Sequence[object]
+    ) -> None:
+        """Record the keys that a flush has deleted, with the stamps of their tombstones."""
+        if (log := self._trace.keys) and client.principal:
+            by = client.principal.traced_as
+            for stamp, pairs in groupby(zip(outcomes, keys, strict=True), _FIRST):
+                if isinstance(stamp, bytes):
+                    same = (key for _, key in pairs)
+                    log.add(event, same, by=by, outcome=OK, version=stamp, effect=KeyEffect.FLUSHED)
 
     def end_lone(self, call: RunningCall, commands: Sequence[Words], steps: list[Step]) -> float:
         """Do `add` and `end` for commands of one name, more cheaply. Returns how long they took."""

@@ -389,7 +389,9 @@ async def _flush(
     identity, selected = client.identity, client.database
     try:
         if client.port is PortKind.ALL:
-            await services.keyspace.flush(selected if name == "flushdb" else None, identity)
+            event = "Redis FLUSHDB" if name == "flushdb" else "Redis FLUSHALL"
+            trace = partial(services.reports.log.trace_flush, event, client)
+            await services.keyspace.flush(selected if name == "flushdb" else None, identity, trace)
         if name != "flushdb":
             await services.ordered.flush_all(
                 client.identity, selected if name == FLUSH_OTHERS else None

@@ -93,6 +93,8 @@ class ScanResult:
 
 
 Chosen: TypeAlias = Callable[[Sequence[bytes]], Sequence[bytes]]
+OnDeleted: TypeAlias = Callable[[Sequence[bytes], Sequence[object]], None]
+"""Takes keys, and the stamp or error of each one's delete."""
 ScanOwn: TypeAlias = Callable[[ScanKeys], Awaitable[RecordPage]]
 """Scans the records that this node stores. Raises `ClusterError`."""
 
@@ -271,7 +273,7 @@ class Keyspace(StoredKeys):
                 found.append(key[len(prefix) :])
         return found
 
-    async def flush(self, database: int | None, identity: Identity) -> None:
+    async def flush(self, database: int | None, identity: Identity, on_deleted: OnDeleted) -> None:
         """Delete the keys of a database, or of all, that an identity may use."""
         prefix = prefix_of(database or 0)
 
@@ -282,25 +284,29 @@ class Keyspace(StoredKeys):
             )
 
         for each in identity.within(prefix):
-            await self._delete_all(each, chosen)
+            await self._delete_all(each, chosen, on_deleted)
 
     async def flush_scripts(self) -> None:
         """Delete the scripts that are stored in the cluster."""
         await self._delete_all(SCRIPT_PREFIX, lambda keys: [*filter(SCRIPT_KEY.match, keys)])
 
-    async def _delete_all(self, prefix: bytes, chosen: Chosen) -> None:
+    async def _delete_all(
+        self, prefix: bytes, chosen: Chosen, on_deleted: OnDeleted = lambda *_: None
+    ) -> None:
         """Delete keys; the next ones are looked up while the owners work on those before."""
         under_way = deque[LocalCall]()
         async for keys in _all_pages(partial(self._page, prefix, chosen, is_exact=False)):
             for some in slices(keys):
                 if len(under_way) == DELETES_MAX:
-                    await self._deleted(under_way.popleft())
+                    await self._deleted(under_way.popleft(), on_deleted)
                 under_way.append(self._store.begin_delete(some))
         while under_way:
-            await self._deleted(under_way.popleft())
+            await self._deleted(under_way.popleft(), on_deleted)
 
-    async def _deleted(self, begun: LocalCall) -> None:
-        for outcome in await self._store.finish(begun):
+    async def _deleted(self, begun: LocalCall, on_deleted: OnDeleted) -> None:
+        outcomes = await self._store.finish(begun)
+        on_deleted(begun.keys, outcomes)
+        for outcome in outcomes:
             if isinstance(outcome, ClusterError):
                 raise outcome
 

@@ -28,6 +28,7 @@ from typing import Any, Final, TypeAlias
 import attrs
 import trio
 
+from actors.calls import KeyEffect, KeyLog
 from cluster.client.machine.trace_context import ASKED_IN
 from cluster.core.identity.identity import Identity
 from cluster.core.reserved_keys import DATABASES
@@ -298,7 +299,7 @@ class OrderedAccess:
         if isinstance(outcome, TransactionOutcome) and outcome.ending is Ending.DONE:
             is_done = True
             answers = outcome.answers
-        self._count_reads(_commands_of(calls), answers)
+        self._count_reads(calls, answers, ended.chain)
         is_refused = isinstance(outcome, Unavailable)
         has_lost_client = is_refused and not all(call.is_connected() for call in calls)
         for at, call in enumerate(calls):
@@ -310,19 +311,27 @@ class OrderedAccess:
             call.on_done()
             call.on_done = _do_nothing  # a cycle would keep its answers until a rare collection
 
-    def _count_reads(self, commands: Sequence[Words], answers: Sequence[bytes]) -> None:
-        """Count the hits and misses among the reads of these commands."""
-        for words, answer in zip(commands, answers, strict=False):
+    def _count_reads(
+        self, calls: Sequence[OrderedCall], answers: Sequence[bytes], chain: int
+    ) -> None:
+        """Count and trace the hits and misses among the reads of a transaction."""
+        log = self.node.trace.keys
+        for words, answer in zip(_commands_of(calls), answers, strict=False):
             if answer.startswith(b"-"):  # an error
                 continue
             name = words[0].lower()
             if name in _WHOLE_READS:
                 is_hit = not answer.startswith(_MISSES)
                 self._reads_by_hit[is_hit].value += 1
+                if log:
+                    _trace_read(log, calls[0], words[1], chain, is_hit=is_hit)
             elif name == b"mget" and isinstance(values := decoded(answer), list):
                 misses = values.count(None)
                 self._reads_by_hit[False].value += misses
                 self._reads_by_hit[True].value += len(values) - misses
+                if log:
+                    for key, value in zip(words[1:], values, strict=True):
+                        _trace_read(log, calls[0], key, chain, is_hit=value is not None)
 
     async def used(self) -> list[int]:
         """The databases that have ever been used; raises `ClusterError`."""
@@ -815,6 +824,13 @@ class OrderedCommands:
             if not (at + 1) % PIPELINE_COMMANDS_MAX:
                 await trio.lowlevel.checkpoint()
         return commands, early
+
+
+def _trace_read(log: KeyLog, call: OrderedCall, key: bytes, chain: int, *, is_hit: bool) -> None:
+    effect = KeyEffect.HIT if is_hit else KeyEffect.MISS
+    log.add(
+        "get", [prefix_of(call.request.database) + key], chain=chain, outcome="ok", effect=effect
+    )
 
 
 def _commands_of(calls: Sequence[OrderedCall]) -> list[Words]:

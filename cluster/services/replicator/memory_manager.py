@@ -5,6 +5,7 @@ records have to be evicted, and publishes the metrics of memory, evicted and exp
 also records refused writes and evictions for the node's story.
 """
 
+from functools import partial
 from typing import Final, Never
 
 import attrs
@@ -18,6 +19,7 @@ from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Counter, Registry
 from cluster.services.decisions import NO_PEER, DecisionSums, SumsDue
+from cluster.services.key_events import trace_eviction
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
@@ -89,6 +91,8 @@ class MemoryManager:
             if memory_limit is not None and memory_limit.evicts and isinstance(table, EvictingTable)
             else None
         )
+        if isinstance(table, EvictingTable):
+            table.evictions.on_eviction = partial(trace_eviction, node.trace)
         self._memory_limit: Final = memory_limit
         self._node: Final = node
         self._timer: Final = Timer(Evict(), self._late_s)

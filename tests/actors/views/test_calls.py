@@ -159,7 +159,7 @@ def test_the_mailbox_of_an_owner(story):
     ("name", "why"),
     [
         ("Stall", "it stalled for 100 ms or more"),
-        ("Other", "it stalled, or nothing reached it"),
+        ("Other", "it stalled, or nothing reached it from n1"),
     ],
 )
 def test_a_gap_in_a_trace_is_a_stall_only_if_a_timer_proves_it(story, name, why):
@@ -227,7 +227,7 @@ def test_files_of_release_0_2_0_are_explained(capsys):
     chain = row.split()[5]
     _, tree, _ = run(capsys, *files, "--chain", chain, "--tree")
     assert {line.split()[2] for line in tree if " gets " in line} == {"n1", "n2", "n3"}
-    assert tree[-1] == "waited 100 ms for n3: it stalled, or nothing reached it"
+    assert tree[-1] == "waited 100 ms for n3: it stalled, or nothing reached it from n1"
 
 
 def test_a_refusal_names_the_faults_of_that_time(story):

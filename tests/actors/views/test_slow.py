@@ -60,3 +60,13 @@ def test_of_equal_lengths_the_first_are_kept():
     for entry in entries:
         slowest.add(1.0, entry)
     assert [entry for _, entry in slowest.longest_first()] == entries[:2]
+
+
+def test_failed_asks_are_listed_if_no_call_failed(tmp_path, capsys):
+    trace = log()
+    for at, (kind, outcome) in enumerate(
+        [("reply", "ok"), ("reply", "failed"), ("expire", "timeout")]
+    ):
+        add(trace, at, kind, "/n1/store", outcome=outcome)
+    _, (_, *lines), _ = run(capsys, save(trace, tmp_path), "--failed")
+    assert [line.split()[-1] for line in lines] == ["timeout", "failed"]

@@ -13,7 +13,7 @@ from collections import Counter
 import pytest
 
 from actors._views import story
-from tests.actors.kit.trace_files import log, run, save
+from tests.actors.kit.trace_files import add, log, run, save
 
 MIDNIGHT_S = 1_700_006_400.0  # 2023-11-15
 
@@ -29,7 +29,7 @@ def show(tmp_path, capsys):
     """Return the lines of the story of some records, with single spaces."""
 
     def lines(*records, flags=()):
-        logs = {node: log(node, anchor_s=MIDNIGHT_S) for node, _ in records}
+        logs = {node: log(node, anchor_s=MIDNIGHT_S, boot_id=0) for node, _ in records}
         for node, each in records:
             logs[node].append(each)
         files = [save(each, tmp_path) for each in logs.values()]
@@ -142,7 +142,7 @@ def test_many_names_are_counted_and_text_cannot_control_a_terminal(show):
 @pytest.mark.parametrize(
     "flags",
     [
-        "--since 2023-11-15",
+        "--chain 1 --tree --since 2023-11-15",
         "--story --since yesterday",
         "--story --since 2023-11-15 --until 2023-11-14",
         "--story --chain 1",
@@ -151,3 +151,22 @@ def test_many_names_are_counted_and_text_cannot_control_a_terminal(show):
 def test_flags_that_do_not_fit_are_refused(flags, capsys):
     with pytest.raises(SystemExit, match="2"):
         run(capsys, "n1.trace", *flags.split())
+
+
+def test_each_boot_ends_once_however_many_files_it_has(tmp_path, capsys):
+    files = []
+    for at, boot_id, kind, actor in [
+        (1, 1, "start", "door"), (2, 1, "stop", "door/session"), (3, 2, "stop", "door"),
+        (4, 3, "start", "door"),
+    ]:  # fmt: skip
+        trace = log(boot_id=boot_id, anchor_s=0)
+        add(trace, at, kind, f"/n1/{actor}", chain=0)
+        (folder := tmp_path / str(at)).mkdir()
+        files.insert(0, save(trace, folder))
+    rows = [line.split() for line in run(capsys, *files, "--story")[1][1:]]
+    assert [(float(row[0]), row[3]) for row in rows] == [
+        (2, "disappears"),
+        (3, "stops"),
+        (4, "trace"),
+    ]
+    assert run(capsys, *files, "--story", "--json")[1] == []

@@ -33,7 +33,8 @@ async def test_it_is_the_story_of_the_trace_files(tmp_path, capsys):
             write_ring(cluster[name].node.system.trace, tmp_path / name)
     main([str(tmp_path / "n1"), str(tmp_path / "n2"), "--story"])
     story = ran.out.decode()
-    assert (ran.code, story) == (0, capsys.readouterr().out)
+    of_files = re.sub(r".*trace ends.*\n", "", capsys.readouterr().out)
+    assert (ran.code, story) == (0, of_files)
     assert re.search(r"(?s)cannot reach n3.*hints for n3: 8.*declares dead n3.*restarts", story)
     assert "secret" not in story
     assert ran.err.startswith("hypercache: n3 does not answer, so its decisions are missing: ")

@@ -41,6 +41,7 @@ from cluster.client.machine.output import AT_ONCE, Actions
 from cluster.client.machine.routing import Router
 from cluster.client.machine.seen_stamps import SeenStamps
 from cluster.core.messages.operations import FailureCode, Refused
+from cluster.core.telemetry.calls import NO_CHAIN, NO_NODE
 from cluster.core.values import Level
 from cluster.errors import ClusterError
 
@@ -210,6 +211,8 @@ class OperationsInFlight:
         """
         for part, tried in self._movable(link):
             operation = part.operation
+            if not part.sent:
+                _note_wait(operation, [link.node_id], min(now, link.unanswered_since), now)
             if not (part.sent and operation.moves_freely):
                 continue
             if operation.is_searching(part.all_indices()) or self.budget.take(now):
@@ -290,6 +293,7 @@ class OperationsInFlight:
             return
         elif self.fail_fast.hopeless_keys(operation, indices, now):
             check_again_at = self.fail_fast.begin_last_chance(now)
+            _note_wait(operation, sorted(self.fail_fast.missing_nodes()), now, check_again_at)
             self._delayed.put(check_again_at, (operation, indices))
         else:
             self.placement.place(operation, indices)
@@ -392,3 +396,13 @@ class OperationsInFlight:
     def place_waiting(self) -> None:
         """Try again to send the keys that wait for a node."""
         self.placement.place_waiting()
+
+
+def _note_wait(operation: BatchOperation, nodes: Sequence[str], since: float, until: float) -> None:
+    """Trace that an operation is held back until silent nodes respond."""
+    if operation.origin is not None:
+        _, started, *_ = operation.origin
+        what = f"a response from {', '.join(nodes) or 'any node'}"
+        operation.steps += (
+            [(until, "wait", what, NO_NODE, NO_CHAIN, until - max(since, started))],
+        )

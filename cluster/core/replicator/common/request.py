@@ -101,6 +101,8 @@ class PendingRequest:
     """Size of the records that it writes; for a delivery, with their keys."""
     expiry_ms: int = NO_EXPIRY
     """For touch and expire: the new expiry, in milliseconds on the wall clock; 0: none."""
+    ttl_ms: int = 0
+    """The requested TTL, for the trace."""
     kind: AtomicKind | None = None
     """The operation of an `atomic` request."""
     stamp: bytes = NO_STAMP

@@ -240,6 +240,7 @@ class Coordinator:
             request.keys,
             stage,
         )
+        pending.ttl_ms = getattr(request, "ttl_ms", 0)
         self._begun += 1
         groups = self.routes.groups_of(request.keys)
         if request.level == Level.LINEARIZABLE:

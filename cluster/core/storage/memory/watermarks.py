@@ -29,7 +29,7 @@ which is never evicted. This module reads no clock.
 
 import struct
 from array import array
-from collections.abc import Iterable, Sequence
+from collections.abc import Callable, Iterable, Sequence
 from typing import Final
 
 from cluster.core.reserved_keys import PREFIX
@@ -196,16 +196,19 @@ class EvictionLog:
     Attributes:
         count: number of evictions since the start.
         recent: the last evictions by number, from 1: key, eviction marker, and time in seconds.
+        on_eviction: called with each key and its marker.
     """
 
-    __slots__ = ("count", "recent")
+    __slots__ = ("count", "on_eviction", "recent")
 
     def __init__(self) -> None:
         self.count = 0
         self.recent: Final[dict[int, tuple[bytes, bytes, float]]] = {}
+        self.on_eviction: Callable[[bytes, bytes], None] = lambda *_: None
 
     def note(self, key: bytes, over: bytes, now: float) -> None:
         """Note that a record was evicted by this marker."""
         self.count += 1
         self.recent[self.count] = (key, over, now)
         self.recent.pop(self.count - RECENT_MAX, None)
+        self.on_eviction(key, over)

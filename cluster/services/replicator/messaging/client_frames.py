@@ -106,7 +106,7 @@ class ClientFrames:
         # In the trace of a request, the field `bytes` has the number of keys.
         ctx.note(name, chain=chain, cause=chain, outcome=outcome_of(reply), bytes=len(request.keys))
         if self._trace.keys:
-            trace_direct(self._trace.keys, chain, request, reply)
+            trace_direct(self._trace.keys, chain, request, reply, self._time.wall_ms)
         if reply is None:
             return False
         if isinstance(reply, ReplicaReadReply):

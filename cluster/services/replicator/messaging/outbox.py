@@ -162,7 +162,7 @@ class ReplicatorOutbox:
             record_missed(self._node, ctx, output)
         if self._trace.keys:
             has_hints = self._node.refs.hint_queue is not None
-            trace_effects(self._trace.keys, output, has_hints=has_hints)
+            trace_effects(self._trace.keys, output, self._time, has_hints=has_hints)
         for done in output.finished:
             if self._trace.hops:
                 lead_to_writes(self._trace.hops, done)

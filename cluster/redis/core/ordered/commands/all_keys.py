@@ -83,6 +83,7 @@ def _flushdb(keys: KeyRows, arguments: Sequence[bytes]) -> Answer:
             cell.end()
     else:
         keys.rows.clear()
+        keys.changed.update(dict.fromkeys(keys.changed))
     return OK
 
 

@@ -63,7 +63,7 @@ class KeyRows:
         seed: of random choices.
         prefixes: if there are any, commands on all keys see only those that begin with one.
         outdated: the nodes that may lead later, and do not know long keys.
-        changed: the keys that were written or deleted.
+        changed: the expiry of each key that was written or has expired; None if it was deleted.
         expired: those that were deleted because their time had come.
         stirred: streams whose groups have changed. That concerns their readers, but not WATCH.
     """
@@ -74,7 +74,7 @@ class KeyRows:
     seed: int
     prefixes: tuple[bytes, ...]
     outdated: Collection[str] = ()
-    changed: dict[bytes, None] = attrs.Factory(dict)
+    changed: dict[bytes, int | None] = attrs.Factory(dict)
     expired: list[bytes] = attrs.Factory(list)
     stirred: list[bytes] = attrs.Factory(list)
 
@@ -147,11 +147,13 @@ class KeyRows:
     def end_expired(self, cell: "RowCell") -> None:
         """Delete a key that has expired."""
         self.expired.append(cell.key)
+        expiry_ms = cell.expiry_ms
         cell.end()
+        self.changed[cell.key] = expiry_ms
 
     def note_write(self, cell: "RowCell") -> None:
         """Note that a key was written or deleted."""
-        self.changed[cell.key] = None
+        self.changed[cell.key] = None if cell.is_absent else cell.expiry_ms
 
     def note_event(self, name: str, key: bytes) -> None:
         """Note a keyspace event that the row of a stream does not show; see `events.noting`."""

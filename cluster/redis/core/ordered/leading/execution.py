@@ -190,10 +190,12 @@ class Executor:
         self._rows_written += rows.mark()
         self.has_changed |= rows.keep()
         if rows.clears != clears:  # FLUSHDB has changed all keys that existed
+            self._host.record_flush(self._database)
             self.waiters.changed(key for key, _ in self.waiters.counts())
             for key_hash in [each for each, (_, exists) in self._watched.items() if exists]:
                 del self._watched[key_hash]
-        changed = database.changed
+        if changed := database.changed:
+            self._host.record_changes(self._database, changed, self._scheduler.wall_ms)
         for key in changed if self._watched else ():
             self._watched.pop(hash_of(key), None)
         self.waiters.changed(changed)
