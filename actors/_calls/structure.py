@@ -252,9 +252,11 @@ class CallStructure:
     def _arrived_s(self, work: PlaceWork) -> float:
         """Return when a request was put into the mailbox of a place, or else when it was read."""
         begin_s = work.begin_s
-        for hold in self.holds:
+        first_seq = min((each.record.seq for each in work.events), default=math.inf)
+        # A backlog is delivered in quick succession, so only the order identifies the batch.
+        for hold in sorted(self.holds, key=lambda each: -each.record.seq):
             is_there = hold.record.kind == "deliver" and hold.place == work.place
-            if is_there and 0 <= begin_s - hold.end_s < STEP_S:
+            if is_there and hold.record.seq < first_seq and 0 <= begin_s - hold.end_s < STEP_S:
                 return hold.begin_s
         return begin_s
 

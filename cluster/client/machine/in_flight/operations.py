@@ -293,7 +293,9 @@ class OperationsInFlight:
             return
         elif self.fail_fast.hopeless_keys(operation, indices, now):
             check_again_at = self.fail_fast.begin_last_chance(now)
-            _note_wait(operation, sorted(self.fail_fast.missing_nodes()), now, check_again_at)
+            # A node that is merely late may itself be waiting for an unreachable one.
+            awaited = self._links.unreached() or self.fail_fast.missing_nodes()
+            _note_wait(operation, sorted(awaited), now, check_again_at)
             self._delayed.put(check_again_at, (operation, indices))
         else:
             self.placement.place(operation, indices)
