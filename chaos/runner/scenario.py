@@ -371,7 +371,8 @@ class _SimulatedStage(ScenarioStage):
         self.world = world = SimulatedWorld(self._seed, cluster, nursery, options)
         world.found(self._bootstrap_failures)
         try:
-            await self._scenario.play(world)
+            with world.supervisor.checked():
+                await self._scenario.play(world)
         finally:
             world.check_all()
         for name in world.up():

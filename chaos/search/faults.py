@@ -4,14 +4,14 @@ Invariant: a fault is identified by the seed and a visit, such as "c2 is about t
 request from this line". Removing other faults shifts all times but leaves this fault in place, so
 failures shrink well.
 
-A line becomes a less likely target with every visit and hit, or a polling loop would attract all
-faults. Durations are aimed too: a pause often just outlasts a TTL that the worker has set, and
-lost replies just outlast the request's timeout.
+Faults favour writes, queries and lock holders. A line becomes a less likely target with every visit
+and hit, or a polling loop would attract them all. Durations are aimed too: a pause often just
+outlasts a TTL that the worker has set, and replies are lost until the request times out.
 """
 
 import math
 import random
-from collections import Counter
+from collections import Counter, defaultdict
 from collections.abc import AsyncIterator, Awaitable, Callable, Collection, Iterable
 from contextlib import asynccontextmanager, suppress
 from contextvars import Context
@@ -22,24 +22,39 @@ import attrs
 import trio
 
 from chaos.errors import NotPossible, ScenarioError
-from chaos.simulated.workers.points import BEFORE_REQUEST, Point
+from chaos.simulated.workers.points import (
+    AFTER_REQUEST,
+    BEFORE_QUERY,
+    BEFORE_REQUEST,
+    IN_SLEEP,
+    Point,
+)
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm import kinds as swarm
 from chaos.world.base import UP
 from cluster.environment import random_stream
 
-WEIGHTS: Final = {"pause": 8, "crash": 3, "isolate": 1, "lose_replies": 4, "network": 1, "nodes": 1}
-FOCUS: Final = 0.7
-"""The share of a seed's faults that are of its main kind. Different kinds often mask each other."""
+KINDS: Final = ("pause", "crash", "isolate", "lose_replies", "network", "nodes")
+THEMES: Final = (
+    ("", ()),
+    ("pause", (BEFORE_REQUEST, BEFORE_QUERY, IN_SLEEP)),
+    ("pause", (AFTER_REQUEST, IN_SLEEP)),
+    ("lose_replies", ()),
+    ("crash", ()),
+)
+"""Seeds take turns with these main kinds and moments, since mixed faults often mask each other."""
+FACTORS: Final = {BEFORE_QUERY: 1.0, IN_SLEEP: 0.3, AFTER_REQUEST: 0.3, BEFORE_REQUEST: 0.1}
+"""How likely other points are to be hit than writes to the cache."""
+THEME_SHARE: Final = 0.9
 SWARM_KINDS: Final = {
     "network": ("drop", "delay", "cut", "clog", "blackhole", "partition"),
     "nodes": ("pause", "lag", "isolate", "crash"),
 }
-RATES: Final = (0.05, 0.2, 0.35, 0.5, 0.5)
-"""Each seed picks one as the probability of a fault at a line's first visit."""
+RATES: Final = (0.9, 0.7, 0.4, 0.6, 0.15)
+"""For each round of themes, the probability of a fault at the first write of a line."""
 FAULTS_MAX: Final = 12
 """The limit for one block."""
-OUTLAST_SHARE: Final = 0.7
+OUTLAST_SHARE: Final = 0.8
 OUTLASTED_S_MAX: Final = 60.0
 """Longer TTLs and timeouts are not aimed at, since idle nodes cost CPU time too."""
 RECOVERY_S: Final = 30.0
@@ -68,10 +83,12 @@ class RandomFaults:
         self.injected: Final[list[InjectedFault]] = []
         self._world: Final = world
         self._only: Final = only
-        self._rate: Final = random_stream(world.seed, "fault rate").choice(RATES)
+        self._round: Final = (world.seed - 1) // len(THEMES)
+        self._main_kind, self._moments = THEMES[world.seed % len(THEMES)]
         self._visits: Final = Counter[tuple[str, ...]]()
-        self._hits: Final = Counter[tuple[str, str]]()
-        self._ttls_s: Final[dict[str, set[float]]] = {}
+        self._hits: Final = Counter[tuple[str, ...]]()
+        self._ttls_s: Final = defaultdict[str, dict[bytes, float]](dict)
+        """For each client, the short-lived keys that it has written, such as its locks."""
         self._left = 0
         self._ending = trio.Event()
         self._repairs: Final[list[trio.Event]] = []
@@ -109,16 +126,19 @@ class RandomFaults:
             await trio.sleep(RECONNECT_S)
 
     def _visit(self, kinds: list[str], client: str, point: Point) -> bool:
-        if 0 < point.ttl_s <= OUTLASTED_S_MAX and point.moment != BEFORE_REQUEST:
-            self._ttls_s.setdefault(client, set()).add(point.ttl_s)
-        site, line = (client, point.source, point.moment, point.request), (client, point.source)
+        if point.ttl_s is not None:
+            self._ttls_s[client].pop(point.key, None)
+            if 0 < point.ttl_s <= OUTLASTED_S_MAX:
+                self._ttls_s[client][point.key] = point.ttl_s
+        line = client, point.source, point.moment
+        site = *line, point.request
         self._visits[site] += 1
         rng = random_stream(self._world.seed, f"fault/{site}/{self._visits[site]}")
         fault_id = rng.randbytes(4).hex()
-        is_main = rng.random() < FOCUS
-        kind_rng = random_stream(self._world.seed, "main fault") if is_main else rng
-        [kind] = kind_rng.choices(kinds, [WEIGHTS[kind] for kind in kinds])
-        rate = self._rate / math.sqrt(self._visits[site]) / (1 + self._hits[line]) ** 2
+        is_main = rng.random() < THEME_SHARE and self._main_kind in kinds
+        kind = self._main_kind if is_main else rng.choice(kinds)
+        rate = RATES[self._round % len(RATES)] * self._interest(client, point)
+        rate /= math.sqrt(self._visits[site]) * (1 + self._hits[line])
         is_drawn = rng.random() < rate and self._left > 0
         is_due = is_drawn if self._only is None else fault_id in self._only
         if not (is_due and self._is_possible(kind, client, point)):
@@ -133,34 +153,48 @@ class RandomFaults:
         self.injected.append(InjectedFault(fault_id, self._world.now_s(), text, point.source))
         return True
 
+    def _interest(self, client: str, point: Point) -> float:
+        """Return the factor for the probability of a fault at a point."""
+        if self._ttls_s[client] and point.moment in (IN_SLEEP, BEFORE_QUERY):
+            return 1.0
+        factor = 1.0 if point.key else FACTORS[point.moment]
+        workers = self._world.supervisor.workers
+        living = [name for name, worker in workers.items() if worker.process.is_alive]
+        if self._moments and client in living:  # the others must run while the victim is paused
+            is_victim = client == living[self._round % len(living)]
+            return factor if is_victim and point.moment in self._moments else 0.0
+        return factor
+
     def _is_possible(self, kind: str, client: str, point: Point) -> bool:
         if kind in SWARM_KINDS:
             return len(self._world.nodes) > 1
         if kind == "lose_replies":
-            return point.moment == BEFORE_REQUEST
+            return point.moment == BEFORE_REQUEST and bool(point.replies)
         return kind == "isolate" or client in self._world.supervisor.workers
 
     def _inject(self, kind: str, client: str, point: Point, rng: random.Random) -> str:
         """Start a fault, schedule its end, and describe it."""
         world, scene = self._world, swarm.Scene(rng=rng, names=self._world.nodes)
-        seconds, margin = scene.span(0.05, 5.0), rng.uniform(1.1, 1.6)
+        seconds = round(rng.uniform(0.05, 5.0), 2)
         if kind == "crash":
             world.supervisor.workers[client].will_restart = True
             world.kill_client(client)
+            self._ttls_s[client].clear()
             self._run(self._restart_after, seconds, client)
             return f"{client} was killed (and restarted after {seconds:g} s)"
         self._needs_recovery = True
         if kind in SWARM_KINDS:
             return f"{self._inject_in_cluster(kind, scene)} when {client} was"
         if kind == "lose_replies":
-            seconds = margin * min(max(point.timeout_s, 0.0), OUTLASTED_S_MAX)
-            handle, what = world.cut("n*", client), "lost all replies"
-        else:
-            if client in self._ttls_s and rng.random() < OUTLAST_SHARE:
-                seconds = margin * rng.choice(sorted(self._ttls_s[client]))
-            handle, what = getattr(world, kind)(client), f"was {kind}d"
-        self._run(self._stop_after, seconds, handle.stop)
-        return f"{client} {what} for {seconds:.3g} s"
+            seconds = min(max(point.timeout_s, 0.0), OUTLASTED_S_MAX)
+            for reply in point.replies:  # the connections stay healthy, so that a retry works
+                drop = world.drop("n*", client, 1, message=reply)
+                self._run(self._stop_after, seconds, drop.stop)
+            return f"{client} lost its replies for {seconds:.3g} s"
+        if self._ttls_s[client] and rng.random() < OUTLAST_SHARE:
+            seconds = rng.uniform(1.1, 1.5) * rng.choice([*self._ttls_s[client].values()])
+        self._run(self._stop_after, seconds, getattr(world, kind)(client).stop)
+        return f"{client} was {kind}d for {seconds:.3g} s"
 
     def _inject_in_cluster(self, kind: str, scene: swarm.Scene) -> str:
         world = self._world
@@ -206,8 +240,8 @@ class RandomFaults:
 
 def _chosen(kinds: list[str], without: list[str]) -> list[str]:
     for kind in (*kinds, *without):
-        if str(kind) not in WEIGHTS:
-            raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(WEIGHTS)}")
-    if chosen := [kind for kind in WEIGHTS if kind in (kinds or WEIGHTS) and kind not in without]:
+        if str(kind) not in KINDS:
+            raise ScenarioError(f"unknown fault kind {kind!r}; choose from {', '.join(KINDS)}")
+    if chosen := [kind for kind in KINDS if kind in (kinds or KINDS) and kind not in without]:
         return chosen
     raise ScenarioError("random_faults: `without` leaves no fault kind")

@@ -3,7 +3,7 @@
 import time
 from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import zip_longest
+from itertools import groupby, zip_longest
 from typing import Final
 
 import attrs
@@ -13,6 +13,7 @@ from chaos.history.result import Verdict
 from chaos.search.trials import Trial, TrialResult
 from chaos.swarm.shrink import TIME_MAX_S, minimize
 
+STEPS_SHOWN: Final = 30
 LEFTOVER: Final = "state left by an earlier run (a global, a file, a database row or its id)"
 
 
@@ -54,6 +55,15 @@ class Finding:
                 yield f"{'':15}{each.source}"
         if self.warning:
             yield f"warning: {self.warning}"
+
+    def steps(self) -> list[str]:
+        """Describe the last lines that the clients ran, interleaved with the faults."""
+        visits = (each for each in self.result.points if each[1].source)
+        by_line = groupby(visits, lambda each: f"{each[0]}  {each[1].place}  {each[1].source}")
+        steps = [(next(same)[1].at_s, text) for text, same in by_line]
+        steps += [(each.at_s, f"fault: {each.text}") for each in self.result.faults]
+        steps.sort(key=lambda step: step[0])
+        return [f"{at_s:9.3f} s  {text}" for at_s, text in steps[-STEPS_SHOWN:]]
 
 
 def is_repeatable(result: TrialResult) -> bool:

@@ -1,4 +1,4 @@
-"""The pytest options and hook for `chaos.test`.
+"""The pytest options and hooks for `chaos.test`.
 
 Pytest loads this file in every project that has the package, even one with its own `chaos`. So it
 is installed as `pytest_hypercache_chaos`, and imports nothing of ours.
@@ -22,3 +22,17 @@ def pytest_runtest_protocol(item: pytest.Item) -> None:
     function = item.function if isinstance(item, pytest.Function) else None
     if search := getattr(function, "__dict__", {}).get("hypercache_search"):
         search(item)
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_fixture_setup(request: pytest.FixtureRequest) -> None:
+    """Guard the function-scoped fixtures of a simulated test."""
+    if test := getattr(request.node, "hypercache_test", None):
+        test.guard_fixture()
+
+
+@pytest.hookimpl(tryfirst=True)
+def pytest_runtest_makereport(item: pytest.Item, call: "pytest.CallInfo[None]") -> None:
+    """Count the whole search as the duration of a simulated test."""
+    if call.when == "call" and (test := getattr(item, "hypercache_test", None)):
+        call.duration += test.extra_duration_s

@@ -10,6 +10,7 @@ import os
 import random
 import re
 import shlex
+import threading
 from collections.abc import Awaitable, Callable, Iterator, Mapping
 from contextlib import contextmanager
 from functools import partial, wraps
@@ -24,14 +25,22 @@ from loguru import logger
 
 from actors.testing import HorizonPassed
 from chaos.errors import ScenarioError
+from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario
-from chaos.search.findings import Finding, is_repeatable, shrink
+from chaos.search.findings import LEFTOVER, Finding, is_repeatable, shrink
 from chaos.search.trials import Trial, TrialResult, format_faults, parse_faults, play_trial
 from chaos.simulated.watch import Stuck
+from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_users
+from cluster.client import blocking
+from cluster.client.drivers.on_threads import ThreadsDriver
 from cluster.errors import ClusterError
 
 OUR_TASK: Final = re.compile(r"  (/|chaos\.|cluster\.)\S+ waits at ")
+IN_FIXTURE: Final = (
+    "a fixture of a simulated test would have used the real cache. Each run starts with an empty "
+    "one: prepare it in the test, with `await world.run_worker(function)`"
+)
 NO_PLUGIN: Final = "chaos.test needs pytest with its plugin: pass `-p pytest_hypercache_chaos`"
 
 
@@ -73,6 +82,7 @@ def test(
 
     def search(item: pytest.Function) -> None:
         current[:] = [_Test(item, scenario, time_limit)]
+        vars(item)["hypercache_test"] = current[0]
         current[0].search(seeds)
 
     signature = inspect.Signature(list(parameters.values()))
@@ -100,6 +110,28 @@ class _Test:
         self._finding: Finding | None = None
         self._first_error: BaseException | None = None
         self._fixture_failure = ""
+        self._unreported_s = 0.0
+
+    @property
+    def extra_duration_s(self) -> float:
+        """The time to add to the current run, so that pytest reports that of the whole search."""
+        return self._unreported_s if self._trial.is_final else 0.0
+
+    def guard_fixture(self) -> None:
+        """Keep a function-scoped fixture away from the real cluster, until after its teardown."""
+        thread, patches = threading.current_thread(), Patches()
+
+        def in_fixtures(instead: Callable[[], None], original: Callable[..., Any]) -> Any:
+            def method(*args: Any, **kwargs: Any) -> Any:
+                is_fixture = threading.current_thread() is thread and current_process() is None
+                return instead() if is_fixture else original(*args, **kwargs)
+
+            return method
+
+        refuse = partial(pytest.fail, IN_FIXTURE, pytrace=False)
+        patches.set(ThreadsDriver, "run", in_fixtures(refuse, ThreadsDriver.run))
+        patches.set(blocking.Cache, "clear", in_fixtures(lambda: None, blocking.Cache.clear))
+        self._item.addfinalizer(patches.close)
 
     def search(self, default_seeds: int) -> None:
         """Run the unreported trials, and choose the one that pytest will report."""
@@ -116,8 +148,12 @@ class _Test:
             for seed in range(first, first + count):
                 if not (result := self._run_unreported(Trial(seed))).has_held:
                     self._first_error = self._error
-                    self._finding = shrink(result, self._run_unreported)
-                    self._trial = self._finding.trial
+                    finding = shrink(result, self._run_unreported)
+                    may_check = seed > first and is_repeatable(result)
+                    if may_check and not self._run_unreported(Trial(first)).has_held:
+                        warning = f"seed {first} passed, but now fails. Likely cause: {LEFTOVER}"
+                        finding = attrs.evolve(finding, warning=warning)
+                    self._finding, self._trial = finding, finding.trial
                     return
         except _NotCalled as error:
             self._fixture_failure = str(error)
@@ -130,6 +166,7 @@ class _Test:
         reports = runtestprotocol(item, log=False, nextitem=item.parent)
         item._report_sections.clear()  # noqa: SLF001 - the captured output
         item.user_properties.clear()
+        self._unreported_s += sum(each.duration for each in reports)
         failures = [each.longreprtext for each in reports if each.failed and each.when != "call"]
         result: Any = self._result
         if failures or not isinstance(result, TrialResult):
@@ -152,7 +189,9 @@ class _Test:
             error = self._error if finding.result is result else error
         run = finding.result.run
         error = error or AssertionError(run.error or "HyperCache has violated a guarantee")
-        error.add_note("\n".join(["", *self._report(finding)]))
+        if run.verdict is not Verdict.USAGE:
+            error.add_note("\n".join(["", *self._report(finding)]))
+            self._item.add_report_section("call", "worker steps", "\n".join(finding.steps()))
         raise _shortened(error)
 
     def _play(self, play: Callable[..., Awaitable[object]]) -> TrialResult:

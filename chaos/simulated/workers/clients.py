@@ -36,7 +36,14 @@ from cluster.client.drivers.access import ClientAccess
 from cluster.client.drivers.background import result_of
 from cluster.client.drivers.base import Block
 from cluster.client.drivers.on_trio import TrioDriver
-from cluster.client.machine.operation import BatchOperation
+from cluster.client.machine.operation import (
+    AtomicOperation,
+    BatchOperation,
+    DeleteOperation,
+    ReadOperation,
+    TouchOperation,
+    WriteOperation,
+)
 from cluster.client.methods import error_log
 from cluster.client.methods.arguments import URL_VARIABLE, CacheSettings, near_cache, near_identity
 from cluster.client.near.shared_table import PlainMemory
@@ -48,6 +55,14 @@ from cluster.errors import WrongContext
 
 PLACEHOLDER: Final = f"simulated.invalid:{PORT}"
 """The address of applications that have none. It is never dialled."""
+_REPLIES: Final = {
+    AtomicOperation: ("AtomicReply",),
+    DeleteOperation: ("WriteReply", "ReplicaWriteReply"),
+    ReadOperation: ("ReadReply", "ReplicaReadReply"),
+    TouchOperation: ("TouchReply",),
+    WriteOperation: ("WriteReply", "ReplicaWriteReply"),
+}
+_WRITES: Final = (AtomicOperation, DeleteOperation, TouchOperation, WriteOperation)
 
 
 def simulate_clients(patches: Patches) -> None:
@@ -89,23 +104,29 @@ async def _request(
     point = attrs.evolve(
         here,
         request=name,
+        key=operation.keys[0] if isinstance(operation, _WRITES) else b"",
+        replies=next((each for kind, each in _REPLIES.items() if isinstance(operation, kind)), ()),
         content=zlib.crc32(b"".join([*operation.keys, *getattr(operation, "bodies", ())])),
         timeout_s=operation.deadline - driver.now(),
-        ttl_s=getattr(operation, "ttl_ms", 0) / MS_PER_S,
     )
     if reach(point):
         await trio.lowlevel.checkpoint()
         operation.deadline = driver.now() + point.timeout_s  # a pause precedes the timeout's start
     await send()
-    if reach(attrs.evolve(point, moment=AFTER_REQUEST)):
+    outcome = operation.outcomes[0] if point.key else None
+    stamp = outcome[0] if isinstance(outcome, tuple) else outcome
+    has_written = isinstance(stamp, bytes) and bool(stamp)
+    ttl_s = getattr(operation, "ttl_ms", 0) / MS_PER_S if has_written else None
+    if reach(attrs.evolve(point, moment=AFTER_REQUEST, ttl_s=ttl_s)):
         await trio.lowlevel.cancel_shielded_checkpoint()
 
 
-def _only_in_workers(*_: object) -> WrongContext:
-    return WrongContext(
+def _only_in_workers(process: Process, *_: object) -> Exception:
+    error = WrongContext(
         "this client needs a worker of its kind: use `await world.run_worker(function)`, with a "
         "plain function for the blocking client"
     )
+    return process.simulation.refuse(error)
 
 
 def _route(
@@ -113,7 +134,7 @@ def _route(
 ) -> tuple[list[str], SimulatedEnvironment, ClientAccess]:
     """Return the seeds, environment and access of a new client."""
     if process.environment is None:
-        raise _only_in_workers()
+        raise _only_in_workers(process)
     world = process.simulation.world
 
     def record(call: Call) -> None:
@@ -204,7 +225,7 @@ class _BlockingDriver:
         seeds, environment, access = _route(process, access)
         nursery = process.simulation.nursery
         create = partial(TrioDriver, seeds, environment, nursery, codec, access, "")
-        self._process: Final = process
+        self.process: Final = process
         self._driver: Final[TrioDriver] = on_loop(create)
         self._is_started = False
         self.core: Final = self._driver.core
@@ -221,7 +242,7 @@ class _BlockingDriver:
 
     def start(self, timeout_s: float, *, required: bool = True) -> None:
         self._is_started = True
-        block_on(partial(self._driver.start, timeout_s, required=required))
+        block_on(self.process, partial(self._driver.start, timeout_s, required=required))
 
     def close(self) -> None:
         on_loop(self._close)
@@ -236,13 +257,16 @@ class _BlockingDriver:
             self.start(0.0, required=False)
         send = partial(copy_context().run, self._driver.run, operation, name)
         here = point_here(BEFORE_REQUEST)
-        block_on(partial(_request, self._driver, operation, name, here, self._process.reach, send))
+        block_on(
+            self.process,
+            partial(_request, self._driver, operation, name, here, self.process.reach, send),
+        )
 
     async def sleep(self, seconds: float) -> None:
         if seconds > 0:
             await self.new_event().wait(seconds)
         else:  # after an answer from memory, such as a near cache hit
-            wait_at(self._process, point_here(AFTER_REQUEST), 0)
+            wait_at(self.process, point_here(AFTER_REQUEST), 0)
 
     def new_event(self) -> "_Event":
         return _Event(self)
@@ -258,8 +282,8 @@ class _BlockingDriver:
             coroutine: Coroutine[Any, Any, None] = function(*arguments)
             result_of(coroutine)
 
-        thread = WorkerThread(self._process, work, copy_context())
-        on_loop(partial(self._process.spawn, thread.serve))
+        thread = WorkerThread(self.process, work, copy_context())
+        on_loop(partial(self.process.spawn, thread.serve))
 
     def finish(self, function: Callable[[], Awaitable[None]], _limit_s: float) -> Awaitable[None]:
         return function()
@@ -278,7 +302,7 @@ class _Event:
 
     async def wait(self, timeout_s: float) -> bool:
         if not (self.is_set() or self._driver.is_closed):
-            block_on(partial(self._wait, max(0.0, timeout_s)))
+            block_on(self._driver.process, partial(self._wait, max(0.0, timeout_s)))
         return self.is_set() or self._driver.is_closed
 
     async def _wait(self, timeout_s: float) -> None:

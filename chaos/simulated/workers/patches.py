@@ -159,10 +159,12 @@ def _urandom(process: Process, original: Callable[[int], bytes], size: int) -> b
     return original(size) if is_importing() else process.entropy(size)
 
 
-def _refuse(what: str, _: Process, original: Callable[..., Any], *args: Any, **kwargs: Any) -> Any:
+def _refuse(
+    what: str, process: Process, original: Callable[..., Any], *args: Any, **kwargs: Any
+) -> Any:
     __tracebackhide__ = True
     if is_application():
-        raise NotPossible(f"a simulated worker cannot {what}")
+        raise process.simulation.refuse(NotPossible(f"a simulated worker cannot {what}"))
     return original(*args, **kwargs)
 
 

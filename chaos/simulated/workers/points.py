@@ -1,6 +1,7 @@
 """Fault points: the places where application code waits, and where a random fault can strike."""
 
 import linecache
+import os
 import sys
 import traceback
 from collections.abc import Iterable
@@ -28,18 +29,24 @@ class Point:
         place: the file and line number in the application, or `NO_PLACE`.
         source: the text of that line, which identifies it even after other lines were added.
         request: the name of the cache request, if there is one.
+        key: the first key that it writes; empty for a read.
+        replies: the message types that can answer it.
         content: a checksum of its keys and values, for comparing runs.
         timeout_s: the time until its deadline.
-        ttl_s: the TTL that it sets, or 0.
+        ttl_s: after a successful write, the TTL that it has set, or 0; otherwise None.
+        at_s: the time of the visit.
     """
 
     moment: str
     place: str
     source: str
     request: str = ""
+    key: bytes = b""
+    replies: tuple[str, ...] = ()
     content: int = 0
     timeout_s: float = 0.0
-    ttl_s: float = 0.0
+    ttl_s: float | None = None
+    at_s: float = attrs.field(default=0.0, eq=False)
 
 
 def is_users(frame: FrameType) -> bool:
@@ -65,7 +72,8 @@ def point_here(moment: str) -> Point:
         return Point(moment, NO_PLACE, "")
     frame = next((each for each in frames if "-packages" not in each.f_code.co_filename), frames[0])
     file, line = frame.f_code.co_filename, frame.f_lineno
-    return Point(moment, f"{Path(file).name}:{line}", linecache.getline(file, line).strip())
+    name = file.rpartition("-packages" + os.sep)[2].removeprefix(f"{Path.cwd()}{os.sep}")
+    return Point(moment, f"{name}:{line}", linecache.getline(file, line).strip())
 
 
 def is_importing() -> bool:

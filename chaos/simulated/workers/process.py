@@ -49,11 +49,17 @@ class Simulation:
     points: list[tuple[str, Point]] = attrs.field(factory=list)
     on_point: Callable[[str, Point], bool] | None = None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
+    refusal: Exception | None = None
+
+    def refuse(self, error: Exception) -> Exception:
+        """Return an error to raise. It fails the run even if the application catches it."""
+        self.refusal = self.refusal or error
+        return error
 
     def reach(self, client: str, point: Point) -> bool:
         """Record a visit of a fault point, and return whether a fault has struck."""
         if len(self.points) < POINTS_KEPT:
-            self.points.append((client, point))
+            self.points.append((client, attrs.evolve(point, at_s=self.world.now_s())))
         return self.on_point is not None and self.on_point(client, point)
 
 

@@ -3,7 +3,7 @@
 import inspect
 import sys
 from collections.abc import Callable, Iterator
-from contextlib import ExitStack
+from contextlib import ExitStack, contextmanager
 from contextvars import Context
 from functools import partial
 from typing import Any, Final
@@ -142,6 +142,23 @@ class Supervisor:
         worker = SimulatedWorker(self.simulation, partial(function, *arguments))
         self.workers[worker.name] = worker
         return worker
+
+    @contextmanager
+    def checked(self) -> Iterator[None]:
+        """Fail a scenario that would otherwise pass without having run all of its code."""
+        try:
+            yield
+        except Exception:
+            if self.simulation.refusal is None:  # otherwise that is the likely cause
+                raise
+        if self.simulation.refusal is not None:
+            raise self.simulation.refusal
+        for name, worker in self.workers.items():
+            if not worker.process.is_stopped:
+                raise ScenarioError(
+                    f"worker {name} is still running at the end: `await worker.wait()`, or "
+                    "`await world.crash(worker.name)`"
+                )
 
     def end(self) -> None:
         """Kill all processes, and release their tasks, which must be cancelled already."""

@@ -118,7 +118,7 @@ def on_loop(function: Callable[[], Any]) -> Any:
     return thread.ask(function) if isinstance(thread, WorkerThread) else function()
 
 
-def block_on(function: Callable[[], Any]) -> Any:
+def block_on(process: Process, function: Callable[[], Any]) -> Any:
     """Block the calling thread until an async function has finished.
 
     Raises:
@@ -127,17 +127,16 @@ def block_on(function: Callable[[], Any]) -> Any:
     __tracebackhide__ = True
     thread = threading.current_thread()
     if not isinstance(thread, WorkerThread):
-        raise NotPossible(
-            "a blocking call in an async worker would stop the simulation: await its trio "
-            "equivalent, or use trio.to_thread.run_sync"
-        )
-    if is_importing():
-        raise NotPossible("a worker cannot sleep or use the cache while it imports a module")
-    return thread.ask(function)
+        why = "an async worker cannot block: await the trio equivalent, or use trio.to_thread"
+    elif is_importing():
+        why = "a worker cannot sleep or use the cache while it imports a module"
+    else:
+        return thread.ask(function)
+    raise process.simulation.refuse(NotPossible(why))
 
 
 def wait_at(process: Process, point: Point | None, seconds: float) -> None:
     """Sleep in the calling thread, after visiting a fault point if one is given."""
     if point is not None:
         on_loop(partial(process.reach, point))
-    block_on(partial(process.simulation.world.sleep, max(seconds, STEP_S)))
+    block_on(process, partial(process.simulation.world.sleep, max(seconds, STEP_S)))

@@ -72,10 +72,10 @@ async def check_then_lock(world, is_fixed):
 
 async def change_prices(world, db, read, change):
     """Once a change has succeeded, no read that starts later may return an older price."""
-    db.announced = 0
+    db.announced, db.is_open = 0, True
 
     def reader():
-        for _ in range(8):
+        while db.is_open:
             with suppress(ClusterError):
                 announced = db.announced
                 assert read() >= announced
@@ -89,8 +89,11 @@ async def change_prices(world, db, read, change):
                 db.announced = db.price
 
     async with world.random_faults():
-        for worker in [world.start_worker(reader), world.start_worker(writer)]:
-            await worker.wait()
+        reading = world.start_worker(reader)
+        await world.run_worker(writer)
+        db.is_open = False
+        await reading.wait()
+    assert await world.run_worker(read) >= db.announced
 
 
 async def cache_aside_race(world, is_fixed):
@@ -128,7 +131,7 @@ async def invalidation_before_commit(world, is_fixed):
 
 
 async def death_between_two_writes(world, is_fixed):
-    cache = connect(required=False, timeout=30)
+    cache = connect(required=False)
 
     def write(key, value):
         while True:

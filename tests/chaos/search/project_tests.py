@@ -63,7 +63,9 @@ def account(tmp_path):
     (tmp_path / "used").touch()
     with connection.schema_editor() as editor:
         editor.create_model(Account)
+    cache.clear()
     yield Account.objects.create()
+    cache.clear()
     with connection.schema_editor() as editor:
         editor.delete_model(Account)
 
@@ -105,6 +107,24 @@ async def test_leftovers(world):
     leftovers.append(1)
     await world.run_worker(cache.set, "runs", len(leftovers))
     assert len(leftovers) != 2
+
+
+runs = []
+
+
+@chaos.test(nodes=1)
+async def test_only_the_first_run_passes(world):
+    runs.append(await world.run_worker(cache.get, "k"))
+    assert len(runs) == 1
+
+
+@pytest.fixture
+def filled_cache():
+    cache.set("k", 1)
+
+
+@chaos.test
+async def test_fixture_uses_the_cache(world, filled_cache): ...
 
 
 @pytest.mark.skip

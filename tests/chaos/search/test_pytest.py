@@ -31,7 +31,9 @@ def test_failures_are_shrunk_and_replay_in_a_new_process(tmp_path):
     shutil.copy(Path(__file__).with_name("project_tests.py"), tmp_path / "test_shop.py")
     plugins = "-p", "pytest_trio.plugin", "-o", "trio_mode=true", "-p", "xdist.plugin", "-n", "1"
     out = run_pytest(tmp_path, *plugins)
-    assert "2 failed, 2 passed, 1 skipped" in out, out
+    assert "3 failed, 2 passed, 1 skipped, 1 error" in out, out
+    assert "would have used the real cache" in out
+    assert "warning: seed 1 passed, but now fails" in out
     assert "assert 40 == 20" in out
     assert "warning: the replay passed: c1 sent another request" in out
     [fault] = set(re.findall(r"[\d.]+ s  c1 was killed .* at test_shop.py:\d+", out))

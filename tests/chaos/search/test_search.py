@@ -49,7 +49,7 @@ def test_the_command_shrinks_a_failure_and_prints_its_replay(written, capsys, tm
     assert run(*found["command"].split()[3:])["digest"] == found["digest"]
 
 
-@pytest.mark.parametrize("kind", faults.WEIGHTS)
+@pytest.mark.parametrize("kind", faults.KINDS)
 def test_each_kind_strikes_and_has_ended_after_its_block(kind, monkeypatch):
     monkeypatch.setattr(faults, "RATES", [1.0])
 

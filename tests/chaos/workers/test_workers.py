@@ -14,6 +14,7 @@ from time import monotonic, sleep
 import pytest
 import trio
 
+from chaos.errors import NotPossible
 from chaos.history.result import Verdict
 from chaos.simulated.workers import watchdog
 from cluster import local
@@ -162,8 +163,6 @@ def test_module_level_objects_have_separate_state_in_each_worker_and_run(tmp_pat
     async def scenario(world):
         assert await world.run_worker(work) == ((0, 0), True)
         assert await world.run_worker(work) == ((0, 0), False)
-        with pytest.raises(WrongContext):
-            cache.get("k")
 
     with cache:
         assert holds(scenario).run.digest == holds(scenario).run.digest
@@ -183,10 +182,11 @@ def test_workers_share_a_near_cache_without_a_file(monkeypatch):
         return cache.statistics().near.hits - hits
 
     async def scenario(world):
-        world.start_worker(read, "a" * 100)
+        other = world.start_worker(read, "a" * 30)
         assert await world.run_worker(read, "b" * 10 + "a") == 1
         async with world.cache(near=Near(shared=True)) as cache:
             await cache.get("a")
+        await other.wait()
 
     holds(scenario, nodes=3)
 
@@ -235,6 +235,31 @@ def test_what_cannot_be_simulated_is_refused(work):
     result = attempt(scenario)
     assert result.run.verdict is Verdict.USAGE
     assert result.origin.startswith(("NotPossible", "ScenarioError"))
+
+
+async def swallows_a_refusal(world):
+    with suppress(NotPossible):
+        await world.run_worker(lambda: threading.Thread().start())
+
+
+async def swallows_a_call_outside_workers(world):
+    with suppress(WrongContext):
+        flask.Cache(ADDRESS).set("k", 1)
+
+
+async def forgets_a_worker(world):
+    world.start_worker(is_locked)
+
+
+@pytest.mark.parametrize(
+    "mistake", [swallows_a_refusal, swallows_a_call_outside_workers, forgets_a_worker]
+)
+def test_code_that_did_not_run_cannot_pass(mistake):
+    async def scenario(world):
+        await world.run_worker(is_locked)
+        await mistake(world)
+
+    assert attempt(scenario).run.verdict is Verdict.USAGE
 
 
 def spins(_):
