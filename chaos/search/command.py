@@ -132,6 +132,8 @@ def _find(arguments: argparse.Namespace) -> Finding:
         return _checked(result)
 
     finding = shrink(first, play)
+    if finding.result is first and first.run.trace_dir:  # its traces must not be overwritten
+        return attrs.evolve(finding.confirmed_by(play(Trial(first.run.seed))), result=first)
     return finding.confirmed_by(play(finding.trial))
 
 

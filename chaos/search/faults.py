@@ -35,7 +35,7 @@ from chaos.world.base import UP
 from cluster.environment import random_stream
 
 KINDS: Final = ("pause", "crash", "isolate", "lose_replies", "network", "nodes")
-THEMES: Final = (
+THEMES: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
     ("", ()),
     ("pause", (BEFORE_REQUEST, BEFORE_QUERY, IN_SLEEP)),
     ("pause", (AFTER_REQUEST, IN_SLEEP)),
