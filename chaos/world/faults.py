@@ -143,7 +143,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._rule(text, ((left_rest, right_rest), (right_rest, left_rest)), kind="cut")
 
     def isolate(self, node: str) -> FaultHandle:
-        """Isolate a node from all other nodes and clients."""
+        """Isolate a node or worker from all other nodes and clients."""
         alone = self.select(self.node(node))
         rest = Selection((EVERYONE,), without=frozenset((node,)))
         return self._rule(f"isolate {node}", ((alone, rest), (rest, alone)), kind="cut")
@@ -157,7 +157,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     # ------------------------------------------------------------------ nodes
 
     def pause(self, node: str) -> FaultHandle:
-        """Stop a node's execution until it is resumed; frames sent to it wait."""
+        """Stop a node or worker until it is resumed; frames sent to it wait."""
         self.node(node, UP, PAUSED)
         if self.states[node] == UP:
             self._pause(node)
@@ -165,7 +165,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._stalling(f"pause {node}", lambda: self._unpause(node), node)
 
     def resume(self, node: str) -> None:
-        """End every pause of this node."""
+        """End every pause of this node or worker."""
         self.node(node)
         for handle in [each for each in self._handles if each.text == f"pause {node}"]:
             handle.stop()
