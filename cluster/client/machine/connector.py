@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.client.machine.links import ClientLink, Links, LinkState
 from cluster.client.machine.output import Actions
-from cluster.core.ring.ring_spec import RingSpec
+from cluster.core.ring.ring_spec import RingSpec, RingWire
 from cluster.core.values import CoreError
 from cluster.wire.client_messages import RingState
 from cluster.wire.handshake import Welcome
@@ -44,6 +44,7 @@ class Connector:
         self._links: Final = links
         self._actions: Final = actions
         self._on_new_home: Final = on_new_home
+        self._last_ring: tuple[RingWire, RingSpec] | None = None
 
     # ---------------------------------------------------------------- dialling and closing
 
@@ -98,7 +99,7 @@ class Connector:
         """
         link.offer = None
         try:
-            ring = None if welcome.ring is None else RingSpec.from_wire(welcome.ring)
+            ring = None if welcome.ring is None else self._parse_ring(welcome.ring)
         except CoreError as error:
             self._refuse(link, f"node {welcome.node_id} sent a bad ring: {error}")
             return None
@@ -148,7 +149,7 @@ class Connector:
     def read_ring(self, link: ClientLink, message: RingState) -> RingSpec | None:
         """Return the ring that a node has sent; None if it is a reason to close the connection."""
         try:
-            ring = RingSpec.from_wire(message.view)
+            ring = self._parse_ring(message.view)
         except CoreError as error:
             self.close(link, f"node {link.node_id} sent a bad ring: {error}")
             return None
@@ -174,6 +175,12 @@ class Connector:
             self.close(link, f"node {link.node_id} belongs to another cluster: its ring differs")
             return False
         return ring.epoch >= known.epoch
+
+    def _parse_ring(self, wire: RingWire) -> RingSpec:
+        """Parse a ring, or reuse the last one: nearly every handshake and probe repeats it."""
+        if self._last_ring is None or self._last_ring[0] != wire:
+            self._last_ring = wire, RingSpec.from_wire(wire)
+        return self._last_ring[1]
 
     def _objection(self, name: str, cluster_ids: Sequence[int], ring: RingSpec | None) -> str:
         """Return why a node is not of this client's cluster; empty if it may be."""

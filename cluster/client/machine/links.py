@@ -266,11 +266,19 @@ class Links:
         """Whether every ring member is connected."""
         return self.members.keys() <= self.up.keys()
 
+    def is_known(self, link: ClientLink, ring: RingSpec) -> bool:
+        """Whether a member repeats the very ring that was adopted last, so that nothing is new."""
+        if self.home is None or self.home.ring is not ring:
+            return False
+        member = ring.member(link.node_id)
+        # A handshake at another address displaces the advertised one, until the next `adopt`.
+        return member is not None and self.members[member.id][:1] == (member.address,)
+
     def note_home(self, name: str, cluster_ids: Sequence[int], ring: RingSpec) -> None:
         """Take the latest description of this client's cluster."""
-        seeds = frozenset(each.address for each in ring.everyone()).intersection(self._seeds)
-        if self.home is not None:
-            seeds |= self.home.known_seeds
+        seeds = frozenset[str]() if self.home is None else self.home.known_seeds
+        if self.home is None or self.home.ring is not ring:
+            seeds |= {each.address for each in ring.everyone()}.intersection(self._seeds)
         self.home = Home(name, tuple(cluster_ids), ring, seeds)
 
     def may_lead_to_new_home(self, address: str, name: str) -> bool:

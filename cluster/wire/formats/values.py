@@ -5,6 +5,7 @@ nothing else. `rows` explains errors.
 """
 
 from collections.abc import Collection
+from itertools import chain
 from math import isfinite
 from types import NoneType
 from typing import Any, Final
@@ -101,14 +102,24 @@ def flaw_of(value: Any, depth: int = 0) -> str:
             return f"{next(type(key).__name__ for key in value if type(key) is not str)} as key"
         value = list(value.values())
     if type(value) is list:
-        if depth < JSON_DEPTH_MAX and set(map(type, value)) <= _STR:  # as in pages of keys
-            return ""
-        return next(filter(None, (flaw_of(each, depth + 1) for each in value)), "")
+        return _flaw_of_items(value, depth + 1)
     if type(value) is float and not isfinite(value):
         return f"{value} is not a finite number"
     if value is not None and type(value) not in _PLAIN:
         return f"{type(value).__name__}, expected a plain value"
     return ""
+
+
+def _flaw_of_items(items: list[Any], depth: int) -> str:
+    """Return the first flaw. Flat lists and tables, such as ring members, are checked in bulk."""
+    types = set(map(type, items))
+    if depth <= JSON_DEPTH_MAX:
+        if types == _LIST:
+            return _flaw_of_items(list(chain.from_iterable(items)), depth + 1)
+        floats = filter(float.__instancecheck__, items) if float in types else ()
+        if types <= _PLAIN and all(map(isfinite, floats)):
+            return ""
+    return next(filter(None, (flaw_of(each, depth) for each in items)), "")
 
 
 def are_free(items: Collection[Any]) -> bool:
