@@ -70,9 +70,9 @@ async def calls_of_tasks():
         finally:
             counting.end()
             gc.enable()
-    return [call for call in calls if _is_of_nodes(call[0])]
+    return [call for call in calls if is_product(call[0])]
 
 
-def _is_of_nodes(function):
+def is_product(function):
     is_ours = function.startswith(("actors.", "cluster.", "sortedcontainers."))
     return is_ours and not function.startswith(("actors.testing.", "cluster.net.simulation."))
