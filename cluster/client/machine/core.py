@@ -65,6 +65,12 @@ SETTLED_EVERY: Final = 256
 cache.
 """
 
+REROUTE_SHARE: Final = 0.25
+REROUTE_DELAY_S: Final = 0.01
+"""New connections and shorter distances take effect once they concern this share of the connected
+nodes, or after this delay. Rerouting visits every node, so doing it for each one is quadratic.
+"""
+
 
 class ClientCore:
     """One session with one cluster.
@@ -124,6 +130,8 @@ class ClientCore:
         )
         self._routes_until = inf
         """When routes change next, because a node is no longer avoided or expected to connect."""
+        self._deferred_changes = 0
+        """Connections and distances that the routes do not reflect yet."""
 
         # These parts send requests to coordinators, and take their answers.
         self._operations = OperationsInFlight(
@@ -299,8 +307,10 @@ class ClientCore:
 
     def connected(self, address: str, welcome: Welcome, now: float) -> None:
         """Handle a completed handshake with the node at an address."""
+        was_connected = bool(self._links.up)
         self._admit(self._links.by_address[address], welcome, now)
-        self._decide_offers(now)
+        if not was_connected:  # offers wait only while no node is connected
+            self._decide_offers(now)
 
     def disconnected(self, address: str, reason: str, now: float) -> None:
         """Handle the end of a connection, or a failed attempt to connect."""
@@ -350,6 +360,7 @@ class ClientCore:
 
     def _admit(self, link: ClientLink, welcome: Welcome, now: float) -> None:
         """If the connector admits a node, take its limits and its ring, and send it requests."""
+        is_additional = bool(self._links.up) and welcome.node_id not in self._links.up
         node = self._connector.admit(link, welcome)
         if node is None:
             return
@@ -361,10 +372,14 @@ class ClientCore:
         # The ring of the only node holds even if it seems older: a cluster that was lost completely
         # may have been bootstrapped again, from epoch 1.
         known = None if node.is_first else self._router.ring
+        has_news = True
         if node.ring is not None and self._connector.check_ring(link, node.ring, known):
-            self._adopt_ring(link.cluster, welcome.roots, node.ring, now)
-        self._connector.dial(now)
-        self._reroute(now)
+            has_news = self._adopt_ring(link, welcome.roots, node.ring, now)
+        if has_news or not is_additional or self._links.is_complete:
+            self._connector.dial(now)
+            self._reroute(now)
+        else:
+            self._reroute_soon(now)
         if link.is_up:  # the steps above close a connection that is of no use
             if self._direct is not None:
                 self._direct.learn_boot(link.node_id, link.boot)
@@ -569,12 +584,18 @@ class ClientCore:
 
     def _handle_ring(self, link: ClientLink, message: RingState, now: float) -> None:
         """Adopt the ring that a node has sent, unless it is outdated or of another cluster."""
+        distance_before_s = link.distance_s
         self._silence.probe_answered(link, now)
         ring = self._connector.read_ring(link, message)
-        if ring is not None and self._connector.check_ring(link, ring, self._router.ring):
-            self._adopt_ring(link.cluster, message.roots, ring, now)
+        if ring is None or not self._connector.check_ring(link, ring, self._router.ring):
+            return
+        is_settled = self._links.up.keys() == self._links.members.keys() and not link.told_unreached
+        has_news = self._adopt_ring(link, message.roots, ring, now)
+        if has_news or link.distance_s > distance_before_s or self._operations.fail_fast.has_late:
             self._connector.dial(now)
             self._reroute(now)
+        elif not is_settled or link.distance_s < distance_before_s:
+            self._reroute_soon(now)
 
     def _handle_goodbye(self, link: ClientLink, goodbye: Refused, now: float) -> None:
         """Leave a node that shuts down cleanly. It has not read the requests that it still owes.
@@ -659,14 +680,17 @@ class ClientCore:
     # ---------------------------------------------------------------- routes
 
     def _adopt_ring(
-        self, cluster: str, cluster_ids: Sequence[int], ring: RingSpec, now: float
-    ) -> None:
-        """Take a ring as the current one. Even the known ring may bring new addresses."""
+        self, link: ClientLink, cluster_ids: Sequence[int], ring: RingSpec, now: float
+    ) -> bool:
+        """Make a node's ring the current one; returns whether owners or addresses may be new."""
         known = self._router.ring
         if known is None or ring.digest != known.digest:
             self._change_owners(ring, now)
-        self._links.note_home(cluster, cluster_ids, ring)
-        self._links.adopt(ring.everyone())
+        has_news = not self._links.is_known(link, ring)
+        self._links.note_home(link.cluster, cluster_ids, ring)
+        if has_news:
+            self._links.adopt(ring.everyone())
+        return has_news
 
     def _change_owners(self, ring: RingSpec, now: float) -> None:
         """Tell the router, the near cache and the direct path that another ring holds."""
@@ -680,6 +704,16 @@ class ClientCore:
                 self._links.adopt(ring.everyone())
                 self._avoid_late_owners(unheard, now)
             self._direct.restart()
+
+    def _reroute_soon(self, now: float) -> None:
+        """Batch a change that leaves the current routes usable. Nothing waits if a node is late."""
+        is_batch_full = self._deferred_changes + 1 >= REROUTE_SHARE * len(self._links.up)
+        if is_batch_full or self._operations.fail_fast.has_late:
+            self._reroute(now)
+            return
+        self._deferred_changes += 1
+        self._routes_until = min(self._routes_until, now + REROUTE_DELAY_S)
+        self.actions.wake_by(self._routes_until)
 
     def _reroute(self, now: float) -> None:
         """Update the routes after a change of the ring, the connected nodes or their health."""
@@ -698,7 +732,8 @@ class ClientCore:
         self._route_to(usable, now)
 
         coordinators = self._router.coordinators
-        was_expecting = bool(coordinators.expected)
+        was_expecting = bool(coordinators.expected or self._deferred_changes)
+        self._deferred_changes = 0
         coordinators.expected = expected
 
         self._routes_until = min(expected_until, ranks_until)
