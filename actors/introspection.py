@@ -29,6 +29,15 @@ class ActorTree:
     queue_capacity: int
     queue_weight: int
     control_len: int
+    oldest_s: float = 0.0
+    """The age of the oldest message that is waiting or being handled."""
+    stalled_s: float | None = None
+    """How long messages have been held up because it is suspended or awaits something.
+
+    None if it is idle, working, asking another actor, or only affected by `suspend_all`.
+    """
+    recent_delays: int = 0
+    """Stalls of at least 0.25 s in the last 30 s. Slow handlers count if `on_slow` is set."""
     handled: int
     refused: int
     """Messages that the full mailbox refused."""

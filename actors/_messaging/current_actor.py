@@ -19,13 +19,15 @@ class Waiter:
 
     Attributes:
         waiting_on: The actors whose answers its handler waits for.
+        answered_at: When the last such wait ended.
     """
 
-    __slots__ = ("path", "waiting_on")
+    __slots__ = ("answered_at", "path", "waiting_on")
 
     def __init__(self, path: str) -> None:
         self.path = path
         self.waiting_on: list[Waiter] = []
+        self.answered_at = float("-inf")
 
 
 @attrs.define(eq=False)

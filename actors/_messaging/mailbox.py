@@ -19,7 +19,7 @@ import attrs
 import trio
 from attrs.validators import ge, optional
 
-from actors._messaging.envelope import ControlItem, Envelope
+from actors._messaging.envelope import ControlItem, Directive, Envelope
 
 MAILBOX_CAPACITY: Final = 1024
 
@@ -179,6 +179,24 @@ class Mailbox:
         if self._offers:
             self._room.unpark()
         return envelope
+
+    def oldest_sent_at(self) -> float:
+        """When the oldest message was sent; infinite without one, or if the owner is waking up."""
+        if self.waiting:
+            return math.inf
+        while self.length and self._held is None:  # channels cannot be peeked at
+            if (first := self._receive()) is WAKE:
+                self._wake_queued = False
+            else:
+                self._held = first
+        oldest = math.inf if self._held is None else self._held[4]
+        for _ in range(self.control_length):  # one full rotation keeps the order
+            item = self.take()
+            assert item is not None
+            self.put_control(item)
+            if not isinstance(item, Directive):
+                oldest = min(oldest, (item if isinstance(item, tuple) else item.envelope)[4])
+        return oldest
 
     async def wait(self) -> None:
         """Wait until something may be there to take; always a checkpoint.

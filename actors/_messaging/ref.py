@@ -114,6 +114,7 @@ class Ref(Generic[M_contra]):
             return await reply.wait()
         finally:
             asker.waiting_on.remove(asked)
+            asker.answered_at = asked.trace.clock()
 
     async def offer(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> None:
         """Send a message, waiting until the mailbox has room.

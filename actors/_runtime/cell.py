@@ -5,6 +5,7 @@ which its supervisor drives. An `Incarnation` owns all that a crash must wipe ou
 for a crashed actor wait in the cell for the next incarnation.
 """
 
+import math
 import random
 from collections.abc import Callable
 from typing import TYPE_CHECKING, Any, Final
@@ -26,6 +27,8 @@ if TYPE_CHECKING:
     from actors._runtime.system import ActorSystem
 
 FLIGHT_RECORDS: Final = 50  # the records of its own that a crash report carries
+DELAY_S: Final = 0.25
+DELAYS_KEPT_S: Final = 30.0
 
 
 class Cell(Recipient):
@@ -36,12 +39,15 @@ class Cell(Recipient):
         gate: The event that it waits for while it is suspended.
         restart: Which of its exits are followed by a restart.
         slow_s: The duration in seconds beyond which a handler is reported as slow.
+        blocked_at: When its handler or `settled` began to wait; infinite if neither does.
+        frozen_at: When it alone was suspended; infinite if it is not.
+        delays_at: When its latest delays ended.
     """
 
     __slots__ = (
-        "_rng", "_stop_early", "crashes", "current", "gate", "handled", "injected_crashes",
-        "last_error", "ref", "restart", "restarts", "slow_s", "spec", "state", "system",
-        "took_max_s", "took_total_s", "waited_max_s", "waited_total_s",
+        "_rng", "_stop_early", "blocked_at", "crashes", "current", "delays_at", "frozen_at", "gate",
+        "handled", "injected_crashes", "last_error", "ref", "restart", "restarts", "slow_s", "spec",
+        "state", "system", "took_max_s", "took_total_s", "waited_max_s", "waited_total_s",
     )  # fmt: skip
 
     def __init__(self, system: "ActorSystem", spec: ChildSpec, path: str) -> None:
@@ -57,6 +63,8 @@ class Cell(Recipient):
         self.current: Incarnation | None = None
         self.gate: trio.Event | None = None
         self.last_error: BaseException | None = None
+        self.blocked_at = self.frozen_at = math.inf
+        self.delays_at: tuple[float, ...] = ()
         self.handled = self.crashes = self.injected_crashes = self.restarts = 0
         self.waited_total_s = self.waited_max_s = self.took_total_s = self.took_max_s = 0.0
 
@@ -81,6 +89,7 @@ class Cell(Recipient):
         finally:
             self.current = self.handle_now = None
             self._stop_early = False
+            self.blocked_at = math.inf
             self.waiting_on.clear()
             self.step(LifecycleEvent.EXIT)
         return incarnation.failure
@@ -145,10 +154,31 @@ class Cell(Recipient):
             self.gate.set()
             self.gate = None
 
-    def introspect(self) -> ActorTree:
-        """Its statistics and those of its children."""
+    def note_delay(self, seconds: float) -> None:
+        """Remember a stall that ends now, unless it was short or spent asking another actor."""
+        now = self.trace.clock()
+        if min(seconds, now - self.answered_at) >= DELAY_S:
+            self.delays_at = (*self._recent_delays(), now)
+
+    def _recent_delays(self) -> list[float]:
+        return [at for at in self.delays_at if at > self.trace.clock() - DELAYS_KEPT_S]
+
+    def _oldest_s(self) -> float:
+        in_hand = None if self.current is None else self.current.in_hand
+        sent_at = min(self.mailbox.oldest_sent_at(), in_hand[4] if in_hand else math.inf)
+        return max(0.0, self.trace.clock() - sent_at)
+
+    def stalled_s(self) -> float | None:
+        """See `ActorTree.stalled_s`."""
+        since = max(min(self.blocked_at, self.frozen_at), self.answered_at)
+        if since == math.inf or self.waiting_on:
+            return None
+        return min(self.trace.clock() - since, self._oldest_s())
+
+    def introspect(self, *, children: bool = True) -> ActorTree:
+        """Its statistics, and optionally those of its children."""
         mailbox, current = self.mailbox, self.current
-        group = None if current is None else current.group
+        group = current.group if current and children else None
         return ActorTree(
             path=self.path,
             state="suspended" if self.gate is not None else self.state.value,
@@ -162,6 +192,9 @@ class Cell(Recipient):
             queue_capacity=mailbox.capacity,
             queue_weight=mailbox.weight,
             control_len=mailbox.control_length,
+            oldest_s=self._oldest_s(),
+            stalled_s=self.stalled_s(),
+            recent_delays=len(self._recent_delays()),
             handled=self.handled,
             refused=self.refused,
             dropped=self.dropped,

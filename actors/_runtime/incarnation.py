@@ -10,6 +10,7 @@ grace after which it is cancelled. A cancel from outside makes the supervisors p
 stop.
 """
 
+import math
 from collections.abc import Awaitable, Callable, Coroutine
 from typing import TYPE_CHECKING, Any, Final, TypeVar
 
@@ -67,6 +68,11 @@ class Incarnation:
         self.failure: Exception | None = None
         self.stopping = False
         self.helpers = 0
+
+    @property
+    def in_hand(self) -> Envelope | None:
+        """The message that is being handled."""
+        return self._active.in_hand
 
     # From beginning to end.
 
@@ -189,7 +195,10 @@ class Incarnation:
             await cell.mailbox.wait()
             await self._drain()
             if self._settled is not None and (waiting := self._settled(self._context)) is not None:
+                cell.blocked_at = cell.trace.clock()
                 await awaitable_of("settled", waiting)
+                cell.note_delay(cell.trace.clock() - cell.blocked_at)
+                cell.blocked_at = math.inf
             self._active.cause = 0
 
     async def _drain(self) -> None:
@@ -221,7 +230,9 @@ class Incarnation:
             active.cause = message_id
             waiting = self._behaviour.receive(self._context, message)
             if waiting is not None:
+                cell.blocked_at = began
                 await awaitable_of("receive", waiting)
+                cell.blocked_at = math.inf
             if reply is not None and reply.open and not reply.taken:
                 raise NoReply(
                     f"{cell.path} returned from {type_name} without an answer; {HOW_TO_ANSWER}"
@@ -293,6 +304,7 @@ class Incarnation:
             if waited_s > cell.waited_max_s:  # noqa: PLR1730  # as above
                 cell.waited_max_s = waited_s
         if took_s > cell.slow_s:
+            cell.note_delay(took_s)
             cell.system.on_slow(SlowHandler(cell.path, type_name, took_s))
 
     def _valid_envelope(self, item: ControlItem) -> Envelope | None:

@@ -26,7 +26,7 @@ from actors._runtime.restart import RestartPolicy
 from actors._runtime.supervisor import Supervisor
 from actors._runtime.timers import Timers
 from actors._trace import TraceLog, TraceRecord
-from actors.introspection import Tree
+from actors.introspection import ActorTree, Tree
 
 STOP_TIMEOUT_S: Final = 10.0
 SLOW_HANDLER_S: Final = 0.05
@@ -73,7 +73,6 @@ class ActorSystem:
         self._stop_timeout_s = stop_timeout_s
         self._seed = rng.getrandbits(64)
         self._cells: dict[str, Cell] = {}  # by path, in the order they were made
-        self._suspended: dict[Cell, None] = {}  # one by one; in order, unlike a set
         self._all_suspended = False
         self._has_run = False
         path = join("", name)
@@ -122,7 +121,6 @@ class ActorSystem:
     def forget(self, cell: Cell) -> None:
         """Free the path of a cell that has ended."""
         del self._cells[cell.path]
-        self._suspended.pop(cell, None)
 
     def stream(self, name: str) -> random.Random:
         """Return an independent random stream for this name."""
@@ -221,7 +219,7 @@ class ActorSystem:
             NoSuchActor: If the actor does not exist.
         """
         cell = self.cell(path)
-        self._suspended[cell] = None
+        cell.frozen_at = min(cell.frozen_at, self.trace.clock())
         cell.suspend()
 
     def resume(self, path: str) -> None:
@@ -233,7 +231,8 @@ class ActorSystem:
             NoSuchActor: If the actor does not exist.
         """
         cell = self.cell(path)
-        self._suspended.pop(cell, None)
+        cell.note_delay(cell.stalled_s() or 0.0)
+        cell.frozen_at = math.inf
         if not self._all_suspended:
             cell.resume()
 
@@ -250,7 +249,7 @@ class ActorSystem:
         """End `suspend_all`; an actor that was suspended by itself stays so."""
         self._all_suspended = False
         for cell in self._cells.values():
-            if cell not in self._suspended:
+            if cell.frozen_at == math.inf:
                 cell.resume()
 
     def squeeze(self, path: str) -> None:
@@ -274,6 +273,14 @@ class ActorSystem:
     def flight_recorder(self, path: str, count: int = FLIGHT_RECORDS) -> list[TraceRecord]:
         """The last trace records of one actor, oldest first."""
         return self.trace.last_of(path, count)
+
+    def delayed_actors(self) -> list[ActorTree]:
+        """The actors that are stalled or have had delays, without their children."""
+        return [
+            cell.introspect(children=False)
+            for cell in self._cells.values()
+            if cell.delays_at or cell.blocked_at < math.inf or cell.frozen_at < math.inf
+        ]
 
     def introspect(self) -> Tree:
         """The whole tree with states, queues, times and waits, as it is now."""

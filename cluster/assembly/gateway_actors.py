@@ -120,8 +120,12 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
     return SupervisorSpec("", tuple(specs))
 
 
-def _control(wiring: Wiring, faults: NodeFaults | None = None) -> ControlAccess:
-    return ControlAccess(wiring.node, wiring.config, wiring.events, wiring.access_control, faults)
+def _control(
+    wiring: Wiring, faults: NodeFaults | None = None, api: ControlApi | None = None
+) -> ControlAccess:
+    return ControlAccess(
+        wiring.node, wiring.config, wiring.events, wiring.access_control, faults, api=api
+    )
 
 
 def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
@@ -173,7 +177,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     data = DataEndpoints(
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
-    app = make_app(_control(wiring), data, wiring.node)
+    app = make_app(_control(wiring, api=gateway.control()), data, wiring.node)
     return HttpActor(
         app,
         client,
@@ -274,7 +278,7 @@ def _front_door(
             local=wiring.local,
             limits=wiring.limits,
             access_control=wiring.access_control,
-            answer=_control(wiring).answer_to,
+            answer=_control(wiring, api=gateway.control()).answer_to,
             known_boots=boots,
             tickets=tickets,
             has_saved_ring=wiring.has_saved_ring,

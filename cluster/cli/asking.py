@@ -8,6 +8,7 @@ the address that it advertises to others. Some machines cannot dial that, for in
 import base64
 from collections.abc import Callable, Iterable, Mapping, Sequence
 from contextlib import suppress
+from functools import partial
 from math import inf
 from typing import Any, Final
 
@@ -25,7 +26,7 @@ from cluster.errors import (
     Unauthorized,
     Unavailable,
 )
-from cluster.management.diagnosis.answers import Answer, SurveyedMember
+from cluster.management.diagnosis.answers import Answer, SurveyedMember, ask_or_partial
 
 EACH_BY_ITSELF: Final = "it queries each node for its own state"
 """Why these commands take no consistency level."""
@@ -179,15 +180,16 @@ class Question:
     async def _ask(self, member: SurveyedMember) -> None:
         sent_s = self._shell.wall_s()
         start = trio.current_time()
+        ask = partial(ask_member, self._shell, member, self._topic, **self._arguments)
         try:
-            body = await ask_member(self._shell, member, self._topic, **self._arguments)
+            body = await ask_or_partial(self._topic, ask)
         except ClusterError as error:
             answer = Answer.failed(member, error)
             if isinstance(error, Unauthorized | Forbidden):
                 self._refusals.append(error)
         else:
             took_s = trio.current_time() - start
-            answer = Answer(member, body, sent_s=sent_s, took_s=took_s)
+            answer = Answer.of(member, self._topic, body, sent_s, took_s)
         self._answers[member.id] = answer
         self._arrived.send_nowait(answer)
 

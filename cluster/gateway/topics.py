@@ -83,8 +83,13 @@ _CHANGE: Final = (
     _FORCE,
 )
 
+_PARTIAL: Final = _whole("partial", "1: omit what stalled actors would have to supply", 0, 1)
+
 ONE_KEY: Final = _key("the key, percent-encoded")
 ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
+    "status": (_PARTIAL,),
+    "members": (_PARTIAL,),
+    "stats": (_PARTIAL,),
     "ring": _key("show the owners of this key"),
     "plan": _CHANGE,
     "change": (
@@ -129,7 +134,7 @@ ARGUMENTS: Final[Mapping[str, tuple[Parameter, ...]]] = {
         _whole("until_ms", "include those delays until this time", 0, NUMBER_MAX),
     ),
     "events": (Parameter("after", "only events with a greater number", "integer"),),
-    "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX),),
+    "report": (_whole("after", "only samples with a greater number", 0, NUMBER_MAX), _PARTIAL),
     "overview": (Parameter("history_of", "limit `history` to this member"),),
     "slow_requests": (_LIMIT,),
     "queues": (_LIMIT,),

@@ -89,6 +89,14 @@ FAULTS = {
     "HyperCacheNoRing": ({"ring_epoch": "0"}, 7, ONE_NODE),
     "HyperCacheCopiesStuck": ({"partitions_warming": "300"}, 15, ONE_NODE),
     "HyperCacheLinkDown": ({'members{state="unreachable"}': "1"}, 7, ONE_NODE),
+    "HyperCacheActorUnhealthy": (
+        {
+            'unhealthy_actor_wait_seconds{actor="peers",problem="stuck",last_crash="none"}': "9",
+            'unhealthy_actor_messages{actor="peers"}': "7",
+        },
+        3,
+        ONE_NODE | {"actor": "peers", "problem": "stuck", "last_crash": "none"},
+    ),
     "HyperCacheNodeSlow": ({LOOP_LAG % "0.01": "0+5"}, 20, ONE_NODE),
     "HyperCacheNoHeadroom": ({"busy_seconds_total": "0+54"}, 22, CLUSTER),
     "HyperCacheContainerFull": ({"memory_limit_bytes": "0"}, 7, ONE_NODE),
@@ -113,6 +121,9 @@ FAULTS = {
 the labels that say where, besides the job."""
 
 EXPANDED = {
+    "HyperCacheActorUnhealthy": {
+        "description": "peers: stuck, mailbox 7, oldest message 9 s, last crash: none"
+    },
     "HyperCacheDataLoss": {
         "description": "Writes may be lost if they were made from 1970-01-01 00:01:00 +0000 UTC "
         "to 1970-01-01 00:01:30 +0000 UTC"
@@ -135,13 +146,14 @@ def named(series, job, node):
 
 def input_series(job, fault, minutes, step):
     """All series of a cluster whose first node gets this fault, for as long as that lasts."""
+    before = {x: "_" if x.startswith("unhealthy") else "0" for x in fault}  # "_" is no sample
     return [
         {
             "series": named(series, job, node),
             "values": f"{well}x{WELL // step - 1} {then}x{minutes // step}",
         }
         for node in NODES
-        for series, well in (HEALTHY | dict.fromkeys(fault.keys() - HEALTHY.keys(), "0")).items()
+        for series, well in (before | HEALTHY).items()
         for then in [fault.get(series, well) if node == NODES[0] or fault is NO_TARGETS else well]
     ]
 

@@ -15,6 +15,7 @@ from tests.prometheus.faults import FAULTS
 from tests.prometheus.test_files import PAGES
 
 FULL = {"memory_bytes": 99 * MIB, "memory_max": 100 * MIB}
+STUCK = {"actor": "peers", "problem": "stuck", "mailbox": 7, "oldest_s": 9, "last_crash": None}
 OTHER_RING = {"epoch": 1, "digest": "22ff00ff00ff00ff", "phase": "stable"}
 
 
@@ -36,6 +37,7 @@ SEEN = {
     "HyperCacheNoRing": seen_by("n1", ring=NO_RING, ready=False, reason="no ring yet"),
     "HyperCacheCopiesStuck": seen_by("n1", warming=3, ready=False, reason="recovering 3 of 9"),
     "HyperCacheLinkDown": seen_by("n1", "alive alive unreachable"),
+    "HyperCacheActorUnhealthy": seen_by("n1", node="n1", actor_problems=[STUCK]),
     "HyperCacheNodeSlow": counted({"loop_lag_seconds": {"p99": 0.08}}),
     "HyperCacheNoHeadroom": loaded(0.9, 0.33, 0.33),
     "HyperCacheContainerFull": in_container(425),

@@ -87,6 +87,8 @@ class FailureDetail(enum.IntEnum):
     """A key is empty or too long."""
     NOT_LISTENING = 8
     """A request could not be relayed, because nothing listens at the address of its member."""
+    ACTOR_STALLED = 9
+    """A status topic needs an actor that is stuck or slow. It may accept the argument `partial`."""
 
 
 class Effect(enum.IntEnum):

@@ -26,6 +26,7 @@ from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.waiting import return_text
 from cluster.core.telemetry.events import EventLog
 from cluster.core.telemetry.history import total_of
+from cluster.core.telemetry.metrics import Registry
 from cluster.errors import ClusterError, InternalError, InvalidValue, Timeout
 from cluster.gateway.access.access_control import AccessControl, Principal
 from cluster.gateway.access.host_check import WebNames
@@ -41,6 +42,7 @@ from cluster.gateway.bodies import (
     stats_body,
 )
 from cluster.gateway.topics import ARGUMENTS, AbandonTopic, AnswerTopic, Topic
+from cluster.management.control.actor_health import ActorHealth, actor_families
 from cluster.management.control.drain_topic import DrainTopic
 from cluster.management.control.fault_topic import FaultsTopic, NodeFaults
 from cluster.management.control.forwarding import MEMBER, as_own, pass_on
@@ -51,6 +53,7 @@ from cluster.management.control.ring_bodies import ring_head
 from cluster.management.control.ring_topics import RingTopics
 from cluster.management.control.sequence import SequenceTopic, trace_body
 from cluster.management.control.story import story_body
+from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.net.throttled_log import ThrottledLog
 from cluster.net.tls.certificates import Certificates
 from cluster.parsing.converter import plain
@@ -91,6 +94,37 @@ SYNC_WAIT_SHARE: Final = 0.8
 """Share of its timeout after which `sync` answers with the results so far."""
 LATE_S: Final = 1.0
 """How long after its timeout `control` may report why a topic has failed."""
+DELAYED_SHARE: Final = 0.25
+"""Share of its timeout that a status topic waits for delayed actors. `overview` may wait twice."""
+_STATUS_ACTORS: Final = ("ring_keeper", "peers", "replicator", "hint_queue", "journal")
+STATUS_TOPICS: Final = {
+    "status": _STATUS_ACTORS,
+    "report": (*_STATUS_ACTORS, "history"),
+    "members": ("peers", "replicator"),
+    "ring": ("ring_keeper",),
+    "stats": ("replicator",),
+    "hints": ("hint_queue",),
+    "overview": (),
+    "actors": (),
+}
+"""The topics that must not hang on a stalled actor, and the actors that each one asks."""
+
+
+def _records_status(statistics: Mapping[str, int], recovery: RecoveryStatus) -> dict[str, Any]:
+    """The fields of `status` that come from the replicator."""
+    markers = statistics["records_tombstones"] + statistics["records_gone"]
+    return {
+        "warming": recovery.recovering,
+        "partitions_without_quorum": recovery.without_quorum,
+        "keys": max(0, statistics["records"] - markers - statistics["records_reserved"]),
+        "ordered_records": statistics["records_reserved"],
+        "records": statistics["records"],
+        "bytes": statistics["records_bytes"],
+        "memory_bytes": statistics["records_held_bytes"],
+        "too_small": recovery.is_too_small,
+        "tombstone_bytes": statistics["records_marker_bytes"],
+        "loss": attrs.asdict(recovery.loss) if recovery.loss else None,
+    }
 
 
 def _disk_trouble(disk: Mapping[str, Any], interval_s: float) -> str:
@@ -126,7 +160,11 @@ class ControlAccess:
         events: EventLog,
         access_control: AccessControl,
         faults: NodeFaults | None = None,
+        *,
+        api: "ControlApi | None" = None,
     ) -> None:
+        self._api: Final = api
+        """Answers `STATUS_TOPICS` in the caller's task while the actor `control` is stalled."""
         self._node: Final = node
         self._config: Final = config
         self.registry: Final = node.registry
@@ -152,7 +190,8 @@ class ControlAccess:
         """Return the metrics as text, as an identity may see them."""
         busiest = self.access_control.busiest_clients
         clients = scraped_clients(busiest, self._node.environment.now(), asker)
-        return await scrape(self._node, asker, clients)
+        problems = self._api.actor_health.problems() if self._api else ()
+        return await scrape(self._node, asker, clients, *actor_families(Registry(), problems))
 
     async def answer_to(
         self, principal: Principal, topic: str, arguments: Mapping[str, Any], timeout_s: float
@@ -188,6 +227,8 @@ class ControlAccess:
         asker: Identity = UNRESTRICTED,
     ) -> Any:
         """Ask for the body of a topic; returns and raises as `ControlApi.answer`."""
+        if self._api and topic in STATUS_TOPICS and self._api.actor_health.delayed(["control"]):
+            return await self._api.answer(topic, arguments, timeout_s, asker)
         request = AnswerTopic(Arguments(topic, dict(arguments), asker), timeout_s)
         try:
             return await ask(control_ref(self._node), request, timeout_s + LATE_S)
@@ -292,8 +333,9 @@ class ControlApi(ControlAccess):
             faults: how to inject faults into this node; None if that is off.
             certificates: TLS of its connections; None if they have none.
         """
-        super().__init__(node, config, events, access_control, faults)
+        super().__init__(node, config, events, access_control, faults, api=self)
         self._system = system
+        self.actor_health: Final = ActorHealth(system)
         self.http_address: Final = http_address
         self._resp_addresses: Final = resp_addresses or {}
         self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
@@ -307,6 +349,7 @@ class ControlApi(ControlAccess):
             self.ordered,
             access_control.busiest_clients,
             system=system,
+            skipped=self._skipped,
         )
         self._overview: Final = Overview(node, self.answer, config.cluster_name)
         self._sequence: Final = SequenceTopic(node, self.answer)
@@ -316,6 +359,7 @@ class ControlApi(ControlAccess):
         )
         queue_families(node.registry)
         client_family(node.registry)
+        actor_families(node.registry)
         node.registry.gauge(
             "hypercache_dist_access_unrestricted",
             "1: other machines can reach this node, and it has no access control or accepts "
@@ -349,9 +393,32 @@ class ControlApi(ControlAccess):
             given.allow(*(each.name for each in ARGUMENTS.get(topic, ())))
         try:
             with trio.fail_after(timeout_s):
+                if delayed := self.actor_health.delayed(STATUS_TOPICS.get(topic, ())):
+                    return await self._answer_despite(delayed, method, given, timeout_s)
                 return await method(given, timeout_s)
         except trio.TooSlowError:
             raise Timeout(f"{topic}: no answer within {timeout_s:g} s") from None
+
+    async def _answer_despite(
+        self, delayed: list[str], method: Topic, given: Arguments, timeout_s: float
+    ) -> Any:
+        """Answer without the delayed actors, or fail in time for the caller to ask for that."""
+        health = self.actor_health
+        if self._skipped(given):
+            body = await method(given, timeout_s)
+            delayed = sorted({*delayed, *body.get("unanswered", ())})
+            gaps = {"unanswered": delayed, "actor_problems": health.problems(delayed)}
+            return body | {"node": self._node.node_id} | gaps
+        if not any(map(health.is_stuck, delayed)):
+            with trio.move_on_after(timeout_s * DELAYED_SHARE):
+                return await method(given, timeout_s)
+        text = "; ".join(map(problem_text, health.problems(delayed)))
+        raise Timeout(f"{given.topic}: actor {text}").with_detail(FailureDetail.ACTOR_STALLED)
+
+    def _skipped(self, given: Arguments) -> list[str]:
+        """The actors that a request with `partial` does not ask."""
+        is_partial = given.whole("partial", default=0, low=0, high=1)
+        return self.actor_health.delayed(STATUS_TOPICS[given.topic]) if is_partial else []
 
     def _all_topics(self) -> dict[str, Topic]:
         topics: dict[str, Topic] = {
@@ -393,7 +460,7 @@ class ControlApi(ControlAccess):
     async def _own_status(self, timeout_s: float) -> Any:
         return await self.answer("status", {}, timeout_s)
 
-    async def _status(self, _: Arguments, timeout_s: float) -> Any:
+    async def _status(self, given: Arguments, timeout_s: float) -> Any:
         """The state of this node: identity, ring, readiness, clock, sizes.
 
         `keys` counts the keys that readers see, without those of ordered databases, which lie in
@@ -402,53 +469,58 @@ class ControlApi(ControlAccess):
         `tombstone_bytes`, the memory of keys that are gone, up to `tombstone_bytes_max`.
         `disk` is None without `--data-dir`. `loss` is a `PossibleLoss`, or None.
         """
-        ring = await ask(self._node.refs.ring_keeper, GetRing(), timeout_s)
-        members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
-        statistics = await ask(self._node.refs.replicator, GetReplicatorStatistics(), timeout_s)
-        recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
-        silent = await ask(self._node.refs.peers, GetUnreachable(), timeout_s)
-        own = next((each for each in members if each.id == self._node.node_id), None)
-        reason = self._why_not_ready(ring, recovery, silent)
-        unsafe_reasons = await self._unsafe_reason(ring, members, recovery, timeout_s)
-        markers = statistics["records_tombstones"] + statistics["records_gone"]
+        refs, skipped = self._node.refs, self._skipped(given)
+        body = self._process_status()
+        ring = members = recovery = None
+        if "ring_keeper" not in skipped:
+            ring = await ask(refs.ring_keeper, GetRing(), timeout_s)
+            body["role"] = self._role(ring)
+            body["ring"] = ring_head(ring.view)
+            body["partitions"] = 0 if ring.view is None else ring.view.virtual_nodes
+        if "peers" not in skipped:
+            members = await ask(refs.peers, GetMembers(), timeout_s)
+            silent = await ask(refs.peers, GetUnreachable(), timeout_s)
+            body["address"] = next((x.address for x in members if x.id == body["node"]), "")
+            body["silent"] = silent_rows(silent)
+            body["members"] = len(members)
+            body["members_alive"] = sum(each.state == STATE_ALIVE for each in members)
+        if "replicator" not in skipped:
+            statistics = await ask(refs.replicator, GetReplicatorStatistics(), timeout_s)
+            recovery = await ask(refs.replicator, GetRecovery(), timeout_s)
+            body |= _records_status(statistics, recovery)
+        if "journal" not in skipped:
+            body["disk"] = await self._disk(timeout_s)
+        reason = f"no answer from its actor {', '.join(skipped)}"
+        unsafe = [reason]
+        if ring is not None and members is not None and recovery is not None:
+            reason = self._why_not_ready(ring, recovery, silent)
+            if not skipped:
+                unsafe = await self._unsafe_reason(ring, members, recovery, timeout_s)
+        return body | {
+            "ready": not reason,
+            "reason": reason,
+            "safe_to_restart": not unsafe,
+            "unsafe_reason": "; ".join(unsafe),
+            "unsafe_lasts": bool(unsafe) and all(each in LASTING for each in unsafe),
+            "ending": self._drain.ending or self.events.over,
+        }
+
+    def _process_status(self) -> dict[str, Any]:
+        """The fields of `status` that need no actor."""
         return {
             "node": self._node.node_id,
-            "boot": 0 if own is None else own.boot,
-            "address": "" if own is None else own.address,
+            "boot": self._node.boot,
             "http": self.http_address,
             **{kind.value: self._resp_addresses.get(kind, "") for kind in PortKind},
             "cluster": self._config.cluster_name,
             "release": release(),
             "protocol": PROTOCOL_VERSION,
-            "ready": not reason,
-            "reason": reason,
-            "safe_to_restart": not unsafe_reasons,
-            "unsafe_reason": "; ".join(unsafe_reasons),
-            "unsafe_lasts": bool(unsafe_reasons)
-            and all(each in LASTING for each in unsafe_reasons),
-            "ending": self._drain.ending or self.events.over,
-            "role": self._role(ring),
-            "silent": silent_rows(silent),
             "plugin_failures": self._plugin_failures(),
-            "ring": ring_head(ring.view),
-            "members": len(members),
-            "members_alive": sum(each.state == STATE_ALIVE for each in members),
-            "warming": recovery.recovering,
-            "partitions": 0 if ring.view is None else ring.view.virtual_nodes,
+            "actor_problems": self.actor_health.problems(),
             "replication_factor": self._config.replication_factor,
-            "partitions_without_quorum": recovery.without_quorum,
-            "keys": max(0, statistics["records"] - markers - statistics["records_reserved"]),
             "keyspace_events": text_of(setting_of(self._config.notify_keyspace_events or "")),
-            "ordered_records": statistics["records_reserved"],
-            "records": statistics["records"],
-            "bytes": statistics["records_bytes"],
-            "memory_bytes": statistics["records_held_bytes"],
             "memory_max": total_of(self.registry, "memory_limit_bytes"),
-            "too_small": recovery.is_too_small,
-            "tombstone_bytes": statistics["records_marker_bytes"],
             "tombstone_bytes_max": self._config.tombstone_max_bytes,
-            "disk": await self._disk(timeout_s),
-            "loss": attrs.asdict(recovery.loss) if recovery.loss else None,
             "placement": PLACEMENT_VERSION,
             "wall_ms": self._node.environment.machine_ms(),
             "uptime_s": round(self._node.environment.now() - self._started_at, 3),
@@ -458,17 +530,23 @@ class ControlApi(ControlAccess):
             "lenient": self._permissive_mode.texts(),
         }
 
-    async def _members(self, _: Arguments, timeout_s: float) -> Any:
+    async def _members(self, given: Arguments, timeout_s: float) -> Any:
         """All members that this node knows, as it sees them."""
+        if "peers" in (skipped := self._skipped(given)):
+            return {}
         members = await ask(self._node.refs.peers, GetMembers(), timeout_s)
+        if skipped:
+            return {"members": [x | {"warming": None} for x in members_body(members)["members"]]}
         recovery = await ask(self._node.refs.replicator, GetRecovery(), timeout_s)
         recovering = recovery.peers | {self._node.node_id: recovery.recovering}
         return members_body(
             tuple(attrs.evolve(each, recovering=recovering.get(each.id, 0)) for each in members)
         )
 
-    async def _stats(self, _: Arguments, timeout_s: float) -> Any:
+    async def _stats(self, given: Arguments, timeout_s: float) -> Any:
         """Every metric."""
+        if self._skipped(given):
+            return stats_body(self.registry, {})
         held = await ask(self._node.refs.replicator, GetReplicatorStatistics(), timeout_s)
         return stats_body(self.registry, held)
 

@@ -58,6 +58,7 @@ class LiveTopics:
         ordered: reads the ordered databases.
         busiest: the recent requests of its clients.
         system: its actors.
+        skipped: returns the actors that a request must not ask.
     """
 
     def __init__(
@@ -69,7 +70,9 @@ class LiveTopics:
         busiest: BusiestClients,
         *,
         system: ActorSystem,
+        skipped: Callable[[Arguments], Sequence[str]],
     ) -> None:
+        self._skipped: Final = skipped
         self._system: Final = system
         self._busiest: Final = busiest
         self._node: Final = node
@@ -92,15 +95,18 @@ class LiveTopics:
         `after`. `actors` has the counters of the six subsystems, except those that are disabled.
         """
         after = given.whole("after", default=0, low=0, high=NUMBER_MAX)
-        body = {
-            topic: await self._answer(topic, {}, timeout_s)
-            for topic in REPORTED
-            if topic != "stats"
-        }
+        skipped = self._skipped(given)
+        arguments = {"partial": 1} if skipped else {}
+        body = {x: await self._answer(x, arguments, timeout_s) for x in ("status", "members")}
+        if skipped:  # more actors may have stalled meanwhile
+            body["unanswered"] = [x for part in body.values() for x in part.get("unanswered", ())]
+        for topic, source in (("ring", "ring_keeper"), ("hints", "hint_queue")):
+            if source not in skipped:
+                body[topic] = await self._answer(topic, {}, timeout_s)
         found = {name: self._node.registry.find(name) for name in _METRICS}
         body["stats"] = {"metrics": {name: each.snapshot() for name, each in found.items() if each}}
         samples: Sequence[Sample] = ()
-        if self._node.refs.history is not None:
+        if self._node.refs.history is not None and "history" not in skipped:
             samples = await ask(self._node.refs.history, GetHistory(after), timeout_s)
         body["history"] = {"step_s": STEP_S, "samples": [attrs.asdict(each) for each in samples]}
         body["actors"] = {}

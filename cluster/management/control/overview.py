@@ -9,6 +9,7 @@ of its time.
 
 from collections import deque
 from collections.abc import Iterable, Mapping, Sequence
+from functools import partial
 from typing import Any, Final
 
 import attrs
@@ -25,15 +26,17 @@ from cluster.core.telemetry.history import (
     sample_of,
 )
 from cluster.core.telemetry.load import RECENT, load_of
-from cluster.errors import ClusterError, InvalidValue
+from cluster.errors import ClusterError, InvalidValue, Timeout
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.control.live_topics import REPORTED
+from cluster.management.diagnosis.actor_checks import problem_text
 from cluster.management.diagnosis.answers import (
     ALIVE,
     Answer,
     SurveyedMember,
+    ask_or_partial,
     holder_of_ordered,
     memory_of,
 )
@@ -119,7 +122,11 @@ class Overview:
 
     async def _gather(self, timeout_s: float) -> dict[str, Any]:
         """Ask all members for their reports, and return the body of `overview`."""
-        members = (await self._answer("members", {}, timeout_s))["members"]
+        known = await self._ask_self("members", {}, timeout_s)
+        if "members" not in known:  # without the actor `peers`, no other node can be asked
+            text = "; ".join(map(problem_text, known["actor_problems"]))
+            raise Timeout(f"Actor {text}. Ask another node.")
+        members = known["members"]
         self._watched = {each["id"]: self._watched.get(each["id"], _Watched()) for each in members}
         self._forget_the_future()
         answers: dict[str, Answer] = {}
@@ -131,10 +138,13 @@ class Overview:
         for each in reports:
             if each.body is not None and each.body.get("history") is not None:
                 changed |= self._watched[each.member.id].learn(each.body["history"])
-        ring = await self._answer("ring", {}, timeout_s)
+        rings = {each.member.id: each.body for each in _answers_to(reports, "ring")}
+        is_stalled = self._node.node_id not in rings
+        latest = max(rings.values(), key=lambda each: each["epoch"], default=None)
+        ring = rings.get(self._node.node_id, latest) or await self._answer("ring", {}, timeout_s)
         ordered = await self._ordered(_answers_to(reports, "status"))
         partitions = None
-        if ring["digest"] and may_share_hosts(reports):
+        if ring["digest"] and not is_stalled and may_share_hosts(reports):
             partitions = await self._answer("partitions", {}, timeout_s)
         self._replicas = replicas_per_key(ring)
         self._combine(changed)
@@ -198,8 +208,8 @@ class Overview:
         began = environment.now()
         try:
             if node_id == self._node.node_id:
-                body = await self._answer("report", arguments, timeout_s)
-            elif row["state"] != ALIVE:
+                body = await self._ask_self("report", arguments, timeout_s)
+            elif row["state"] != ALIVE and not await self._has_actor_problems(row):
                 answers[node_id] = Answer(
                     member, None, f"{self._node.node_id} sees it as {row['state']}"
                 )
@@ -210,7 +220,27 @@ class Overview:
             answers[node_id] = Answer.failed(member, error)
             return
         watched.took_s = [*watched.took_s, environment.now() - began][-TIMES_KEPT:]
-        answers[node_id] = Answer(member, body, sent_s=sent_s, took_s=min(watched.took_s))
+        answers[node_id] = Answer.of(member, "report", body, sent_s, min(watched.took_s))
+
+    async def _has_actor_problems(self, row: Mapping[str, Any]) -> bool:
+        """Whether a member may only seem dead, as when its failure detector is stuck."""
+        try:
+            status = await ask_member(
+                self._node,
+                row["id"],
+                row["address"],
+                "status",
+                {"partial": 1},
+                ANSWER_TIMEOUT_S / 4,
+            )
+        except ClusterError:
+            return False
+        return bool(status["actor_problems"])
+
+    async def _ask_self(self, topic: str, arguments: Mapping[str, int], timeout_s: float) -> Any:
+        return await ask_or_partial(
+            topic, lambda **more: self._answer(topic, {**arguments, **more}, timeout_s)
+        )
 
     async def _ask_other(
         self, address: str, node_id: str, arguments: Mapping[str, int]
@@ -222,7 +252,9 @@ class Overview:
             return await ask_member(node, node_id, address, topic, given, ANSWER_TIMEOUT_S)
 
         try:
-            report: Mapping[str, Any] = await ask("report", **arguments)
+            report: Mapping[str, Any] = await ask_or_partial(
+                "report", partial(ask, "report", **arguments)
+            )
         except InvalidValue:
             return {topic: await ask(topic) for topic in REPORTED}
         return report
@@ -352,6 +384,7 @@ def row_of(
         **{name: row[name] for name in ("id", "address", "state", "role", "zone")},
         **{name: share[name] for name in ("copies", "primaries", "weight")},
         "error": answer.error,
+        "unanswered": answer.partial["unanswered"] if answer.partial else [],
     }
     if answer.body is None:
         return body
@@ -365,7 +398,7 @@ def row_of(
         **{name: status.get(name) for name in STATUS_FIELDS},
         "has_ring": metrics.has_ring,
         "memory_bytes": memory_of(status),
-        "hints": answer.body["hints"]["total"],
+        "hints": answer.body.get("hints", {}).get("total"),
         "requests_per_s": round(requests / seconds, 1) if seconds else None,
         "p99_s": percentile(latency, 0.99),
         **_load_fields(recent),

@@ -1,17 +1,31 @@
 """Answers of the members of a cluster to control topics."""
 
-from collections.abc import Mapping, Sequence
+from collections.abc import Awaitable, Callable, Mapping, Sequence
 from datetime import UTC, datetime
 from typing import Any, Final
 
 import attrs
 
+from cluster.core.messages.operations import FailureDetail
 from cluster.core.reserved_keys import database_label
 from cluster.errors import ClusterError
 from cluster.net.dial_causes import DialCause, cause_of
 
 ALIVE: Final = "alive"
 """The state of a reachable member, in the answers to `members`."""
+_CORE: Final = ("ring_keeper", "peers", "replicator")
+ESSENTIAL_ACTORS: Final = {"status": _CORE, "report": _CORE, "members": ("peers",), "stats": ()}
+"""The topics that have partial answers, and the actors without which checks cannot use these."""
+
+
+async def ask_or_partial(topic: str, ask: Callable[..., Awaitable[Any]]) -> Any:
+    """Call `ask`, and again with `partial=1` if the node reports a stalled actor."""
+    try:
+        return await ask()
+    except ClusterError as error:
+        if error.detail != FailureDetail.ACTOR_STALLED or topic not in ESSENTIAL_ACTORS:
+            raise
+    return await ask(partial=1)
 
 
 @attrs.frozen
@@ -51,6 +65,19 @@ class Answer:
     """That of the error."""
     cause: DialCause = DialCause.OTHER
     """Why the asker could not connect to the member."""
+    partial: Mapping[str, Any] | None = None
+    """The answer of a node whose actors did not all respond. If it is usable, it is `body` too."""
+
+    @classmethod
+    def of(
+        cls, member: SurveyedMember, topic: str, body: Any, sent_s: float, took_s: float
+    ) -> "Answer":
+        """Return the answer for a body, which may be partial."""
+        if topic not in ESSENTIAL_ACTORS or not body.get("unanswered"):
+            return cls(member, body, sent_s=sent_s, took_s=took_s)
+        if missing := [each for each in ESSENTIAL_ACTORS[topic] if each in body["unanswered"]]:
+            return cls(member, None, f"no answer from its actor {', '.join(missing)}", partial=body)
+        return cls(member, body, sent_s=sent_s, took_s=took_s, partial=body)
 
     @classmethod
     def failed(cls, member: SurveyedMember, error: ClusterError) -> "Answer":

@@ -10,11 +10,13 @@ from typing import Final
 
 import attrs
 
+from cluster.management.diagnosis.actor_checks import CHECK as _ACTORS
 from cluster.management.diagnosis.findings import Finding
 from cluster.management.diagnosis.situation import Presence, Situation
 from cluster.parsing.values import host_of
 
 _CPU: Final = "nodes are not overloaded"
+_DISTANCE: Final = "nodes are close to each other"
 _HEADROOM: Final = "the others can take the load of a node"
 _LINKS: Final = "every member reaches every other"
 _MEMBERS: Final = "members answer"
@@ -26,6 +28,7 @@ _REFUSALS: Final = "no requests are refused for overload"
 _RINGS: Final = "one ring on all nodes"
 _SUSPICIONS: Final = "no running node is taken for dead"
 _FAILURES: Final = ("requests succeed", "Redis clients wait for their writes")
+_ON_REQUEST_PATH: Final = ("failure_detector", "ordered", "peers", "peers/link", "replicator")
 
 
 @attrs.frozen
@@ -49,13 +52,38 @@ def with_causes(situation: Situation, findings: Sequence[Finding]) -> list[Findi
     if (ordered := problems.get("ordered databases")) and ordered.is_warning:  # else data is lost
         failures.append(ordered.check)
     roots: dict[str, str] = {}
-    for rule in (*_outage_rules(situation, failures), *_load_rules(situation, failures)):
+    sources = (_actor_rules, _outage_rules, _load_rules)
+    for rule in (rule for rules in sources for rule in rules(situation, failures)):
         if rule.cause not in problems:
             continue
         for each in filter(rule.explains, problems.values()):
             if each.check not in roots.values():
                 roots.setdefault(each.check, roots.get(rule.cause, rule.cause))
     return [attrs.evolve(each, caused_by=roots.get(each.check, "")) for each in findings]
+
+
+def _actor_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:
+    """An actor that handles traffic between nodes can look like a faulty network."""
+    stalled = [
+        (node, row["actor"])
+        for node, rows in situation.actor_problems.items()
+        for row in rows
+        if row["problem"] != "crashed"
+    ]
+    yield _Rule(_ACTORS, (_PACE,), [node for node, _ in stalled])
+    if nodes := {node for node, actor in stalled if actor in _ON_REQUEST_PATH}:
+        if all(nodes & {*each.nodes} for each in situation.late_places):
+            yield _Rule(_ACTORS, (_PROBES, _SUSPICIONS))
+        if all(nodes & {*link} for link in situation.distant_links):
+            yield _Rule(_ACTORS, (_DISTANCE,))
+        if all(nodes & {each.source, each.target} for each in situation.cuts):
+            yield _Rule(_ACTORS, (_LINKS,))
+        if not situation.is_broken:
+            yield _Rule(_ACTORS, (_HEADROOM, *failures))
+        if situation.survey.asker in nodes:
+            yield _Rule(_ACTORS, (_MEMBERS,), situation.that_are(Presence.HIDDEN))
+        if not situation.survey.statuses:
+            yield _Rule(_ACTORS, (_MEMBERS,))
 
 
 def _outage_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rule]:

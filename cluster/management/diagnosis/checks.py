@@ -4,6 +4,7 @@ from collections import Counter
 from collections.abc import Iterator, Mapping, Sequence
 from typing import Final
 
+from cluster.management.diagnosis.actor_checks import check_actors
 from cluster.management.diagnosis.advice import with_restarts
 from cluster.management.diagnosis.answers import Answer
 from cluster.management.diagnosis.causes import with_causes
@@ -42,6 +43,7 @@ def diagnose(survey: Survey) -> list[Finding]:
 
 
 def _check_all(situation: Situation) -> Iterator[Finding]:
+    yield from check_actors(situation)
     yield from check_plugins(situation)
     yield from check_outage(situation)
     if not situation.nodes:

@@ -113,7 +113,8 @@ def _members(situation: Situation) -> Finding:
         wrong = "no member is known"
         return judged(check, wrong, "specify a node with --target", headline="No node answers")
     dismissed = situation.that_are(Presence.DISMISSED)
-    missed = [each for each in statuses if each.body is None and each.member.id not in dismissed]
+    excused = dismissed + situation.that_are(Presence.STALLED)  # `check_actors` reports the latter
+    missed = [each for each in statuses if each.body is None and each.member.id not in excused]
     wrong = named(_absence(situation, each) for each in missed)
     silent = situation.that_are(Presence.SILENT)
     down = situation.that_are(Presence.DOWN)
@@ -184,7 +185,7 @@ def _without_address(address: str, reason: str) -> str:
 
 def _targets(situation: Situation) -> Finding:
     """Check that all addresses of `--target` answer."""
-    unreachable = {each.member.address: each for each in situation.survey.unreachable}
+    unreachable = {x.member.address: x for x in situation.survey.unreachable if not x.partial}
     starting = advice.for_addresses(
         situation, {address: each.cause for address, each in unreachable.items()}
     )

@@ -42,6 +42,8 @@ class Presence(enum.Enum):
 
     HIDDEN = enum.auto()
     """It runs, since another node reaches it."""
+    STALLED = enum.auto()
+    """It runs, and has reported that an essential actor does not respond."""
     REFUSING = enum.auto()
     """It runs, but it and the other nodes refuse each other, as with another cluster name."""
     DOWN = enum.auto()
@@ -111,6 +113,14 @@ class Situation:
         """Return the id of the node that runs at the address of an absent member; empty: none."""
         address = self.address_of(node_id)
         return next((each.id for each in self.nodes if each.address == address), "")
+
+    @property
+    def actor_problems(self) -> dict[str, Sequence[Mapping[str, Any]]]:
+        """The unhealthy actors of each node that has any."""
+        bodies = (
+            x.partial or x.body or {} for x in (*self.survey.unreachable, *self.survey.statuses)
+        )
+        return {x["node"]: x["actor_problems"] for x in bodies if x.get("actor_problems")}
 
     @property
     def with_ring(self) -> list[NodeAnswers]:
@@ -376,6 +386,8 @@ def _are_in_conflict(one: NodeAnswers, other: NodeAnswers) -> bool:
 def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, Any]) -> Presence:
     """Classify a member that has not answered, by what the other nodes know of it."""
     member = silent.member
+    if silent.partial:
+        return Presence.STALLED
     if any(each.state_of(member.id) == ALIVE for each in nodes):
         return Presence.HIDDEN
     is_owner = member.is_owner

@@ -58,6 +58,7 @@ from cluster.gateway.access.turns import ClientTurns
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.bodies import EVENT_NUMBER_MAX, error_body, stamp_text
 from cluster.management.control.api import ControlAccess
+from cluster.management.diagnosis.answers import ask_or_partial
 from cluster.management.http.batch_endpoints import (
     DELETE_MANY_PATH,
     GET_MANY_PATH,
@@ -250,10 +251,13 @@ class _ControlEndpoints:
         async def page(request: Request) -> Response:
             posted = endpoint.method == "POST"
             given = await arguments_of(request) if posted else query_of(request)
-            body = await self._control.answer_to(
-                request.state.principal, endpoint.topic, given, timeout_s
-            )
-            return JSONResponse(body)
+
+            async def ask(**more: int) -> object:
+                return await self._control.answer_to(
+                    request.state.principal, endpoint.topic, {**more, **given}, timeout_s
+                )
+
+            return JSONResponse(await ask_or_partial(endpoint.topic, ask))
 
         return page
 

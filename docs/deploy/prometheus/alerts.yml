@@ -147,6 +147,19 @@ groups:
           summary: A node cannot reach another one, although all nodes answer Prometheus
           runbook: docs/alerts/HyperCacheLinkDown.md
 
+      - alert: HyperCacheActorUnhealthy
+        expr: hypercache_dist_unhealthy_actor_wait_seconds
+        for: 2m
+        labels: {severity: warning}
+        annotations:
+          summary: An actor of a node is stuck, slow or has crashed
+          description: >-
+            {{ $labels.actor }}: {{ $labels.problem }}, mailbox
+            {{ range printf "hypercache_dist_unhealthy_actor_messages{job=%q,instance=%q,actor=%q}"
+            $labels.job $labels.instance $labels.actor | query }}{{ .Value }}{{ end }},
+            oldest message {{ $value }} s, last crash: {{ $labels.last_crash }}
+          runbook: docs/alerts/HyperCacheActorUnhealthy.md
+
       - alert: HyperCacheNodeSlow
         expr: |
           histogram_quantile(0.99, sum by (job, instance, le) (

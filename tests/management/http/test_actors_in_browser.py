@@ -94,3 +94,31 @@ async def test_actors_causes_and_lock_waits():
                 nursery.start_soon(hold_lock, cache)
         assert await in_browser(address, see_one_cause) == []
         assert await in_browser(address, see_lock_waits) == []
+
+
+def see_unhealthy_actors(browser, folder):
+    page = browser.page(viewport={"width": 1280, "height": 1000})
+
+    def inject(action, actor):
+        order = {"action": action, "actor": actor}
+        assert page.request.post(f"{browser.url}dist/faults", data=order).ok
+
+    inject("crash", "rebalancer")
+    page.get_by_role("group", name="Rebalancer").get_by_text("InjectedCrash").wait_for()
+    for actor in ("hint_queue", "history", "ring_keeper", "peers", "replicator"):
+        inject("freeze", actor)
+        page.get_by_text(f"{actor} is stuck").first.wait_for()
+        assert page.request.get(f"{browser.url}dist/report").json()["unanswered"] == [actor]
+        page.screenshot(path=folder / f"{actor}.png")
+        if actor != "replicator":
+            inject("thaw", actor)
+    page.get_by_role("table", name="Members").get_by_role("link", name="n1").click()
+    page.get_by_role("heading", name="n1", exact=True).wait_for()
+    page.get_by_role("heading", name="Replicator (stuck)").wait_for()
+    page.screenshot(path=folder / "node.png")
+    inject("thaw", "replicator")
+
+
+async def test_the_console_names_unhealthy_actors_of_its_own_node(tmp_path):
+    async with launch_cluster(3, own_options=[("--chaos",), (), ()]) as nodes:
+        assert await in_browser(nodes.nodes[0].http, see_unhealthy_actors, tmp_path) == []

@@ -2,7 +2,7 @@
 
 import { get } from "./api.js";
 import { element, explained, fill, shape } from "./dom.js";
-import { counted, number, UNKNOWN } from "./format.js";
+import { counted, number, seconds, span, UNKNOWN } from "./format.js";
 import { Loader } from "./parts.js";
 
 const POLL_MS = 1000;
@@ -25,6 +25,7 @@ const ACTORS = {
 const TERMS = [
   ["Messages/s", "Messages that the actor handled in the last few seconds, including its timers and this page's queries. One message can carry many requests."],
   ["Mailbox", "Messages that are waiting for the actor, and the highest number so far."],
+  ["Oldest", "The age of the oldest message of an actor that is stuck, slow or has crashed."],
   ["Restarts", "How often the supervisor has restarted the actor after a crash."],
   ["Hints", "Writes that this node keeps for peers that missed them. The chart covers the last minute."],
 ];
@@ -67,7 +68,7 @@ export class ActorDiagram {
   async poll() {
     const began = performance.now();
     if (!document.hidden && this.root.offsetParent) await this.loader.load();
-    const waitMs = Math.min(POLL_MAX_MS, Math.max(POLL_MS, BACKOFF * (performance.now() - began)));
+    const waitMs = this.isPartial ? POLL_MS : Math.min(POLL_MAX_MS, Math.max(POLL_MS, BACKOFF * (performance.now() - began)));
     if (!this.closed) this.timer = setTimeout(() => this.poll(), waitMs);
   }
 
@@ -76,6 +77,7 @@ export class ActorDiagram {
     try {
       const report = await get("/dist/report", { member, after: Number.MAX_SAFE_INTEGER });
       if (!report.actors) throw new Error(`${member} runs release ${report.status.release}, which does not report these figures.`);
+      this.isPartial = Boolean(report.unanswered); // it was late because of an actor, not load
       if (member === this.member) this.draw(report);
     } catch (error) {
       if (member !== this.member) return;
@@ -84,21 +86,23 @@ export class ActorDiagram {
     }
   }
 
-  draw({ actors, hints, status: { uptime_s: now, boot } }) {
+  draw({ actors, hints, status, actor_problems: problems = status.actor_problems ?? [] }) {
+    const { uptime_s: now, boot } = status;
     const earlier = this.readings.filter((each) => each.boot === boot && each.at < now && each.at >= now - HISTORY_S);
     const base = earlier.findLast((each) => each.at <= now - RATE_S) ?? earlier[0];
-    this.readings = [...earlier, { at: now, boot, actors, hints: hints.total }];
+    this.readings = [...earlier, { at: now, boot, actors, hints: hints?.total ?? earlier.at(-1)?.hints ?? 0 }];
     fill(this.boxes, Object.keys(ACTORS).map((name) => {
       const actor = actors[name];
       const rate = actor && base ? (actor.handled - base.actors[name].handled) / (now - base.at) : null;
-      return box(name, actor, rate, name === "hint_queue" && actor ? backlog(hints, this.readings) : null);
+      const health = problems.find((each) => each.actor === name);
+      return box(name, actor && { ...actor, ...health }, rate, name === "hint_queue" && actor && hints ? backlog(hints, this.readings) : null);
     }));
   }
 }
 
 function box(name, actor, rate, extra) {
   const [title, job, direction, carries] = ACTORS[name];
-  const state = actor?.state ?? "disabled";
+  const state = actor?.problem ?? actor?.state ?? "disabled";
   const level = !actor ? "quiet" : state === "running" ? "" : "bad";
   const heading = element("h3", { class: `state dot ${level}` }, level ? `${title} (${state})` : title);
   return element(
@@ -110,12 +114,14 @@ function box(name, actor, rate, extra) {
   );
 }
 
-function figures({ queue_len: depth, queue_peak: peak, queue_capacity: capacity, restarts }, rate) {
+function figures({ queue_len: queued, mailbox: depth = queued, queue_peak: peak, queue_capacity: capacity, restarts, oldest_s: oldest, last_crash: crash }, rate) {
   const rows = [
     ["Messages/s", rate === null ? UNKNOWN : number(Number(rate.toFixed(1))), false],
-    ["Mailbox", `${number(depth)} (peak ${number(peak)})`, depth > FULL * capacity],
+    ["Mailbox", `${number(depth)} (peak ${number(Math.max(peak, depth))})`, depth > FULL * capacity],
+    oldest && ["Oldest", seconds(oldest), true],
     ["Restarts", number(restarts), restarts > 0],
-  ];
+    crash && ["Last crash", `${crash.error}, ${span(crash.age_s)} ago`, true],
+  ].filter(Boolean);
   return element("dl", {}, ...rows.flatMap(([label, text, isHigh]) => [element("dt", {}, label), element("dd", { class: isHigh ? "warning" : null }, text)]));
 }
 

@@ -68,7 +68,8 @@ export class NodePage {
     const before = this.row;
     const row = body.nodes.find((each) => each.id === this.id);
     this.row = row;
-    this.live.hidden = this.drain.hidden = this.diagram.root.hidden = !row || Boolean(row.error);
+    this.drain.hidden = !row || Boolean(row.error);
+    this.live.hidden = this.diagram.root.hidden = this.drain.hidden && !row?.unanswered.length;
     this.chartsLoader.root.hidden = !row;
     fill(this.state, row ? stateMark(row) : "");
     fill(this.facts, row ? factsOf(row, body.nodes) : element("p", {}, "The cluster has no such member."));
@@ -76,7 +77,7 @@ export class NodePage {
     this.diagram.update(body);
     if (!document.hidden) this.chartsLoader.load();
     const isNewProcess = !(before?.uptime_s <= row.uptime_s);
-    if (!row.error && isNewProcess) this.options.load();
+    if (!this.live.hidden && isNewProcess) this.options.load();
     if (!this.isRenewing) this.renew();
     this.isRenewing = true;
   }
@@ -121,7 +122,8 @@ function factsOf(row, nodes) {
   return [card("Node", node), card("Data", data), card("Load", load), card("Disk", diskFacts(row))];
 }
 
-function diskFacts({ disk, error }) {
+function diskFacts({ disk, error, unanswered }) {
+  if (unanswered.includes("journal")) return [["State", "unknown: the journal actor does not answer"]];
   if (error) return [["State", "unknown: the node does not answer"]];
   if (!disk) return [["State", "none: without --data-dir, the records are in memory only"]];
   const trouble = diskTrouble(disk);
@@ -204,6 +206,7 @@ const ACTOR_COLUMNS = [
   },
   { label: "State", of: (row) => element("span", { class: row.state === "running" ? "" : "state warn" }, row.state) },
   { label: "Mailbox", means: "Messages waiting for the actor, and the mailbox capacity.", number: true, of: (row) => meter(row.queue_len, row.queue_capacity, `${number(row.queue_len)} of ${number(row.queue_capacity)}`, `at most ${row.queue_peak} so far`, row.queue_len > FULL * row.queue_capacity ? "warn" : "") },
+  { label: "Oldest", means: "The age of the oldest message that is waiting or being handled.", number: true, of: (row) => seconds(row.oldest_s || null) },
   { label: "Peak", means: "The highest mailbox depth since the actor started.", number: true, of: (row) => number(row.queue_peak) },
   { label: "Handled", means: "Messages that the actor has processed.", number: true, of: (row) => number(row.handled) },
   { label: "Wait time", means: "Average time that a message spends in the mailbox.", number: true, of: (row) => seconds(row.handled ? row.waited_total_s / row.handled : null) },

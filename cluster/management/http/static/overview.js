@@ -165,6 +165,7 @@ export function memoryOf(row) {
 
 function diskOf(row) {
   if (row.error) return UNKNOWN;
+  if (row.unanswered.includes("journal")) return number(null);
   if (!row.disk) return element("span", { class: "quiet" }, "none");
   const trouble = diskTrouble(row.disk);
   return trouble ? element("span", { class: "state bad", title: row.disk.failure }, trouble) : bytes(row.disk.bytes);
@@ -182,6 +183,7 @@ export function stateOf(row) {
     const [text, level] = STATES[row.state] ?? [row.state, "warn"];
     return [text, row.copies ? level : "quiet"]; // the cluster does not miss a node that owns nothing
   }
+  if (row.unanswered.length) return [`${row.unanswered.join(", ")} stalled`, "bad"];
   if (row.error) return ["no answer", "bad"];
   if (row.ending) return ["stopping", "warn"];
   if (row.has_ring === false) return ["has no ring yet", "bad"];

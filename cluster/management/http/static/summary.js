@@ -58,7 +58,7 @@ function keysText({ keys, is_estimate: isEstimate }, databases = []) {
 /** Which of the owners that answer have a disk that works. */
 function storageOf(owners) {
   if (!owners.length) return "";
-  if (!owners.some((each) => each.disk)) return "in memory only";
+  if (!owners.some((each) => each.disk || each.unanswered.includes("journal"))) return "in memory only";
   const saving = owners.filter((each) => each.disk && !diskTrouble(each.disk)).length;
   return saving === owners.length ? "saved to disk" : `${saving} of ${owners.length} save to disk`;
 }

@@ -1,0 +1,51 @@
+"""The check of `hypercache doctor` for actors that are stuck, slow or have crashed."""
+
+from collections.abc import Iterator, Mapping
+from typing import Any, Final
+
+from cluster.management.diagnosis.findings import Finding, judged, named
+from cluster.management.diagnosis.node_answers import age_text
+from cluster.management.diagnosis.situation import Situation
+
+CHECK: Final = "actors are healthy"
+_PROBLEMS: Final = {
+    "stuck": ("is stuck", "save its /actors page and its log, then restart that node"),
+    "slow": ("is slow", "its log names the slow messages; look for large values and long scripts"),
+    "crashed": ("has crashed", "its log has the traceback; repeated crashes make the node exit"),
+}
+"""The predicate and the advice for each problem, in order of severity."""
+
+
+def check_actors(situation: Situation) -> Iterator[Finding]:
+    """Report unhealthy actors. Unless one is stuck, this is a warning."""
+    found = [
+        (node, row)
+        for problem in _PROBLEMS
+        for node, rows in situation.actor_problems.items()
+        for row in rows
+        if row["problem"] == problem
+    ]
+    if not found:
+        return
+    node, worst = found[0]
+    predicate, advice = _PROBLEMS[worst["problem"]]
+    if worst["problem"] == "stuck" and node in situation.last_replicas:
+        advice += " once the others are healthy, since it may hold the last replica of some writes"
+    more = f", and {len(found) - 1} more" if found[1:] else ""
+    yield judged(
+        CHECK,
+        named(f"{node}: {problem_text(row)}" for node, row in found),
+        f"check {node}: {advice} (docs/alerts/HyperCacheActorUnhealthy.md)",
+        headline=f"Actor {worst['actor']} of {node} {predicate}{more}",
+        is_warning=worst["problem"] != "stuck",
+    ).about(node for node, _ in found)
+
+
+def problem_text(row: Mapping[str, Any]) -> str:
+    """Describe one of the `actor_problems` of a node."""
+    crash = row["last_crash"]
+    last = f"last crash {age_text(crash['age_s'])} ago: {crash['error']}" if crash else "no crash"
+    oldest = f", oldest message {row['oldest_s']:.1f} s" if row["oldest_s"] else ""
+    return (
+        f"{row['actor']} {_PROBLEMS[row['problem']][0]} (mailbox {row['mailbox']}{oldest}, {last})"
+    )
