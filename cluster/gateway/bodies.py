@@ -5,6 +5,7 @@ These are pure functions from the answers of actors, and from metrics, to plain 
 """
 
 import base64
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from functools import reduce
 from operator import and_
@@ -15,7 +16,7 @@ import attrs
 from cluster.core.storage import record as records
 from cluster.core.telemetry.events import Event
 from cluster.core.telemetry.hot_keys import EVERY
-from cluster.core.telemetry.metrics import Histogram, MetricFamily, Registry
+from cluster.core.telemetry.metrics import SECONDS_BOUNDS, Histogram, Registry
 from cluster.core.values import Stamp
 from cluster.errors import ClusterError
 from cluster.services.messages.peers import Members, UnreachableAddress
@@ -116,23 +117,24 @@ def stats_body(registry: Registry, replicator: Mapping[str, int]) -> dict[str, A
 def latency_body(registry: Registry) -> dict[str, Any]:
     """Latencies by operation, over all levels and outcomes.
 
-    Each operation has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s`. Direct requests are
-    sampled, so each timed one counts for `EVERY` requests.
+    Each operation has `bounds_s`, `counts`, `p50_s`, `p95_s` and `p99_s` of the whole calls that
+    this node coordinated. `replica` has the same fields for its handling of direct requests. These
+    are sampled, so each timed one counts for `EVERY` requests.
     """
-    merged: dict[str, Histogram] = {}
-    for name, weight in ((OPERATION_SECONDS, 1), (DIRECT_OPERATION_SECONDS, EVERY)):
-        for op, part in _by_op(registry.find(name)):
-            into = merged.setdefault(op, Histogram(part.bounds))
-            into.counts = [a + weight * b for a, b in zip(into.counts, part.counts, strict=True)]
-    return {op: _histogram_body(merged[op]) for op in sorted(merged)}
+    calls = _by_op(registry.find(OPERATION_SECONDS), 1)
+    direct = _by_op(registry.find(DIRECT_OPERATION_SECONDS), EVERY)
+    return {
+        op: _histogram_body(calls[op]) | {"replica": _histogram_body(direct[op])}
+        for op in sorted({*calls, *direct})
+    }
 
 
-def _by_op(family: Any) -> list[tuple[str, Histogram]]:
-    if family is None:
-        return []
-    histograms: MetricFamily[Histogram] = family
-    position = histograms.label_names.index(OP_LABEL)
-    return [(values[position], series) for values, series in histograms.series.items()]
+def _by_op(family: Any, weight: int) -> Mapping[str, Histogram]:
+    merged = defaultdict[str, Histogram](lambda: Histogram(SECONDS_BOUNDS))
+    for values, series in family.series.items() if family else ():
+        into = merged[values[family.label_names.index(OP_LABEL)]]
+        into.counts = [a + weight * b for a, b in zip(into.counts, series.counts, strict=True)]
+    return merged
 
 
 def _histogram_body(histogram: Histogram) -> dict[str, Any]:

@@ -191,8 +191,9 @@ def _totals(overview: Mapping[str, Any]) -> str:
             f"requests {_rate(now['requests_per_s'])}/s",
             f"failed {_rate(now['failures_per_s'])}/s",
             f"hits {ratio}",
-            f"p50 {_duration(now['p50_s'])}",
+            f"call p50 {_duration(now['p50_s'])}",
             f"p99 {_duration(now['p99_s'])}",
+            f"replica p99 {_duration(now.get('replica_p99_s'))}",
             f"memory {size_text(now['memory_bytes'])}",
             f"evicted {_rate(now['evicted_per_s'])}/s",
             f"hints {now['hints']}",
@@ -323,7 +324,7 @@ def _clock(at_ms: int) -> str:
 
 CURVES: Final[Sequence[tuple[str, str, Callable[[Any], str]]]] = (
     ("requests/s", "requests_per_s", _rate),
-    ("p99", "p99_s", _duration),
+    ("call p99", "p99_s", _duration),
     ("busy", "busy", _percent),
     ("refused/s", "shed_per_s", _rate),
     ("memory", "memory_bytes", size_text),

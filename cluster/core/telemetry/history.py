@@ -48,7 +48,8 @@ class Sample:
         repaired: records fixed by read repair or anti-entropy.
         hints: pending hints at the end of the sample.
         memory_bytes: record memory at the end of the sample.
-        latency: time from reading a request to answering it, unless it was refused as unavailable.
+        latency: duration of whole calls at their coordinator, except those refused as unavailable.
+        replica_latency: one replica's handling time of direct requests, estimated from a sample.
         busy: fraction of time spent busy; the maximum if nodes are combined.
         cpu_s: CPU time of the process.
         resident_bytes: resident memory at the end of the sample.
@@ -70,6 +71,7 @@ class Sample:
     hints: int
     memory_bytes: int
     latency: Buckets
+    replica_latency: Buckets = ()
     busy: float | None = None
     cpu_s: float | None = None
     resident_bytes: float | None = None
@@ -90,7 +92,7 @@ class Sample:
 def sample_of(row: Mapping[str, Any]) -> Sample:
     """A sample as a node has sent it; other releases may send more or fewer fields."""
     fields = {name: row[name] for name in attrs.fields_dict(Sample) if name in row}
-    for name in ("latency", "waits", "syncs"):
+    for name in ("latency", "replica_latency", "waits", "syncs"):
         fields[name] = tuple((bucket, count) for bucket, count in row.get(name, ()))
     return Sample(**fields)
 
@@ -192,6 +194,7 @@ class SampleHistory:
                 hints=after.hints,
                 memory_bytes=after.memory_bytes,
                 latency=_latency(before, after),
+                replica_latency=_replica_latency(before, after),
                 busy=_share(_seconds_between(before.busy_s, after.busy_s), seconds),
                 cpu_s=_seconds_between(before.cpu_s, after.cpu_s),
                 resident_bytes=after.resident_bytes,
@@ -240,6 +243,7 @@ def _sum_of(samples: Sequence[Sample]) -> Sample:
         hints=sum(each.hints for each in samples),
         memory_bytes=sum(each.memory_bytes for each in samples),
         latency=_merged(each.latency for each in samples),
+        replica_latency=_merged(each.replica_latency for each in samples),
         busy=max((each.busy for each in samples if each.busy is not None), default=None),
         cpu_s=_sum_of_known(each.cpu_s for each in samples),
         resident_bytes=_sum_of_known(each.resident_bytes for each in samples),
@@ -272,19 +276,23 @@ def _share(part_s: float | None, seconds: float) -> float | None:
 
 
 def _latency(before: _Totals, after: _Totals) -> Buckets:
-    """The latencies of one step. Those of the direct path stand for all its requests."""
+    """The durations of the calls that were coordinated in one step."""
     counts = _growth(before.latency, after.latency)
     refused = after.unavailable - before.unavailable
     # The histogram has no outcomes, but refusals are the fastest: take them from its low end.
     for bucket, count in enumerate(counts):
         counts[bucket] = max(0, count - refused)
         refused = max(0, refused - count)
+    return _buckets(counts)
+
+
+def _replica_latency(before: _Totals, after: _Totals) -> Buckets:
+    """The handling times of one step's direct requests. The timed ones stand for all."""
     timed = _growth(before.direct_latency, after.direct_latency)
     direct = after.direct_reads + after.direct_writes - before.direct_reads - before.direct_writes
     direct += after.reads_at_one - before.reads_at_one
     weight = direct / max(1, sum(timed))
-    pairs = zip(counts, timed, strict=True)
-    return _buckets([coordinated + round(sampled * weight) for coordinated, sampled in pairs])
+    return _buckets([round(sampled * weight) for sampled in timed])
 
 
 def _buckets(counts: Sequence[int]) -> Buckets:

@@ -18,7 +18,7 @@ MIB = 1 << 20
 DISK = {"bytes": 1, "behind_s": 0.4, "failure": ""}
 
 
-def seen_by(node, states="alive alive alive", metrics=(), **fields):
+def seen_by(node, /, states="alive alive alive", metrics=(), **fields):
     """Return a survey in which one node reports other things than the healthy rest.
 
     `states` are those of n1, n2 and n3. `metrics` are pairs of a name and a value or a whole

@@ -17,7 +17,8 @@ const compact = new Intl.NumberFormat("en", { notation: "compact" });
 
 const TERMS = [
   ["Requests/s", "Client requests, how many of them failed, and how many more were refused as overloaded."],
-  ["Latency", "From reading a request to answering it, without the network to the client. Requests that were refused as unavailable do not count. p50 is the median, and p99 is the 99th percentile. The scale is logarithmic."],
+  ["Call latency", "Whole calls that a node coordinated, including the wait for replicas, but not the network to the client. Requests that were refused as unavailable do not count. p50 is the median, and p99 is the 99th percentile. The scale is logarithmic."],
+  ["Replica latency", "How long one replica takes for a request that a client sent directly. The client waits for several replicas and the network, so its call can take much longer."],
   ["Hit ratio", "The share of reads that found a value."],
   ["Busy", "Share of the time that the busiest node spent running or waiting for a core. At 100 % it is saturated."],
   ["Waiting time", "The 99th percentile of queueing delay. It rises before nodes refuse requests."],
@@ -33,7 +34,8 @@ export class Charts {
   constructor() {
     this.charts = [
       new Chart(this, "Requests/s", [{ label: "total", of: (each) => each.requests_per_s }, { label: "failed", of: (each) => each.failures_per_s, class: "bad", quietAt: 0 }, { label: "refused", of: (each) => each.shed_per_s, class: "second", quietAt: 0 }], { format: number }),
-      new Chart(this, "Latency", [{ label: "p50", of: (each) => each.p50_s }, { label: "p99", of: (each) => each.p99_s, class: "second" }], { format: seconds, logarithmic: true }),
+      new Chart(this, "Call latency", [{ label: "p50", of: (each) => each.p50_s }, { label: "p99", of: (each) => each.p99_s, class: "second" }], { format: seconds, logarithmic: true, none: "No coordinated calls" }),
+      new Chart(this, "Replica latency", [{ label: "p50", of: (each) => each.replica_p50_s }, { label: "p99", of: (each) => each.replica_p99_s, class: "second" }], { format: seconds, logarithmic: true, none: "No direct requests" }),
       new Chart(this, "Hit ratio", [{ label: "hits", of: (each) => each.hit_ratio }], { format: percent, top: 1 }),
       new Chart(this, "Busy", [{ label: "busy", of: (each) => each.busy }], { format: percent, top: 1, none: "Not measured" }),
       new Chart(this, "Waiting time", [{ label: "p99", of: (each) => each.wait_p99_s }], { format: seconds, logarithmic: true, none: "No waits were measured" }),

@@ -131,7 +131,8 @@ const COLUMNS = [
   { label: "Disk", means: "Size of the journal in --data-dir. Without one, the node keeps its records in memory only.", number: true, sort: (row) => row.disk?.bytes, of: diskOf },
   { label: "Requests/s", means: "Client requests that the node answered, averaged over the last minute.", number: true, sort: (row) => row.requests_per_s, of: (row) => number(row.requests_per_s) },
   REFUSED,
-  { label: "p99", means: "The 99th percentile of request latency.", number: true, sort: (row) => row.p99_s, of: (row) => seconds(row.p99_s) },
+  { label: "Call p99", means: "The 99th percentile of the whole calls that this node coordinated.", number: true, sort: (row) => row.p99_s, of: (row) => seconds(row.p99_s) },
+  { label: "Replica p99", means: "The 99th percentile of its handling time for direct requests.", number: true, sort: (row) => row.replica_p99_s, of: (row) => seconds(row.replica_p99_s) },
   BUSY,
   { label: "Hints", means: "Writes that other nodes have missed. The node keeps them until they are delivered.", number: true, sort: (row) => row.hints, of: (row) => number(row.hints) },
   { label: "Uptime", number: true, sort: (row) => row.uptime_s, of: (row) => span(row.uptime_s) },
@@ -165,7 +166,7 @@ export function memoryOf(row) {
 
 function diskOf(row) {
   if (row.error) return UNKNOWN;
-  if (row.unanswered.includes("journal")) return number(null);
+  if (row.unanswered.includes("journal")) return UNKNOWN;
   if (!row.disk) return element("span", { class: "quiet" }, "none");
   const trouble = diskTrouble(row.disk);
   return trouble ? element("span", { class: "state bad", title: row.disk.failure }, trouble) : bytes(row.disk.bytes);
