@@ -267,7 +267,7 @@ def _node_cells(row: Mapping[str, Any]) -> list[str]:
         _duration(row["p99_s"]),
         f"{row['keys']:,}",
         _memory(row["memory_bytes"], row["memory_max"]),
-        None if row["hints"] is None else f"{row['hints']:,}",
+        "-" if row["hints"] is None else f"{row['hints']:,}",
         "yes" if row["safe_to_restart"] else "no",
     ]
 

@@ -75,7 +75,7 @@ async def test_a_system_that_is_suspended_as_a_whole_stops_in_order():
         s.suspend_all()
         await trio.sleep(1)
     assert log[-3:] == ["b stopping 1", "kid stopping 1", "a stopping 1"]
-    assert not s._suspended
+    assert not s.delayed_actors()
 
 
 @virtual()

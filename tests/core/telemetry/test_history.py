@@ -96,7 +96,8 @@ def test_the_timed_requests_of_the_direct_path_stand_for_all_of_them():
     history.take(1, 5.0)
     [found] = history.after(0)
     assert (found.requests, found.direct_reads, found.direct_writes) == (0, 300, 20)
-    assert found.latency == ((1, 320), (SECONDS_BOUNDS.index(0.1), 1))
+    assert found.replica_latency == ((1, 320),)
+    assert found.latency == ((SECONDS_BOUNDS.index(0.1), 1),)
 
 
 def test_each_owner_counts_its_share_of_a_request_on_the_direct_path():

@@ -39,7 +39,8 @@ async def test_status():
         view = node.world.ring.view
         assert body == {
             "node": "n1",
-            "boot": 5,
+            "boot": 1,
+            "actor_problems": [],
             "address": "n1.example:7946",
             "http": "127.0.0.1:8946",
             "resp": "",
@@ -355,7 +356,7 @@ async def test_config_actors_and_trace():
     ("topic", "arguments", "error", "part"),
     [
         ("nonsense", {}, InvalidValue, "known: status, members"),
-        ("status", {"key": "k"}, InvalidValue, "unknown argument 'key'; known: none"),
+        ("status", {"key": "k"}, InvalidValue, "unknown argument 'key'; known: partial"),
         ("ring", {"key": ""}, InvalidKey, "1 to 1024"),
         ("ring", {"key": "k" * 1025}, InvalidKey, "1 to 1024"),
         ("ring", {"key": 5}, InvalidValue, "key must be text"),
