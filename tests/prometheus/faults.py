@@ -127,7 +127,7 @@ EXPANDED = {
     "HyperCacheDataLoss": {
         "description": "Writes may be lost if they were made from 1970-01-01 00:01:00 +0000 UTC "
         "to 1970-01-01 00:01:30 +0000 UTC"
-    }
+    },
 }
 """By alert: the annotations that are templates, as they read during its fault."""
 

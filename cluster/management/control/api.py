@@ -412,7 +412,7 @@ class ControlApi(ControlAccess):
         if not any(map(health.is_stuck, delayed)):
             with trio.move_on_after(timeout_s * DELAYED_SHARE):
                 return await method(given, timeout_s)
-        text = "; ".join(map(problem_text, health.problems(delayed)))
+        text = "; ".join(problem_text(x) for x in health.problems(delayed) if x["actor"] in delayed)
         raise Timeout(f"{given.topic}: actor {text}").with_detail(FailureDetail.ACTOR_STALLED)
 
     def _skipped(self, given: Arguments) -> list[str]:

@@ -29,8 +29,8 @@ def check_actors(situation: Situation) -> Iterator[Finding]:
         return
     node, worst = found[0]
     predicate, advice = _PROBLEMS[worst["problem"]]
-    if worst["problem"] == "stuck" and node in situation.last_replicas:
-        advice += " once the others are healthy, since it may hold the last replica of some writes"
+    if worst["problem"] == "stuck" and (node in situation.last_replicas or not situation.ring):
+        advice += ", but only once other replicas are healthy: otherwise unsaved writes are lost"
     more = f", and {len(found) - 1} more" if found[1:] else ""
     yield judged(
         CHECK,
