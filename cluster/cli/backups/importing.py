@@ -29,7 +29,7 @@ from cluster.core.journal.frames import Damage
 from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.replicator.replication.admission import TTL_MS_MAX
 from cluster.core.storage import record as rec
-from cluster.core.storage.clock import STAMP_BYTES
+from cluster.core.storage.clock import STAMP_BYTES, is_ballot
 from cluster.core.values import VALUE_BYTES_MAX, Level
 from cluster.errors import (
     ClusterError,
@@ -48,6 +48,8 @@ NAMED_MAX: Final = 20
 """Most keys that are named in messages; further ones are only counted."""
 OF_ONE_KEY: Final = (InvalidKey, InvalidValue, LevelConflict, WrongValue)
 """Errors that say nothing about the other keys, as does `ValueTooLarge`."""
+_FILL_REFUSAL: Final = "an atomic operation has level 4"
+"""How releases up to 0.7.0 refuse an `add` at QUORUM."""
 
 
 def record_of(body: bytes, expiry_ms: int) -> bytes:
@@ -63,6 +65,7 @@ class Imported:
         written: keys that were stored.
         expired: keys that had expired by now.
         existing: keys that were left as they are in the cluster.
+        retried: those of `existing` that an unanswered attempt of this import may have stored.
         too_large: keys with larger values than this cluster stores.
         refused: keys that the nodes have refused for another reason.
         left_out: bad lines, and keys of Redis that nodes cannot hold.
@@ -77,6 +80,7 @@ class Imported:
     written: int = 0
     expired: int = 0
     existing: int = 0
+    retried: int = 0
     too_large: int = 0
     refused: int = 0
     left_out: int = 0
@@ -115,8 +119,8 @@ class Importer:
         driver: of a connected client.
         control: asks a node by that client.
         prefix: with which the keys begin that are wanted.
-        skip_existing: whether to leave keys alone that have a value. Looking and writing are one
-            atomic step, so that no write of another client gets between them.
+        skip_existing: whether to leave keys alone that have a value. Concurrent writes are never
+            overwritten, and ordinary keys, registers and locks each keep their kind.
     """
 
     def __init__(
@@ -138,6 +142,9 @@ class Importer:
         """The records of the current part that are not stored yet."""
         self._nodes_take_fixed_expiry = True
         """Whether the nodes take a `FIXED_EXPIRY`, as far as is known."""
+        self._nodes_take_fills = True
+        self._unanswered: Final[set[bytes]] = set()
+        """The keys among `_records` that a failed attempt may have stored."""
         self.done: Final = Imported()
         self._pieces: Final = PieceSender(
             control,
@@ -230,31 +237,36 @@ class Importer:
         await self._pieces.send(part.database, wanted, wall_ms, value_max, retry)
 
     async def _store(self) -> None:
-        """Write the records that are not stored yet, grouped by expiry.
+        """Write the records that are not stored yet, grouped by expiry and kind.
 
         Raises:
             ClusterError: the first error that concerns not only its key.
         """
-        by_expiry: dict[int, list[bytes]] = defaultdict(list)
+        groups: dict[tuple[int, Level], list[bytes]] = defaultdict(list)
         for key, record in self._records.items():
-            by_expiry[rec.expiry_of(record)].append(key)
+            is_atomic = self._skip_existing and (is_ballot(record) or not self._nodes_take_fills)
+            level = Level.LINEARIZABLE if is_atomic else Level.QUORUM
+            groups[rec.expiry_of(record), level].append(key)
         errors: list[ClusterError] = []
         limit = trio.CapacityLimiter(WRITES_AT_ONCE)
 
-        async def store(expiry_ms: int, keys: list[bytes]) -> None:
+        async def store(expiry_ms: int, level: Level, keys: list[bytes]) -> None:
             async with limit:
-                operation = self._writing(expiry_ms, keys)
+                operation = self._writing(expiry_ms, level, keys)
                 await self._driver.run(operation)
             refusal = f"ms, not {rec.FIXED_EXPIRY + expiry_ms}"  # in the words of release 0.2.0
             for key, outcome in zip(keys, operation.outcomes, strict=True):
                 if isinstance(outcome, InvalidValue) and refusal in str(outcome):
                     self._fall_back_to_ttl()
+                elif isinstance(outcome, InvalidValue) and _FILL_REFUSAL in str(outcome):
+                    self._fall_back_to_add()
                 elif not self._stored(key, outcome):
+                    self._unanswered.add(key)
                     errors.append(outcome)
 
         async with trio.open_nursery() as nursery:
-            for each in by_expiry.items():
-                nursery.start_soon(store, *each)
+            for (expiry_ms, level), keys in groups.items():
+                nursery.start_soon(store, expiry_ms, level, keys)
         if errors:
             raise errors[0]
 
@@ -265,7 +277,14 @@ class Importer:
                 "a node runs an earlier release: keys expire a few ms late, and within 100 years"
             )
 
-    def _writing(self, expiry_ms: int, keys: list[bytes]) -> BatchOperation:
+    def _fall_back_to_add(self) -> None:
+        if self._nodes_take_fills:
+            self._nodes_take_fills = False
+            self._shell.output.remark(
+                "a node runs an earlier release: keys become LINEARIZABLE, and are evicted slowly"
+            )
+
+    def _writing(self, expiry_ms: int, level: Level, keys: list[bytes]) -> BatchOperation:
         """Return the operation that stores keys with the same expiry (0: never)."""
         bodies = [rec.body_of(self._records[key]) for key in keys]
         deadline = self._driver.deadline(self._shell.options.timeout_s)
@@ -277,12 +296,11 @@ class Importer:
         else:
             ttl_ms = left_ms
         if self._skip_existing:
-            kind = AtomicKind.ADD
-            conditions = [NO_LOCK] * len(keys)
+            conditions = [b"" if rec.is_lock(self._records[key]) else NO_LOCK for key in keys]
             return AtomicOperation(
-                Level.LINEARIZABLE, deadline, keys, kind, bodies, conditions, ttl_ms
+                level, deadline, keys, AtomicKind.ADD, bodies, conditions, ttl_ms
             )
-        return WriteOperation(Level.QUORUM, deadline, keys, bodies, ttl_ms)
+        return WriteOperation(level, deadline, keys, bodies, ttl_ms)
 
     def _stored(self, key: bytes, outcome: Any) -> bool:
         """Count the outcome of a write; False if it is an error that concerns other keys too."""
@@ -293,11 +311,14 @@ class Importer:
         elif isinstance(outcome, ClusterError):
             return False
         elif self._skip_existing:
-            was_added = outcome[0]
+            was_added, found = outcome
+            if found and key in self._unanswered:
+                was_added = rec.body_of(found) == rec.body_of(self._records[key])
             self._count("written" if was_added else "existing", 1)
         else:
             self._count("written", 1)
         del self._records[key]
+        self._unanswered.discard(key)
         return True
 
     def leave_out(self, what: str, why: str, count: int = 1) -> None:

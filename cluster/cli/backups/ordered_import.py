@@ -44,6 +44,7 @@ class PieceSender:
         """The name of a key of which more pieces follow, and where the next one begins."""
         self._is_dropped = False
         """Whether that key is not stored."""
+        self._attempts = 0
 
     @property
     def is_within_key(self) -> bool:
@@ -65,6 +66,7 @@ class PieceSender:
             wanted = [each for each in batch if self._is_wanted(database, each, wall_ms, value_max)]
             if not wanted:
                 continue
+            self._attempts = 0
             try:
                 body = await retry(partial(self._store, database, wanted))
             except InvalidValue as error:
@@ -74,6 +76,8 @@ class PieceSender:
             else:
                 self._count("written", body["written"])
                 self._count("existing", body["existing"])
+                if self._attempts > 1:
+                    self._count("retried", body["existing"])
 
     def _is_wanted(self, database: int, piece: KeyPiece, wall_ms: int, value_max: int) -> bool:
         """Whether a piece is to be stored; if not, the rest of its key is dropped, too."""
@@ -99,6 +103,7 @@ class PieceSender:
         return False
 
     async def _store(self, database: int, pieces: Sequence[KeyPiece]) -> dict[str, int]:
+        self._attempts += 1
         data = base64.b64encode(packed([each.written() for each in pieces])).decode()
         store = partial(
             self._control, "ordered_import", database=database, timeout=TIMEOUT_S, **self._arguments

@@ -70,6 +70,10 @@ class RequestStage(Enum):
     """A touch or expire reads the values that are to get a new expiry."""
     WRITING_EXPIRIES = auto()
     """It writes them with that expiry."""
+    READING_GAPS = auto()
+    """A fill reads which of its keys have no value; see `fills`. It also gets watermarks."""
+    FILLING = auto()
+    """It writes those keys."""
     PROPOSING = auto()
     """An operation of level LINEARIZABLE, other than a get, waits for the results of its steps."""
     CHECKING_GUESSES = auto()
@@ -114,7 +118,7 @@ class PendingRequest:
     refusers: tuple[str, ...] = ()
     """For a read that begins again: the owners that have a newer record than it had found."""
     unsent: Sequence[bytes] = ()
-    """In the stage ASKING_FIRST: its records by index, to be stamped after the answers."""
+    """For ASKING_FIRST and fills: its records by index, to be stamped after the answers."""
     took_s: float = 0.0
     """From reading the request to answering it; set when it is answered."""
     records: list[bytes | None] = attrs.field(factory=list)

@@ -186,12 +186,18 @@ def step_of(
     if request.stage is RequestStage.WRITING_EXPIRIES:
         act = ACT_OF_ENDING[request.op]
         return AtomicStep(request, index, act, expiry_ms=request.expiry_ms, tried=tried)
-    if request.op == GET or request.op in ACT_OF_ENDING:  # a touch or expire still reads
+    if (
+        request.op == GET
+        or request.op in ACT_OF_ENDING
+        or request.stage is RequestStage.READING_GAPS
+    ):
         return AtomicStep(request, index, Act.GET, is_blocked=bool(record))
     if rec.is_tombstone(record):
         return AtomicStep(request, index, Act.DELETE, tried=tried)
     body = rec.body_of(record)
     expiry_ms = rec.expiry_of(record)
+    if request.stage is RequestStage.FILLING:
+        return AtomicStep(request, index, Act.ADD, body, NO_LOCK, expiry_ms, tried)
     return AtomicStep(request, index, Act.SET, body, _NO_CONDITION, expiry_ms, tried)
 
 

@@ -92,6 +92,8 @@ class StepOutcomes:
             if request.restamped is None:
                 request.restamped = {}
             request.restamped[step.index] = result.stamp
+        elif request.restamped and request.stage is RequestStage.FILLING:
+            request.restamped.pop(step.index, None)  # another write came first
         _note_owners(proposal, request)
         have_all_accepted = len(proposal.accepted) == len(proposal.owners)
         if request.level == Level.ALL and result.stamp and not have_all_accepted:

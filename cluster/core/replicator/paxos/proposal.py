@@ -373,8 +373,8 @@ class Proposal:
 
         The look is enough if a quorum votes for one record, on which the steps write nothing.
         """
-        if any(step.act in ENDINGS and step.tried for step in self.steps):
-            return Next.PREPARE  # only the ancestry shows whether that new expiry was set before
+        if any(step.tried and (step.act in ENDINGS or step.act is Act.ADD) for step in self.steps):
+            return Next.PREPARE  # only the ancestry shows whether the earlier attempt took effect
         voted = self._voted(newest)
         if voted is not None:
             record, self.results = self._execute(voted, _ANY_BALLOT, wall_ms)
@@ -505,7 +505,7 @@ def _done_before(steps: Sequence[AtomicStep], newest: Stamp, ancestry: bytes) ->
 _REWRITING: Final = frozenset((Act.SET, Act.DELETE))
 """Steps that continue an ordinary write, so that it need not be adopted beside them."""
 
-_YIELDING: Final = ENDINGS | {Act.ADOPT}
+_YIELDING: Final = ENDINGS | {Act.ADOPT, Act.ADD}
 """Steps that change nothing if a newer ordinary write has replaced the value that they wrote."""
 
 LOOKS_MAX: Final = 2

@@ -217,6 +217,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
         for part in round_.parts:
             if not part.open:
                 continue
+            records = found if part.request.kind is None else round_.read.found  # a fill
             to_read: list[int] = []
             to_write: list[int] = []
             for position, index in enumerate(part.indices, part.start):
@@ -227,7 +228,7 @@ class MixedReads(RequestHandler[MixedReadRound]):
                 elif round_.stamps_only:
                     to_write.append(index)
                 else:
-                    part.request.records[index] = found[position]
+                    part.request.records[index] = records[position]
             if to_write:
                 self._agenda.append(WriteFinal(part.request, to_write))
             if to_read:

@@ -453,6 +453,8 @@ class ReadRound(RequestRound):
     """The first parts of answers that are too large for one reply."""
     found: list[bytes | None] = attrs.field(factory=list)
     """The newest record of each key, once enough owners have answered."""
+    with_watermarks: Sequence[bytes | None] = ()
+    """The same, including the eviction markers that watermarks imply."""
     left_out: LeftOut = attrs.field(factory=LeftOut)
     """Empty unless a coordinator of release 0.2.0 is in the cluster; see `release_0_2`."""
 

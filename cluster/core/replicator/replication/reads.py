@@ -273,10 +273,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if round_.stamps_only:
             self._settle(round_, self._continue_write)
             return
-        if round_.confirms_replicas:  # as nearly always
-            round_.found = without_watermarks(round_.replicas)
-        else:
-            round_.found = without_watermarks(self._compare(round_).records)
+        records = round_.replicas if round_.confirms_replicas else self._compare(round_).records
+        round_.found, round_.with_watermarks = without_watermarks(records), records
         self._settle(round_, self._give_records)
 
     def _continue_write(self, _round: ReadRound, part: RequestPart) -> None:
@@ -286,7 +284,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _give_records(self, round_: ReadRound, part: RequestPart) -> None:
         """Give a request the records of its keys."""
         request = part.request
-        found = round_.found
+        found = round_.found if request.kind is None else list(round_.with_watermarks)  # a fill
         if len(part.indices) == len(found) == len(request.keys):  # the round is just this request
             request.records = found
         else:

@@ -195,7 +195,7 @@ class Backlog:
             # The skipped queues come first next time.
             self._queues = skipped | self._queues
 
-    def reserve(self, pending: PendingRequest, request: Write) -> None:
+    def reserve(self, pending: PendingRequest, request: Write | Atomic) -> None:
         """Keep the memory for a set that reaches the table only after a round trip."""
         if self._replicas.memory_limit is not None and self._replicas.memory_limit.evicts:
             grows = max(0, self._growth(request))
@@ -243,9 +243,8 @@ class Backlog:
         assert self._bytes == sum(each.size for each in waiting), "waiting bytes are counted"
         assert self._asking_bytes == sum(self._asking.values()), "reserved bytes are counted"
         for request in self._asking:
-            assert request.stage is RequestStage.ASKING_FIRST, (
-                "only a write that asks reserves memory"
-            )
+            assert request.unsent, "only a write that asks reserves memory"
+            assert request.stage is not RequestStage.DONE, "an ended write reserves none"
 
     def _take(self, number: int, memory_limit: MemoryLimit) -> WaitingWrite:
         """Remove a write from the backlog."""

@@ -13,6 +13,7 @@ Any node coordinates for any key. The sections of `Coordinator` follow the way o
     set, delete       WRITING, or ASKING_FIRST if an owner is not healthy     `writes`
     get               READING                                              `reads`
     touch, expire     READING_VALUES, then WRITING_EXPIRIES                `reads`, `expiries`
+    add at QUORUM     READING_GAPS, then FILLING                           `reads`, `fills`
     incr, add, ...    PROPOSING                                            `intake`, `proposer`
 
 The step of an `incr` waits in the queue of its key, and `flush` makes a proposal of it. Each time
@@ -44,6 +45,7 @@ from cluster.core.messages.operations import (
     FailureCode,
     Inquiry,
     InquiryReply,
+    Origin,
     Read,
     Refused,
     Settled,
@@ -97,6 +99,7 @@ from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.requests.backlog import answer_by
 from cluster.core.replicator.requests.boot_gossip import BootGossip
 from cluster.core.replicator.requests.direct import may_continue
+from cluster.core.replicator.requests.fills import write_absent
 from cluster.core.replicator.requests.invariants import check_invariants
 from cluster.core.replicator.requests.parts import CoordinatorParts
 from cluster.core.replicator.requests.reply_cache import ReplyCache, SessionReplies
@@ -248,8 +251,11 @@ class Coordinator:
         elif isinstance(request, Read):
             pending.known = request.known
             self._parts.reads.submit(pending, groups)
-        elif not isinstance(request, (Write, Delete)):  # a touch or expire
-            self._begin_touch(pending, groups, request.ttl_ms)
+        elif not isinstance(request, (Write, Delete)):
+            if isinstance(request, Atomic):
+                self._begin_fill(pending, groups, request)
+            else:
+                self._begin_touch(pending, groups, request.ttl_ms)
         elif request.tried:  # the client has begun it on the direct path
             self._take_over(pending, groups, request)
         else:
@@ -266,6 +272,19 @@ class Coordinator:
         if isinstance(request, Atomic):
             pending.kind = AtomicKind(request.kind)
         self._parts.intake.submit(pending, groups, request)
+
+    def _begin_fill(self, pending: PendingRequest, groups: Groups, request: Atomic) -> None:
+        """Begin a fill with its read. A full node uses `add`, which looks for room elsewhere."""
+        records = _records_of(request, stamp(0, 0), self.time.wall_ms)
+        limit = self.replicas.memory_limit
+        if limit is None or limit.has_room_for(request.keys, records, Origin.CLIENT):
+            pending.kind, pending.stage = AtomicKind.ADD, RequestStage.READING_GAPS
+            pending.unsent = records
+            self._parts.backlog.reserve(pending, request)
+            self._parts.reads.submit(pending, groups)
+        else:
+            pending.level = Level.LINEARIZABLE
+            self._begin_proposing(pending, groups, request)
 
     def _begin_touch(self, pending: PendingRequest, groups: Groups, ttl_ms: int) -> None:
         """Begin a touch or expire: read its values, unless they are known to be registers."""
@@ -592,7 +611,12 @@ class Coordinator:
         match request.stage:
             case RequestStage.WRITING | RequestStage.WRITING_EXPIRIES | RequestStage.PROPOSING:
                 self._answer(request)
-            case RequestStage.ASKING_FIRST:
+            case RequestStage.READING_GAPS:
+                request.stage = RequestStage.FILLING
+                write_absent(request, self.time, parts.writes, parts.intake)
+                if request.open_parts == 0:
+                    self._end_stage(request)
+            case RequestStage.ASKING_FIRST | RequestStage.FILLING:
                 parts.backlog.release(request)
                 self._answer(request)
             case RequestStage.READING:
@@ -824,7 +848,7 @@ class Coordinator:
         }
 
 
-def _records_of(request: Write | Delete, at: Stamp, wall_ms: int) -> list[bytes]:
+def _records_of(request: Write | Delete | Atomic, at: Stamp, wall_ms: int) -> list[bytes]:
     """The records of a write with this stamp, whose time to live begins at `wall_ms`."""
     if isinstance(request, Delete):
         return [rec.tombstone(at)] * len(request.keys)

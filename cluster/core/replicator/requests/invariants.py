@@ -16,8 +16,14 @@ from cluster.core.replicator.replication.quorum import ReadRound, RequestRound, 
 from cluster.core.replicator.replication.verdict import WriteKind
 from cluster.core.replicator.requests.parts import CoordinatorParts
 
-_READS: Final = (RequestStage.READING, RequestStage.READING_VALUES, RequestStage.CHECKING_GUESSES)
-_WRITES: Final = (RequestStage.WRITING, RequestStage.ASKING_FIRST)
+_READS: Final = (
+    RequestStage.READING,
+    RequestStage.READING_VALUES,
+    RequestStage.READING_GAPS,
+    RequestStage.CHECKING_GUESSES,
+)
+_WRITES: Final = (RequestStage.WRITING, RequestStage.ASKING_FIRST, RequestStage.FILLING)
+_ASKING: Final = (RequestStage.ASKING_FIRST, RequestStage.READING_GAPS, RequestStage.FILLING)
 _OF_THE_NODE: Final = (
     RequestStage.CHECKING_GUESSES,
     RequestStage.DELIVERING,
@@ -85,7 +91,7 @@ def _check_requests(waits: dict[PendingRequest, int], begun: int) -> None:
         stage = request.stage
         assert stage is not RequestStage.DONE, "a request that has ended waits for nothing"
         assert request.open_parts == count, "a request counts the parts that it waits for"
-        asks_first = stage is RequestStage.ASKING_FIRST
+        asks_first = stage in _ASKING
         assert bool(request.unsent) == asks_first, "only a write that asks has unsent records"
     of_clients = [request for request in waits if request.stage not in _OF_THE_NODE]
     assert len(of_clients) == begun, "each request of a client waits for something, or is answered"
