@@ -311,7 +311,7 @@ def _warn_of_excess(config: Config, found: FoundJournal) -> None:
 
 
 async def _set_aside(config: Config, journal: LoadedJournal) -> None:
-    """Start without records from now on: this node ran without its journal for a while."""
+    """Start without records from now on: a peer has found the journal outdated."""
     try:
         await set_journal_aside(journal)
     except OSError as error:
@@ -321,10 +321,10 @@ async def _set_aside(config: Config, journal: LoadedJournal) -> None:
         )
         raise ConfigError(text) from None
     logger.error(
-        "--data-dir: this node has run without {} since it was last used here: its records are "
-        "not used, since deleted or overwritten values could reappear; the other owners send "
-        "theirs. The old files are kept with the suffix .old. To restore all nodes from "
-        "snapshots, see --accept-old-journals",
+        "--data-dir: the journal in {} is older than the one this node last used: it is an old "
+        "snapshot or copy, or the node has run without it. Its records could bring back deleted "
+        "keys, so they are kept with the suffix .old, and the other owners send theirs. To "
+        "restore all nodes from snapshots, see --accept-old-journals",
         config.data_dir,
     )
 

@@ -4,6 +4,7 @@ from collections.abc import Iterable, Iterator, Mapping, Sequence
 from contextlib import closing, suppress
 from itertools import combinations, groupby
 from pathlib import Path
+from typing import TypeAlias
 
 import attrs
 
@@ -11,9 +12,13 @@ from cluster.cli.backups.exporting import is_lock
 from cluster.cli.backups.formats import ExportWriter
 from cluster.cli.backups.ordered_keys import may_have, piece_parts
 from cluster.cli.terminal.quoting import harmless
+from cluster.core.journal.replay import Replay
+from cluster.core.journal.snapshots import DiskSnapshot, complete_in
 from cluster.core.key_limits import LISTED_KEYS_MAX
 from cluster.core.reserved_keys import DATABASES, PREFIX
 from cluster.core.ring.cluster_ids import are_strangers
+from cluster.core.ring.ring import RingView
+from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.record import is_tombstone, is_visible, value_of
 from cluster.core.values import CoreError
 from cluster.errors import ConfigError
@@ -27,12 +32,15 @@ from cluster.redis.core.ordered.storing import page_prefix, register_key
 from cluster.redis.core.ordered.tree import PageCache
 from cluster.services.journal.files import HISTORY
 from cluster.services.journal.set_aside import (
+    ALL,
     SetAsideJournal,
     all_states,
     journals_in,
     merge_journal,
     segments_in,
 )
+
+_Files: TypeAlias = list[tuple[int, Path]]
 
 
 @attrs.frozen
@@ -46,6 +54,7 @@ class SetAsideRecords:
         records: the newest record of each key that is neither deleted nor a lock.
         locks: number of locks that were left out.
         ordered: the keys of ordered databases.
+        lacking: says which snapshots are missing; empty if none is.
     """
 
     journals: Sequence[SetAsideJournal]
@@ -54,11 +63,7 @@ class SetAsideRecords:
     records: dict[bytes, bytes]
     locks: int
     ordered: Sequence[ExportPart]
-
-    def missing_members(self) -> list[str]:
-        """Return the ring members of which no journal was read."""
-        members = {node for each in self.journals for node in each.members}
-        return sorted(members - {each.node for each in self.journals})
+    lacking: str
 
     def lines(self) -> Iterator[str]:
         """Yield a line for each journal, which says from when it is."""
@@ -66,7 +71,10 @@ class SetAsideRecords:
             text = "no records"
             if each.until_ms:
                 text = f"records of {each.node}, the newest from {time_text(each.until_ms)}"
-            if not each.is_whole:
+            if each.is_outdated:
+                extent = "partly ignored" if each.is_used else "ignored"
+                text += f"; {extent}, because it predates a tombstone purge or ring change"
+            if each.is_used and not each.is_whole:
                 text += "; parts are damaged or missing, so keys may be absent or out of date"
             yield harmless(f"{each.file}: {text}")
 
@@ -88,28 +96,28 @@ async def read_set_aside(
     Raises:
         ConfigError: a directory has none or cannot be read, or they are of several clusters.
     """
-    journals = list[SetAsideJournal]()
     newest = dict[bytes, bytes]()
-    for name in dict.fromkeys(directories):
-        try:
-            listed = [segments_in(Path(name))] if snapshots else journals_in(Path(name))
-            found = [
-                await merge_journal(each, newest, is_snapshot=snapshots) for each in listed if each
-            ]
-        except NotADirectoryError:
-            raise ConfigError(
-                f"restore: {name} is not a directory: name a --data-dir; a backup is read by "
-                "import --skip-existing"
-            ) from None
-        except OSError as error:
-            raise ConfigError(f"restore: {error.filename or name}: {error.strerror}") from error
-        if not found and snapshots:
-            raise ConfigError(f"restore: {name} has no journal: name a copy of a --data-dir")
-        if not found:
-            raise ConfigError(
-                f"restore: there are no quarantined records in {name}: it has no journal-*.old"
-            )
-        journals += found
+    try:
+        files = [
+            each
+            for name in dict.fromkeys(directories)
+            for each in _files_in(name, is_snapshot=snapshots)
+        ]
+        # No snapshot is trusted until the rings and floors of all are known.
+        read = [await merge_journal(each, newest, 0 if snapshots else None) for each in files]
+        journals = [journal for journal, _ in read]
+        lacking = ""
+        if snapshots:
+            _refuse_strangers(journals)
+            journals, lacking = await _merge_trusted(files, read, newest)
+    except NotADirectoryError as error:
+        raise ConfigError(
+            f"restore: {error.filename} is not a directory: name a --data-dir; a backup is read by "
+            "import --skip-existing"
+        ) from None
+    except OSError as error:
+        name = error.filename or ", ".join(directories)
+        raise ConfigError(f"restore: {name}: {error.strerror}") from error
     clusters = sorted({each.cluster for each in journals} - {""})
     if len(clusters) > 1:
         raise ConfigError(
@@ -126,20 +134,66 @@ async def read_set_aside(
     databases = [each for each in DATABASES if may_have(each, prefix)]
     outdated = list[int]()
     if snapshots:
-        _refuse_strangers(journals)
-        first_ms = min((each.until_ms for each in journals if each.until_ms), default=0)
+        first_ms = min((x.until_ms for x in journals if x.until_ms and x.is_used), default=0)
         outdated = _use_complete_commits(directories, databases, values, first_ms)
     ordered = [part for each in databases for part in _ordered_parts(each, values, prefix, wall_ms)]
     ordered += [ExportPart(incomplete=each) for each in outdated]
     for key in {*locks, *unwanted, *reserved}:
         del newest[key]
     locks_left_out = sum(key.startswith(prefix) for key in locks)
-    return SetAsideRecords(journals, "".join(clusters), prefix, newest, locks_left_out, ordered)
+    return SetAsideRecords(
+        journals, "".join(clusters), prefix, newest, locks_left_out, ordered, lacking
+    )
+
+
+def _files_in(name: str, *, is_snapshot: bool) -> list[_Files]:
+    """Return the segments of each journal to restore from a directory."""
+    listed = [segments_in(Path(name))] if is_snapshot else journals_in(Path(name))
+    if found := [each for each in listed if each]:
+        return found
+    if is_snapshot:
+        raise ConfigError(f"restore: {name} has no journal: name a copy of a --data-dir")
+    raise ConfigError(
+        f"restore: there are no quarantined records in {name}: it has no journal-*.old"
+    )
+
+
+async def _merge_trusted(
+    files: Sequence[_Files],
+    read: Sequence[tuple[SetAsideJournal, Replay | None]],
+    newest: dict[bytes, bytes],
+) -> tuple[list[SetAsideJournal], str]:
+    """Merge the trusted replicas of snapshots; returns the journals and what is missing."""
+    journals = [journal for journal, _ in read]
+    replays = {at: replay for at, (_, replay) in enumerate(read) if replay and replay.ring}
+    if not replays:  # damage has left no ring to judge by
+        for each in files:
+            await merge_journal(each, newest, ALL)
+        return journals, ""
+    rings = (RingSpec.from_wire(each.ring) for each in replays.values())
+    ring = RingView.of(max(rings, key=lambda each: each.epoch))
+    disks = {at: DiskSnapshot(journals[at].node, each, ring) for at, each in replays.items()}
+    merged = list[DiskSnapshot]()
+    for at, disk in disks.items():
+        if trusted := disk.trusted_among(list(disks.values())):
+            own = dict[bytes, bytes]()
+            await merge_journal(files[at], own, trusted, salvaged=~complete_in(disks.values()))
+            disk.merge(own, newest, merged)
+            merged.append(disk)
+        if trusted != disk.held:
+            journals[at] = attrs.evolve(journals[at], is_outdated=True, is_used=bool(trusted))
+    present = {disk.node for disk in disks.values() if disk.kept or not disk.held}
+    if absent := ", ".join(sorted({each.id for each in ring.members} - ring.void - present)):
+        return (
+            journals,
+            f"there is no usable snapshot of {absent}, so keys may be missing or outdated",
+        )
+    return journals, ""
 
 
 def _refuse_strangers(journals: Sequence[SetAsideJournal]) -> None:
     for one, other in combinations(journals, 2):
-        if are_strangers(one.cluster_ids, other.cluster_ids):
+        if one.cluster == other.cluster and are_strangers(one.cluster_ids, other.cluster_ids):
             raise ConfigError(
                 f"restore: {one.file} and {other.file} belong to different clusters with the same "
                 "name: pass the snapshots of one cluster"

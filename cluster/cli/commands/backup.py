@@ -95,7 +95,7 @@ def add_commands(commands: Commands) -> None:
     load = commands.add(
         "import",
         _import,
-        without_level="it writes each key at QUORUM, with --skip-existing at LINEARIZABLE",
+        without_level="it writes each key at QUORUM or above",
     )
     load.add_argument(
         "file",
@@ -130,7 +130,9 @@ def add_commands(commands: Commands) -> None:
         help="resume an interrupted import at the offset it reported",
     )
 
-    restore = commands.add("restore", _restore, without_level="it writes each key at LINEARIZABLE")
+    restore = commands.add(
+        "restore", _restore, without_level="it writes each key at QUORUM or above"
+    )
     restore.add_argument(
         "directories",
         type=checked(path),
@@ -472,29 +474,26 @@ async def _restore(shell: Shell, arguments: argparse.Namespace) -> int:
         for line in found.lines():
             shell.output.line(line)
     if name is None:
-        counts = await _add_missing(shell, found)
+        counts = await _add_missing(shell, found, expects_empty=arguments.snapshots)
     else:
         with _written(Path(name), lambda: Path(name)) as (file, _):
             file.truncate()
             writer = ExportWriter(partial(write, file), format_of(name))
             counts = found.export(writer, wall_ms)
     counts["locks_left_out"] = found.locks
-    shown = attrs.filters.exclude("members", "cluster_ids")
+    shown = attrs.filters.exclude("cluster_ids")
     _print_counts(shell, counts, journals=[attrs.asdict(x, filter=shown) for x in found.journals])
-    if arguments.snapshots and counts.get("existing"):
-        shell.output.remark("the cluster was not empty: existing keys and queues were not restored")
-    is_whole = all(each.is_whole for each in found.journals)
-    lacking = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
-    if arguments.snapshots and (members := found.missing_members()):
-        absent = f"there is no snapshot of {', '.join(members)}, so keys may be missing or outdated"
-        lacking = f"{absent}; {lacking}" if lacking else absent
-    if lacking:
+    is_whole = all(each.is_whole for each in found.journals if each.is_used)
+    databases = lacking_databases(each.incomplete for each in found.ordered if each.incomplete)
+    if lacking := "; ".join(filter(None, (found.lacking, databases))):
         return _report_missing(shell, lacking, "restored")
     has_rejected_keys = counts.get("too_large") or counts.get("refused")
     return DONE if is_whole and not has_rejected_keys else NOT_FOUND
 
 
-async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
+async def _add_missing(
+    shell: Shell, found: SetAsideRecords, *, expects_empty: bool
+) -> dict[str, int]:
     """Store the records whose keys have no value in the cluster; returns the counts."""
     _, status = await first_answer(shell, "status", {})
     if found.cluster not in {"", status["cluster"]}:
@@ -520,7 +519,12 @@ async def _add_missing(shell: Shell, found: SetAsideRecords) -> dict[str, int]:
                 shell.output.remark("keys that were deleted since these records may have come back")
                 if found.ordered:
                     shell.output.remark("tasks that were done since then may run again")
-    return importer.done.counts()
+    done = importer.done
+    if expects_empty and done.existing > done.retried:
+        shell.output.remark("the cluster was not empty: existing keys and queues were not restored")
+    if done.retried:
+        shell.output.remark(f"{done.retried} existing keys may be from an attempt that was retried")
+    return done.counts()
 
 
 # ------------------------------------------------------------------ all

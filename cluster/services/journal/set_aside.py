@@ -15,16 +15,17 @@ import attrs
 from cluster.core.journal.frames import JournalFrame, frames_in
 from cluster.core.journal.replay import Moment, Replay
 from cluster.core.ring.cluster_ids import ClusterIds, SavedClusterIds
-from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.storage.clock import hlc_of
 from cluster.core.storage.record import ENCODING_MASK, flags_of
 from cluster.core.storage.unsaved import Portion
-from cluster.core.values import COUNTER_BITS
+from cluster.core.values import COUNTER_BITS, has_bit
 from cluster.services.journal.contents import states_of
 from cluster.services.journal.files import OLD
 from cluster.services.journal.loading import replay_segment, segment_of
 from cluster.services.journal.paged_file import PagedFile
 
+ALL: Final = -1
+"""The bitmap of all partitions."""
 _NAME: Final = re.compile(r"journal-([0-9]{10})\.([0-9a-f]{16})" + re.escape(OLD))
 
 
@@ -40,8 +41,9 @@ class SetAsideJournal:
             since a node writes to them before it learns that they are out of date. For a snapshot,
             the time of its last flush.
         is_whole: whether no part of it is damaged or missing.
-        members: the nodes of its last ring.
         cluster_ids: these tell clusters of the same name apart; empty if it has none.
+        is_outdated: whether replicas of this snapshot were ignored, see `core.journal.snapshots`.
+        is_used: False if all of them were.
     """
 
     file: str
@@ -49,8 +51,9 @@ class SetAsideJournal:
     node: str = ""
     until_ms: int = 0
     is_whole: bool = False
-    members: tuple[str, ...] = ()
     cluster_ids: ClusterIds = ()
+    is_outdated: bool = False
+    is_used: bool = True
 
 
 def journals_in(directory: Path) -> Iterator[list[tuple[int, Path]]]:
@@ -89,11 +92,16 @@ def all_states(number: int, path: Path) -> Iterator[tuple[bytes, bytes]]:
 
 
 async def merge_journal(
-    files: list[tuple[int, Path]], newest: dict[bytes, bytes], *, is_snapshot: bool = False
-) -> SetAsideJournal:
+    files: list[tuple[int, Path]],
+    newest: dict[bytes, bytes],
+    trusted: int | None = None,
+    salvaged: int = ALL,
+) -> tuple[SetAsideJournal, Replay | None]:
     """Merge the records of a journal into `newest`, tombstones and expired ones too.
 
-    Of a snapshot, only the final state counts, as for a node that starts with it.
+    For a snapshot, `trusted` is the bitmap of the partitions to merge. Only their final state
+    counts, as for a node that starts with it, but `salvaged` ones also keep the states from before
+    any damage. The replay is returned without its records.
 
     Raises:
         ConfigError: a later release has written it.
@@ -103,38 +111,52 @@ async def merge_journal(
     heads = (segment_of(number, PagedFile(file)).head for number, file in files)
     head = next(filter(None, heads), None)
     if head is None:
-        return SetAsideJournal(str(path))
-    replay = (_MergingReplay if is_snapshot else _SetAsideReplay)(head.partitions, newest)
+        return SetAsideJournal(str(path)), None
+    replay = (
+        _SetAsideReplay(head.partitions, newest)
+        if trusted is None
+        else _MergingReplay(head.partitions, newest, trusted, salvaged)
+    )
     segment = segment_of(first, PagedFile(path))
     for after in (*files[1:], None):
         following = None if after is None else segment_of(after[0], PagedFile(after[1]))
         await replay_segment(segment, following, replay)
         segment = following or segment
     replay.end(first)
-    replay.merge()
+    replay.finish()
     until_ms = replay.until_ms if isinstance(replay, _SetAsideReplay) else replay.saved_ms
-    members = tuple(x.id for x in RingSpec.from_wire(replay.ring).members) if replay.ring else ()
     saved = next(map(SavedClusterIds.from_row, replay.state[2:3]), SavedClusterIds())
-    return SetAsideJournal(
-        str(path), head.cluster, head.node_id, until_ms, replay.is_whole, members, saved.cluster_ids
+    journal = SetAsideJournal(
+        str(path), head.cluster, head.node_id, until_ms, replay.is_whole, saved.cluster_ids
     )
+    return journal, replay
 
 
 class _MergingReplay(Replay):
     """A replay that merges its records into those of others before it would drop all of them."""
 
-    def __init__(self, partitions: int, newest: dict[bytes, bytes]) -> None:
+    def __init__(
+        self, partitions: int, newest: dict[bytes, bytes], trusted: int = ALL, salvaged: int = ALL
+    ) -> None:
         super().__init__(partitions)
+        self._trusted: Final = trusted
+        self._salvaged: Final = salvaged
         self._newest: Final = newest
 
     def damaged(self) -> None:
-        self.merge()
+        self.merge(self._salvaged)
         super().damaged()
 
-    def merge(self) -> None:
+    def merge(self, partitions: int = ALL) -> None:
         """Merge the records that were replayed so far."""
-        for records in self._records:
-            self._keep(records.items())
+        for partition, records in enumerate(self._records):
+            if has_bit(self._trusted & partitions, partition):
+                self._keep(records.items())
+
+    def finish(self) -> None:
+        """Merge the remaining records, and free them."""
+        self.merge()
+        self._records = []
 
     def _keep(self, states: Iterable[tuple[bytes, bytes]]) -> None:
         newest = self._newest
