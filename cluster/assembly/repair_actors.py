@@ -42,6 +42,7 @@ def _rebalancer(wiring: Wiring) -> Rebalancer:
         wiring.node,
         RebalancerOptions(
             page_bytes=min(PAGE_BYTES_MAX, config.frame_max_bytes // 4),
+            value_max=config.value_max_bytes,
             sources_max=config.rebalance_sources,
             bytes_per_s=config.rebalance_rate,
             moves=not config.no_rebalance,

@@ -10,6 +10,8 @@ receipts stop for `STALL_S`, its ordinary timeouts apply again.
 
 from typing import Final
 
+import attrs
+
 PROGRESS_BYTES: Final = 16 * 1024
 PROGRESS_S: Final = 0.01
 """Minimum bytes and time between two receipts. Small messages and fast links thus cause none, and a
@@ -28,3 +30,25 @@ def transfer_time_s(size_bytes: int) -> float:
     A deadline travels inside its message, so it cannot be extended by later progress.
     """
     return size_bytes // SLOWEST_BYTES_PER_S
+
+
+@attrs.define
+class ResendTimer:
+    """When to repeat or give up a transfer. Progress postpones that, but only for a limited time.
+
+    Progress is reported per link, so other large messages could otherwise hide a loss forever.
+    """
+
+    due_at: float = 0.0
+    _progress_until: float = attrs.field(default=0.0, init=False)
+
+    def allow(self, since: float, size_bytes: int) -> None:
+        """Count progress for as long as so many bytes need on the slowest supported link."""
+        self._progress_until = since + STALL_S + transfer_time_s(size_bytes)
+
+    def note_progress(self, now: float, wait_s: float = STALL_S) -> bool:
+        """Postpone `due_at` until `wait_s` from now; returns False if progress no longer counts."""
+        if now > self._progress_until:
+            return False
+        self.due_at = max(self.due_at, now + wait_s)
+        return True

@@ -21,8 +21,9 @@ import attrs
 from cluster.core.hint_queue.pace import WINDOW_MAX, ReplayPace
 from cluster.core.hint_queue.store import HintBatch, HintLedger, HintLimits, HintStore
 from cluster.core.messages.operations import FailureCode
+from cluster.core.progress import ResendTimer
 from cluster.core.ring.ring import RingView
-from cluster.core.values import NodeId, partition_of, partition_shift
+from cluster.core.values import VALUE_BYTES_MAX, NodeId, partition_of, partition_shift
 
 DELIVERY_S: Final = 2.0
 """How long a batch is resent."""
@@ -125,7 +126,7 @@ class _Batch:
 
     token: int
     taken: HintBatch
-    deadline: float
+    timer: ResendTimer
 
 
 class HintedHandoff:
@@ -202,7 +203,7 @@ class HintedHandoff:
     def peer_progressed(self, node: NodeId, now: float) -> None:
         """Keep waiting for the batch of a peer while a large message makes progress."""
         if (batch := self._batches.get(node)) is not None:
-            self._batches[node] = attrs.evolve(batch, deadline=now + DELIVERY_S + UNANSWERED_S)
+            batch.timer.note_progress(now, DELIVERY_S + UNANSWERED_S)
 
     def peer_down(self, node: NodeId) -> None:
         """Stop the replay to a peer that is unreachable now."""
@@ -329,7 +330,7 @@ class HintedHandoff:
         since = self._store.oldest_since
         if since is None:
             return None
-        times = [since + self._ttl_s, *(batch.deadline for batch in self._batches.values())]
+        times = [since + self._ttl_s, *(batch.timer.due_at for batch in self._batches.values())]
         if len(self._batches) < PEERS_AT_ONCE:
             times += [self._paces[node].next_at for node in self._waiting()]
         return min(times)
@@ -352,7 +353,7 @@ class HintedHandoff:
 
     def _fail_overdue_batches(self, now: float) -> None:
         for node, batch in list(self._batches.items()):
-            if batch.deadline <= now:
+            if batch.timer.due_at <= now:
                 del self._batches[node]
                 self._output.counts.failed[node] += 1
                 if node in self._paces:
@@ -368,7 +369,9 @@ class HintedHandoff:
         """Send the next batch to a peer."""
         taken = self._store.take(node, self._paces[node].window, BATCH_BYTES_MAX)
         token = self._ledger.new_token()
-        self._batches[node] = _Batch(token, taken, now + DELIVERY_S + UNANSWERED_S)
+        timer = ResendTimer(now + DELIVERY_S + UNANSWERED_S)
+        timer.allow(now, VALUE_BYTES_MAX)  # only the replicator knows the current values
+        self._batches[node] = _Batch(token, taken, timer)
         ring = None if self._view is None else self._view.digest
         delivery = HintDelivery(token, node, taken.keys(), ring)
         self._output.deliveries.append(delivery)

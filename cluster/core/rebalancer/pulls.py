@@ -51,7 +51,7 @@ from cluster.core.rebalancer.remote_source import (
 )
 from cluster.core.rebalancer.wanted import Pulled, WantedPartitions
 from cluster.core.ring.ring import RingView
-from cluster.core.values import BootId, NodeId, is_fence
+from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4
 """Sources that are asked at the same time. Together with the largest page, this limits the data
@@ -97,6 +97,7 @@ class Pulls:
         new_id: Callable[[], int],
         *,
         page_bytes: int = PAGE_BYTES_MAX,
+        value_max: int = VALUE_BYTES_MAX,
         sources_max: int = SOURCES_MAX,
         pace: MovePace | None = None,
         has_journal: bool = False,
@@ -107,6 +108,7 @@ class Pulls:
             node_id: this node.
             new_id: makes ids of requests.
             page_bytes: most bytes of a page.
+            value_max: maximum size of a value, by which a page may be larger.
             sources_max: how many owners are asked at the same time.
             pace: pace of replicas for the target owners; None for the default.
             has_journal: whether a majority of the owners may be enough; see `majority`.
@@ -116,6 +118,7 @@ class Pulls:
         self._node_id: Final = node_id
         self._new_id: Final = new_id
         self._page_bytes: Final = page_bytes
+        self._value_max: Final = value_max
         self._sources_max: Final = sources_max
         self._pace: Final = pace or MovePace()
         self._wanted: Final = WantedPartitions(node_id)
@@ -268,7 +271,7 @@ class Pulls:
     def _source(self, node: NodeId) -> RemoteSource:
         """Return the source for a node; a node that is new here begins as unreachable."""
         if node not in self._sources:
-            self._sources[node] = RemoteSource(self._page_bytes)
+            self._sources[node] = RemoteSource(self._page_bytes, self._value_max)
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
@@ -290,9 +293,9 @@ class Pulls:
         self._ask_again(now)
         free_places = self._free_places()
         requests: list[tuple[NodeId, TransferRead]] = []
-        for node in sorted(self._sources, key=lambda node: self._sources[node].due_at):
+        for node in sorted(self._sources, key=lambda node: self._sources[node].timer.due_at):
             source = self._sources[node]
-            if now < source.due_at:
+            if now < source.timer.due_at:
                 continue
             if isinstance(source.state, AwaitingPage):
                 self.counters.retries += 1
@@ -310,7 +313,7 @@ class Pulls:
         for source in self._sources.values():
             times.append(source.queue.ask_again_at)
             if isinstance(source.state, AwaitingPage) or (has_place and self._may_be_asked(source)):
-                times.append(source.due_at)
+                times.append(source.timer.due_at)
         if self._digests.held and self._digests.look_up_at < inf:
             times.append(self._digests.look_up_at)
         return min((each for each in times if each is not None), default=None)

@@ -15,9 +15,9 @@ import attrs
 
 from cluster.core.backoff import ExponentialBackoff
 from cluster.core.messages.transfer import TransferRead, TransferReply
-from cluster.core.progress import STALL_S
+from cluster.core.progress import ResendTimer
 from cluster.core.rebalancer.source_queue import SourceQueue
-from cluster.core.values import BootId, NodeId
+from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId
 
 ASKED_MAX: Final = 256
 """Most partitions named in one request. If all of them are the same here, one page completes
@@ -83,19 +83,20 @@ class RemoteSource:
         can_relay: whether its release passes requests on to other sources.
         queue: the partitions that it still has to send.
         state: how far the current request has got. Only a reachable source is `AwaitingPage`.
-        due_at: when to send the next request, or to resend the open one.
+        timer: when to send the next request, or to resend the open one.
         bytes_max: most bytes of its next page.
         partitions_max: most partitions to name in the next request.
     """
 
-    def __init__(self, page_bytes: int) -> None:
+    def __init__(self, page_bytes: int, value_max: int = VALUE_BYTES_MAX) -> None:
+        self._value_max: Final = value_max
         self._page_bytes: Final = page_bytes
         self.boot: BootId = 0
         self.relay: NodeId | None = None
         self.can_relay = False
         self.queue = SourceQueue()
         self.state: NoRequest | AwaitingPage | MergingPage = NoRequest()
-        self.due_at = 0.0
+        self.timer: Final = ResendTimer()
         self.bytes_max = page_bytes
         self.partitions_max = ASKED_MAX
         self._contact = _Contact.DOWN
@@ -145,7 +146,7 @@ class RemoteSource:
         """Drop the queue, the open request and any pause, since no earlier page counts."""
         self.queue = SourceQueue()
         self.state = NoRequest()
-        self.due_at = 0.0
+        self.timer.due_at = 0.0
         self._failures = 0
 
     def on_up(self, now: float, relay: NodeId | None = None) -> None:
@@ -153,13 +154,13 @@ class RemoteSource:
         self.relay = relay
         self._contact = _Contact.UNPROVEN
         self._failures = 0
-        self.due_at = now
+        self.timer.due_at = now
         self._drop_unanswered()
 
     def on_progress(self, now: float) -> None:
         """Postpone the resend of the open request: its page may be arriving."""
         if isinstance(self.state, AwaitingPage):
-            self.due_at = max(self.due_at, now + STALL_S)
+            self.timer.note_progress(now)
 
     def on_down(self) -> None:
         """Note that the source is unreachable."""
@@ -183,7 +184,7 @@ class RemoteSource:
     def rest_until(self, due_at: float) -> None:
         """Drop the open request, if there is one, and allow the next one at this time."""
         self.state = NoRequest()
-        self.due_at = due_at
+        self.timer.due_at = due_at
 
     def ask(self, request: TransferRead, now: float) -> None:
         """Note that a new request is sent now."""
@@ -207,7 +208,9 @@ class RemoteSource:
     def _plan_resend(self, now: float) -> None:
         assert self.is_up, "only a reachable source is asked"
         backoff = SILENT if self._contact is _Contact.PROVEN else GREETING
-        self.due_at = now + backoff.pause_s(self._failures)
+        self.timer.due_at = now + backoff.pause_s(self._failures)
+        # A page can end with a value of the largest size, and wait behind another one.
+        self.timer.allow(now, self.bytes_max + 2 * self._value_max)
 
     def match_reply(self, reply: TransferReply) -> TransferRead | None:
         """Return the open request that a reply answers, and note that the source does answer.

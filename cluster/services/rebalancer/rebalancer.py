@@ -62,6 +62,7 @@ class RebalancerOptions:
 
     Attributes:
         page_bytes: most bytes of a page.
+        value_max: the option `--value-max`.
         sources_max: how many owners are sent requests at once.
         bytes_per_s: most bytes per second to pull for the target ring, while client requests come
             first. 0: only client requests limit it; None: nothing does.
@@ -69,6 +70,7 @@ class RebalancerOptions:
     """
 
     page_bytes: int
+    value_max: int
     sources_max: int = SOURCES_MAX
     bytes_per_s: int | None = 0
     moves: bool = True
@@ -100,6 +102,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             node.node_id,
             node.new_id,
             page_bytes=BUGGIFIED_PAGE_BYTES if is_short else options.page_bytes,
+            value_max=options.value_max,
             sources_max=options.sources_max,
             pace=MovePace(options.bytes_per_s or 0, yields=options.bytes_per_s is not None),
             has_journal=node.refs.journal is not None,

@@ -73,3 +73,16 @@ def test_a_withheld_partition_is_remembered_while_another_one_is_asked_for_again
     queue.ask_again_later([7], 0.0)
     queue.ask_again_later([7], ASK_AGAIN_S)
     assert queue.withheld == {8}
+
+
+@pytest.mark.parametrize(("value_max", "resent_at"), [(1 << 20, 6), (16 << 20, 69)])
+def test_progress_of_other_messages_does_not_hide_a_lost_page(value_max, resent_at):
+    source = RemoteSource(PAGE_BYTES, value_max)
+    source.on_up(0.0)
+    source.ask(REQUEST, 0.0)
+    for now in range(100):
+        source.on_progress(now)
+    assert source.timer.due_at == resent_at
+    source.resend(100)
+    source.on_progress(103)
+    assert source.timer.due_at == 104

@@ -19,7 +19,9 @@ class World:
         self.log, self.events = [], []
         environment = SimulatedEnvironment(1, None, self, 0)
         context = context_of(self.ref, environment, log=self.log, events=self.events)
-        self.harness = Harness(Rebalancer(context, RebalancerOptions(1000)), path="/n1/rebalancer")
+        self.harness = Harness(
+            Rebalancer(context, RebalancerOptions(1000, 1000)), path="/n1/rebalancer"
+        )
         self.harness.start()
         self.harness.deliver(PullPartitions(view_of(3), REPLICAS))
 

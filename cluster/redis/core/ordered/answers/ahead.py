@@ -15,7 +15,7 @@ from typing import Final
 
 import attrs
 
-from cluster.core.progress import STALL_S, transfer_time_s
+from cluster.core.progress import ResendTimer
 from cluster.core.values import NodeId
 from cluster.redis.core.ordered.runtime.flows import Flow
 from cluster.redis.core.ordered.runtime.host import OrderedHost
@@ -50,7 +50,7 @@ class _SentAhead:
 
     node: NodeId
     acknowledgement: AnswersHeld
-    wait_until: float
+    timer: ResendTimer
     delivery: _Delivery = _Delivery.UNDER_WAY
 
 
@@ -85,14 +85,13 @@ class AheadSender:
         """Send outcomes ahead. Returns their receipts; none if the node does not hold them."""
         size_bytes = sum(each.size_bytes for each in large.values())
         # The execution may have taken long, and `now` is still the time at which it began.
-        until = self._host.clock() + WAIT_S + size_bytes / WAIT_BYTES_S
-        latest = until + transfer_time_s(size_bytes)  # the progress may be that of other messages
-        sent = _SentAhead(node, AnswersHeld(number, self._term), until)
+        timer = ResendTimer(self._host.clock() + WAIT_S + size_bytes / WAIT_BYTES_S)
+        timer.allow(self._host.clock(), size_bytes)
+        sent = _SentAhead(node, AnswersHeld(number, self._term), timer)
         self._sent = sent
         self._host.outbox.send(node, self._database, AnswersAhead(number, self._term, large))
-        while sent.delivery is _Delivery.UNDER_WAY and self._scheduler.now < until:
-            yield until
-            until = min(sent.wait_until, latest)
+        while sent.delivery is _Delivery.UNDER_WAY and self._scheduler.now < timer.due_at:
+            yield timer.due_at
         self._sent = None
         if sent.delivery is not _Delivery.HELD:
             self._host.counts.answers_stored += len(large)
@@ -110,7 +109,7 @@ class AheadSender:
     def on_progress(self, node: NodeId) -> None:
         """Keep waiting for a node whose link makes progress."""
         if self._sent is not None and self._sent.node == node:
-            self._sent.wait_until = max(self._sent.wait_until, self._scheduler.now + STALL_S)
+            self._sent.timer.note_progress(self._scheduler.now)
             self._scheduler.nudge()
 
     def forget(self, node: NodeId) -> None:

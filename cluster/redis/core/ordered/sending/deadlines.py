@@ -3,7 +3,7 @@
 from math import inf
 from typing import Final
 
-from cluster.core.progress import STALL_S, transfer_time_s
+from cluster.core.progress import ResendTimer
 from cluster.redis.core.ordered.budget import LARGE_WORK_BYTES
 from cluster.redis.core.ordered.runtime.host import OrderedHost
 from cluster.redis.core.ordered.runtime.scheduler import FlowScheduler
@@ -26,11 +26,7 @@ has a patient client, so it gets enough further time for a takeover."""
 
 
 class BatchDeadlines:
-    """The times that depend on the size of the last batch, and on the leader's signs of work.
-
-    Attributes:
-        resend_at: when the next copy of the batch is due.
-    """
+    """The times that depend on the size of the last batch, and on the leader's signs of work."""
 
     def __init__(self, scheduler: FlowScheduler, host: OrderedHost) -> None:
         self._scheduler: Final = scheduler
@@ -46,8 +42,12 @@ class BatchDeadlines:
         self._busy_until = -inf
         self._wait_s = RESEND_S
         """How long the leader gets to answer the next copy."""
-        self._size_bytes = 0
-        self.resend_at = 0.0
+        self._timer: Final = ResendTimer()
+
+    @property
+    def resend_at(self) -> float:
+        """When the next copy of the batch is due."""
+        return self._timer.due_at
 
     @property
     def empty_batch_until(self) -> float:
@@ -64,7 +64,7 @@ class BatchDeadlines:
     def begin_batch(self, size_bytes: int) -> None:
         """Note that a batch begins. However large it is, there is time to send it twice."""
         self._began_at = self._scheduler.now
-        self._size_bytes = size_bytes
+        self._timer.allow(self._began_at, size_bytes + self._host.limits.value_max)
         self._wait_s = BUSY_RESEND_S if self._began_at < self._busy_until else RESEND_S
         self._travel_s = self._next_travel_s = size_bytes / RESEND_BYTES_S
         self._travel_max_s = self._travel_s * (BACKOFF_MAX if size_bytes >= LARGE_WORK_BYTES else 1)
@@ -75,7 +75,7 @@ class BatchDeadlines:
         """Note that a copy of the batch has left."""
         self._travel_s = self._next_travel_s
         self._next_travel_s = min(2 * self._travel_s, self._travel_max_s)
-        self.resend_at = self._scheduler.now + self._wait_s + self._travel_s
+        self._timer.due_at = self._scheduler.now + self._wait_s + self._travel_s
         self._wait_s = RESEND_S
 
     def note_under_way(self) -> None:
@@ -83,24 +83,16 @@ class BatchDeadlines:
         self._busy_until = self._scheduler.now + BUSY_S
 
     def note_progress(self) -> bool:
-        """Put the next copy off while the link makes progress; returns whether that still counts.
-
-        Other transfers must not hide a lost batch for ever. So progress counts for the time that
-        the batch and one value of the largest size need on the slowest link.
-        """
-        slowest_s = STALL_S + transfer_time_s(self._size_bytes + self._host.limits.value_max)
-        if self._scheduler.now > self._began_at + slowest_s:
-            return False
-        self.resend_at = max(self.resend_at, self._scheduler.now + STALL_S)
-        return True
+        """Postpone the next copy while the link makes progress; False if that no longer counts."""
+        return self._timer.note_progress(self._scheduler.now)
 
     def note_heard(self) -> None:
         """Put the next copy off, since it would make the leader send its whole answer again."""
-        self.resend_at = max(self.resend_at, self._scheduler.now + RESEND_S)
+        self._timer.due_at = max(self.resend_at, self._scheduler.now + RESEND_S)
 
     def note_dropped(self) -> None:
         """Let the next copy leave at once, since the leader could not use the last one."""
-        self.resend_at = self._scheduler.now
+        self._timer.due_at = self._scheduler.now
 
     def note_long_work(self, first_deadline: float) -> None:
         """Extend deadlines beyond the leader's next sign of work, given the batch's earliest."""
