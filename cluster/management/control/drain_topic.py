@@ -11,16 +11,14 @@ from typing import Any, Final
 
 import trio
 
-from cluster.client import connect
 from cluster.core.messages.operations import FailureDetail
 from cluster.errors import ClusterError, Unavailable
 from cluster.gateway.arguments import Arguments
+from cluster.management.control.forwarding import ask_member
+from cluster.management.control.node_reports import ANSWER_SHARE, silence_text
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers
 from cluster.services.node_context import NodeContext
-
-ANSWER_TIMEOUT_S: Final = 1.0
-"""A node that has not answered by then may be ending, too."""
 
 
 class DrainTopic:
@@ -93,23 +91,26 @@ class DrainTopic:
             for each in members
             if each.is_owner and each.state == STATE_ALIVE and each.id != self._node.node_id
         }
-        if not others:
-            return ""
-        node = self._node
-        limit_s = min(timeout_s / 2, ANSWER_TIMEOUT_S)
-        connecting = connect(
-            *others.values(), timeout=limit_s, environment=node.environment, token=node.token()
-        )
-        try:
-            async with connecting as cache:
-                for each in others:
-                    status = await cache.control("status", node=each)
-                    if status.get("ending"):  # nodes of the first release do not have this field
-                        return f"{each} is shutting down, too"
-                    rows = (await cache.control("members", node=each))["members"]
-                    reached = {row["id"] for row in rows if row["state"] == STATE_ALIVE}
+        limit_s = ANSWER_SHARE * timeout_s
+        reasons = list[str]()
+
+        async def check(member: str, topic: str) -> None:
+            try:
+                body = await ask_member(self._node, member, others[member], topic, {}, limit_s)
+            except ClusterError as error:
+                reasons.append(f"{member}: {silence_text(error)}")
+            else:
+                if topic == "members":
+                    reached = {row["id"] for row in body["members"] if row["state"] == STATE_ALIVE}
                     if unreached := sorted(others.keys() - reached):
-                        return f"{each} cannot reach {', '.join(unreached)}"
-        except ClusterError as error:
-            return str(error)
-        return ""
+                        reasons.append(f"{member} cannot reach {', '.join(unreached)}")
+                elif body.get("ending"):  # nodes of the first release do not have this field
+                    reasons.append(f"{member} is shutting down, too")
+            if reasons:
+                nursery.cancel_scope.cancel()
+
+        async with trio.open_nursery() as nursery:
+            for each in others:
+                nursery.start_soon(check, each, "status")
+                nursery.start_soon(check, each, "members")
+        return min(reasons, default="")

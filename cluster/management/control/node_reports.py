@@ -15,14 +15,15 @@ from cluster.core.ring.placement.limits import PLACEMENT_VERSION
 from cluster.core.ring.ring_spec import RingMember
 from cluster.core.storage.table import RECORD_OVERHEAD_BYTES
 from cluster.core.values import NodeId
-from cluster.errors import ClusterError
+from cluster.errors import ClusterError, Timeout
 from cluster.management.control.forwarding import ask_member
 from cluster.services.asking import ask
 from cluster.services.messages.peers import STATE_ALIVE, GetMembers, GetUnreachable
 from cluster.services.node_context import NodeContext
 
-ANSWER_TIMEOUT_S: Final = 1.0
-"""A node that has not answered by then counts as unreachable."""
+ANSWER_SHARE: Final = 0.75
+"""The share of a request's timeout that other nodes get. The rest is for naming a silent one."""
+SLOW_ADVICE: Final = " (if it is busy or distant, raise --timeout)"
 
 
 async def reports_of(
@@ -54,7 +55,7 @@ async def reports_of(
         running = RingMember(member.id, member.address, member.weight, member.zone)
         reports[member.id] = NodeReport(running=running, silent=why_silent)
     reachable = [node_id for node_id, report in reports.items() if not report.silent]
-    limit_s = min(timeout_s / 2, ANSWER_TIMEOUT_S)
+    limit_s = ANSWER_SHARE * timeout_s
 
     async def ask_one(each: NodeId) -> None:
         address = reports[each].running.address
@@ -64,7 +65,7 @@ async def reports_of(
             else:
                 status = await ask_member(node, each, address, "status", {}, limit_s)
         except ClusterError as error:
-            reports[each] = attrs.evolve(reports[each], silent=str(error))
+            reports[each] = attrs.evolve(reports[each], silent=silence_text(error))
         else:
             reports[each] = _with_status(reports[each], status)
 
@@ -72,6 +73,11 @@ async def reports_of(
         for each in reachable:
             nursery.start_soon(ask_one, each)
     return reports
+
+
+def silence_text(error: ClusterError) -> str:
+    """Explain why a member that counts as alive has not answered."""
+    return f"{error}{SLOW_ADVICE}" if isinstance(error, Timeout) else str(error)
 
 
 def _with_status(report: NodeReport, status: Mapping[str, Any]) -> NodeReport:

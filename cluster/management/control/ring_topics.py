@@ -16,7 +16,7 @@ from cluster.errors import InvalidValue, Unavailable
 from cluster.gateway.arguments import Arguments
 from cluster.gateway.topics import Topic
 from cluster.management.control.forwarding import ask_member
-from cluster.management.control.node_reports import reports_of
+from cluster.management.control.node_reports import SLOW_ADVICE, reports_of
 from cluster.management.control.ring_bodies import partitions_body, plan_body, ring_body
 from cluster.services.asking import ask
 from cluster.services.background_work import run_in_slices
@@ -109,6 +109,7 @@ class RingTopics:
             Unavailable: it cannot begin now.
             InvalidValue: it is invalid, or has costs that the request did not accept.
         """
+        slow = list[str]()
         try:
             check_ready(
                 view, given.whole("epoch", default=0, low=0, high=EPOCH_MAX) or None, waits_for
@@ -122,6 +123,7 @@ class RingTopics:
             )
             wanted = {each.id for each in view.members} | {*wish.join, *wish.replace.values()}
             reports = await reports_of(self._node, wanted, self._status, timeout_s)
+            slow = [f"{name}: {x.silent}" for name, x in reports.items() if SLOW_ADVICE in x.silent]
             outline, target = ring_spec_of(view.spec, wish, reports)
             made = planning(
                 await run_in_slices(RingView.making(outline)),
@@ -132,7 +134,8 @@ class RingTopics:
             )
             return await run_in_slices(made)
         except NotNowError as error:
-            raise Unavailable(str(error)) from None
+            first = f"{slow[0]}; otherwise, " if slow and SLOW_ADVICE not in str(error) else ""
+            raise Unavailable(f"{first}{error}") from None
         except ChangeRefusedError as error:
             raise InvalidValue(str(error)) from None
 

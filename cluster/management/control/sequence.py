@@ -32,7 +32,6 @@ from cluster.management.control.forwarding import AnswerTopic, ask_member
 from cluster.management.diagnosis.answers import ALIVE
 from cluster.services.node_context import NodeContext
 
-ANSWER_TIMEOUT_S: Final = 2.0
 STRAGGLERS_S: Final = 0.02
 """How long owners that the answer did not need have for their part, before traces are gathered."""
 _IDS: Final = ("message_id", "cause_id", "chain_id")
@@ -192,7 +191,7 @@ class _TraceSearch:
     async def _ask(self, member: str, arguments: Mapping[str, str | int]) -> None:
         if member in self.silent or member not in self._addresses:
             return
-        limit_s = min(self._timeout_s / 2, ANSWER_TIMEOUT_S)
+        limit_s = self._timeout_s / 2
         try:
             if member == self._node.node_id:
                 body = await self._answer("trace", arguments, self._timeout_s)

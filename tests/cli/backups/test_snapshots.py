@@ -90,6 +90,7 @@ def test_states_before_damage_are_used_only_without_a_complete_replica(tmp_path)
     assert restored(tmp_path, "n1", "n2", "n3")[0] == KEPT
 
 
+@pytest.mark.nightly
 def test_a_stale_value_does_not_return_after_its_successor_was_evicted(tmp_path, monkeypatch):
     monkeypatch.setattr(upkeep, "SMALL_BYTES", 0)  # only compaction removes markers from a disk
 
