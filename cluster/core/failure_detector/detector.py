@@ -252,7 +252,9 @@ class Swim:
     def _on_ping(self, sender: KnownMember, ping: Ping, own_now: float, _wall_ms: int) -> None:
         """Answer a ping, and begin this node's next interval now if it is nearly due."""
         news = self._sender.news_for(sender)
-        self._sender.send(sender.node_id, Ack(ping.seq, self.members.counter, news))
+        is_degraded = own_now < self._prober.degraded_until
+        ack = Ack(ping.seq, self.members.counter, news, is_degraded=is_degraded)
+        self._sender.send(sender.node_id, ack)
         early_s = EARLY * self._settings.probe_interval_s
         if own_now >= self._next_probe - early_s and not self.members.leaving:
             self._begin_interval(own_now)
@@ -262,6 +264,7 @@ class Swim:
         if self._farewells is not None:  # this node is leaving
             self._farewells.pop(ack.seq, None)
             return
+        member.is_degraded = ack.is_degraded
         indirect = self._indirect_probes.done(ack.seq, member.node_id)
         if indirect is None:
             self._prober.on_ack(member, ack, own_now)

@@ -125,6 +125,8 @@ class KnownMember:
     """Whether there is a connection to send by."""
     answers: bool = True
     """Whether it answered this node's last probe. If not, other nodes may still reach it."""
+    is_degraded: bool = False
+    """What it reported in its last `Ack`."""
     proven: BootId = NO_BOOT
     """The latest boot in which this node has met it, by handshake or message."""
     spoken: BootId = NO_BOOT

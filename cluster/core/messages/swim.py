@@ -69,6 +69,8 @@ class Ack:
     news: list[SwimUpdate]
     wall_ms: int = 0
     """The clock of the sender's machine when this is sent; 0: its release does not send it."""
+    is_degraded: bool = False
+    """Whether most peers answer the sender late. Releases up to 0.7.0 do not send it."""
 
 
 @attrs.frozen

@@ -129,7 +129,9 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 for verdict in self._verdicts.values():
                     message.to.tell_control(_as_message(verdict))
             case IsDegraded():
-                ctx.answer(message, self._is_degraded)
+                peers = [x.is_degraded for x in self._swim.members.known.values() if not x.gone]
+                is_excused = message.unless_common and 2 * sum(peers) > len(peers)
+                ctx.answer(message, self._is_degraded and not is_excused)
             case Leave():
                 self._leaving.append(ctx.answer_later(message))
                 self._carry_out(ctx, self._swim.leave(ctx.now()))

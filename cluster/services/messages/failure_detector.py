@@ -61,3 +61,6 @@ class Leave(Request[None]):
 @attrs.frozen
 class IsDegraded(Request[bool]):
     """Asks whether most peers answer this node late, so that the fault is its own."""
+
+    unless_common: bool = False
+    """Answer False if most peers are degraded too, which points to the network."""

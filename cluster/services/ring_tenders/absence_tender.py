@@ -92,7 +92,9 @@ class AbsenceTender(Tender):
         recovery = await ask(node.refs.replicator, GetRecovery(), ASK_TIMEOUT_S)
         purging = await ask(node.refs.replicator, GetPurging(), ASK_TIMEOUT_S)
         detector = node.refs.failure_detector
-        is_degraded = detector is not None and await ask(detector, IsDegraded(), ASK_TIMEOUT_S)
+        # A void member that is no worse than the others should return.
+        question = IsDegraded(unless_common=bool(ring.view and node.node_id in ring.view.void))
+        is_degraded = detector is not None and await ask(detector, question, ASK_TIMEOUT_S)
         lacking = Counter({**recovery.peers, node.node_id: recovery.recovering})
         lacking.update({name: count for name, count in ring.unsynced.items() if count > 0})
         return Observation(
