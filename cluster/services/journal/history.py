@@ -18,6 +18,8 @@ from cluster.services.journal.files import JournalFiles
 from cluster.services.node_context import NodeContext
 
 CHECK_S: Final = 1.0
+REPORTED_S: Final = 86_400.0
+"""How long an early deletion is reported: it may have affected the last nightly snapshot."""
 SPACE_SHARE: Final = 0.25
 """Maximum share of the disk space that would be free without the history."""
 
@@ -35,6 +37,7 @@ class JournalHistory:
         self._sizes: dict[int, int] | None = None
         """Bytes by segment number; None until the directory has been listed."""
         self._expires_at: Final[dict[int, float]] = {}
+        self._cut_to_s = self._reported_until = 0.0
         self.due_at = 0.0
         node.registry.gauge(
             "hypercache_dist_journal_history_bytes",
@@ -44,6 +47,10 @@ class JournalHistory:
             "hypercache_dist_journal_history_dropped_total",
             "Segments deleted before the end of --journal-history for lack of disk space.",
         ).labels()
+
+    def cut_to_s(self, now: float) -> float | None:
+        """Return how long the last segment was kept that was recently deleted early, if any."""
+        return self._cut_to_s if now < self._reported_until else None
 
     async def _listed(self, now: float) -> dict[int, int]:
         if self._sizes is None:  # the retention time restarts, so no wall clock is needed
@@ -68,7 +75,10 @@ class JournalHistory:
                 break
             await self._files.delete_history(number)
             total_bytes -= sizes.pop(number)
-            self._dropped.value += now < self._expires_at.pop(number)
+            if (early_s := self._expires_at.pop(number) - now) > 0:
+                self._dropped.value += 1
+                self._cut_to_s = max(0.0, self._retention_s - early_s)
+                self._reported_until = now + REPORTED_S
             if fits:  # replies wait for the next flush, so further segments expire after it
                 return
         self.due_at = now + CHECK_S

@@ -209,6 +209,7 @@ class Journal(Behaviour[ToJournal]):
                     upkeep.bytes,
                     upkeep.saved.failure,
                     upkeep.set_aside_bytes,
+                    self._history.cut_to_s(ctx.now()),
                 )
                 ctx.answer(message, JournalStatus(*status))
             case Republish():

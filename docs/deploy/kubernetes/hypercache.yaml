@@ -70,6 +70,7 @@ spec:
       volumes: [{name: pod, configMap: {name: hypercache-pod}}]
   volumeClaimTemplates:  # they stay when pods or the StatefulSet are deleted
     - metadata: {name: data}
+      # With ordered databases on over 3 pods, add space for history: docs/operating/disk.md
       spec: {accessModes: [ReadWriteOnce], resources: {requests: {storage: 5Gi}}}
 ---
 # pod.py reads the number of replicas

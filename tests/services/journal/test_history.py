@@ -65,6 +65,38 @@ async def test_the_history_shrinks_when_the_disk_fills():
         await trio.sleep(4)
         assert not disk.history
         assert cluster["n1"].counter(DROPPED) == len(older) + 1
+        async with cluster.client() as cache:
+            short, full = [await cache.control("status", node=each) for each in cluster.names]
+        assert 2 < short["disk"]["history_cut_to_s"] < 10
+        assert full["disk"]["history_cut_to_s"] is None
+
+
+@pytest.mark.nightly
+@pytest.mark.parametrize(
+    ("size", "per_flush"), [(300, 1000), (2000, 100), (2000, 400), (2000, 900)]
+)
+@virtual()
+async def test_the_history_stays_within_the_formula_of_the_manual(size, per_flush, monkeypatch):
+    monkeypatch.setattr(upkeep, "SPARE", 0)  # the worst case: ordered databases are idle
+    keys = [f"key:{number:06}" for number in range(12_000_000 // (size + 30))]
+    options = SPREAD | {"journal_history_s": 900.0}
+    async with memory_cluster(2, **options) as cluster, cluster.client() as cache:
+        await call(cluster, *(["set", number, "x" * 500] for number in range(600)))
+        for at in range(0, len(keys), 500):
+            await cache.set_many(dict.fromkeys(keys[at : at + 500], bytes(size)))
+        await trio.sleep(2)
+        disks = cluster.disks.values()
+        for disk in disks:
+            disk.room_bytes = 1 << 40
+        journal_bytes = sum([each for disk in disks for _, each in await disk.sizes()])
+        writes = keys * 2
+        for at in range(0, len(writes), per_flush):
+            await cache.set_many(dict.fromkeys(writes[at : at + per_flush], bytes(size)))
+            await trio.sleep(0.5)
+        assert all(disk.history for disk in disks)
+        history_bytes = sum(len(each) for disk in disks for each in disk.history.values())
+    factor = (history_bytes - journal_bytes) / (len(writes) * (size + 30))
+    assert 2 < factor < 6
 
 
 async def test_a_directory_lists_its_history_separately(tmp_path):
