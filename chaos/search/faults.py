@@ -4,7 +4,7 @@ Invariant: a fault is identified by the seed and a visit, such as "c2 is about t
 request from this line". Removing other faults shifts all times but leaves this fault in place, so
 failures shrink well.
 
-Faults favour writes, queries and lock holders. A line becomes a less likely target with every visit
+Faults favour writes and lock holders. A line becomes a less likely target with every visit
 and hit, or a polling loop would attract them all. Durations are aimed too: a pause often just
 outlasts a TTL that the worker has set, and replies are lost until the request times out.
 """
@@ -43,8 +43,8 @@ THEMES: Final[tuple[tuple[str, tuple[str, ...]], ...]] = (
     ("crash", ()),
 )
 """Seeds take turns with these main kinds and moments, since mixed faults often mask each other."""
-FACTORS: Final = {BEFORE_QUERY: 1.0, IN_SLEEP: 0.3, AFTER_REQUEST: 0.3, BEFORE_REQUEST: 0.1}
-"""How likely other points are to be hit than writes to the cache."""
+FACTORS: Final = {BEFORE_QUERY: 0.2, IN_SLEEP: 0.3, AFTER_REQUEST: 0.3, BEFORE_REQUEST: 0.1}
+"""How likely other points are to be hit than writes."""
 THEME_SHARE: Final = 0.9
 SWARM_KINDS: Final = {
     "network": ("drop", "delay", "cut", "clog", "blackhole", "partition"),
@@ -57,6 +57,7 @@ FAULTS_MAX: Final = 12
 OUTLAST_SHARE: Final = 0.8
 OUTLASTED_S_MAX: Final = 60.0
 """Longer TTLs and timeouts are not aimed at, since idle nodes cost CPU time too."""
+LATE_S_MAX: Final = 0.05
 RECOVERY_S: Final = 30.0
 RECONNECT_S: Final = 2.0
 
@@ -103,11 +104,12 @@ class RandomFaults:
         if simulation.on_point is not None:
             raise NotPossible("random_faults blocks cannot overlap")
         simulation.on_point = partial(self._visit, _chosen([*kinds], [*without]))
+        simulation.start_delay_s = self._start_delay_s
         self._left, self._ending = FAULTS_MAX, trio.Event()
         try:
             yield
         finally:
-            simulation.on_point = None
+            simulation.on_point = simulation.start_delay_s = None
             self._ending.set()
         if self._visits.total() == visits:
             raise ScenarioError(
@@ -157,13 +159,22 @@ class RandomFaults:
         """Return the factor for the probability of a fault at a point."""
         if self._ttls_s[client] and point.moment in (IN_SLEEP, BEFORE_QUERY):
             return 1.0
-        factor = 1.0 if point.key else FACTORS[point.moment]
+        victim = self._victim()
+        if victim and (client != victim or point.moment not in self._moments):
+            return 0.0
+        return 1.0 if point.key else FACTORS[point.moment]
+
+    def _victim(self) -> str:
+        """Return the worker that this seed pauses while the others run, if there is one."""
         workers = self._world.supervisor.workers
         living = [name for name, worker in workers.items() if worker.process.is_alive]
-        if self._moments and client in living:  # the others must run while the victim is paused
-            is_victim = client == living[self._round % len(living)]
-            return factor if is_victim and point.moment in self._moments else 0.0
-        return factor
+        return living[self._round % len(living)] if living and self._moments else ""
+
+    def _start_delay_s(self, worker: str) -> float:
+        """Give a victim a head start. Otherwise, workers start together in every other round."""
+        victim = self._victim()
+        is_late = worker != victim if victim else self._round % 2
+        return random_stream(self._world.seed, f"start/{worker}").uniform(0, LATE_S_MAX) * is_late
 
     def _is_possible(self, kind: str, client: str, point: Point) -> bool:
         if kind in SWARM_KINDS:

@@ -1,9 +1,8 @@
 """Replays a failure, shrinks its random faults, and describes what remains."""
 
-import time
 from collections.abc import Callable, Iterator
 from functools import cache
-from itertools import groupby, zip_longest
+from itertools import zip_longest
 from typing import Final
 
 import attrs
@@ -11,8 +10,10 @@ import attrs
 from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
 from chaos.search.trials import Trial, TrialResult
-from chaos.swarm.shrink import TIME_MAX_S, minimize
+from chaos.swarm.shrink import RUNS_MAX, minimize
 
+SHRINKING_S_MAX: Final = 3600.0
+"""In virtual seconds, so that the result does not depend on the machine."""
 STEPS_SHOWN: Final = 30
 LEFTOVER: Final = "state left by an earlier run (a global, a file, a database row or its id)"
 
@@ -58,9 +59,11 @@ class Finding:
 
     def steps(self) -> list[str]:
         """Describe the last lines that the clients ran, interleaved with the faults."""
-        visits = (each for each in self.result.points if each[1].source)
-        by_line = groupby(visits, lambda each: f"{each[0]}  {each[1].place}  {each[1].source}")
-        steps = [(next(same)[1].at_s, text) for text, same in by_line]
+        steps, places = [], dict[str, str]()
+        for client, point in self.result.points:
+            if point.source and places.get(client) != point.place:
+                places[client] = point.place
+                steps.append((point.at_s, f"{client}  {point.place}  {point.source}"))
         steps += [(each.at_s, f"fault: {each.text}") for each in self.result.faults]
         steps.sort(key=lambda step: step[0])
         return [f"{at_s:9.3f} s  {text}" for at_s, text in steps[-STEPS_SHOWN:]]
@@ -76,16 +79,17 @@ def shrink(first: TrialResult, play: Callable[[Trial], TrialResult]) -> Finding:
     found = Finding(first, len(first.faults))
     if not (first.faults and is_repeatable(first)):
         return found
-    seed, deadline = first.run.seed, time.monotonic() + TIME_MAX_S  # noqa: TID251 - between runs
+    seed, durations_s = first.run.seed, list[float]()
     replay = play(Trial(seed))
     found = found.confirmed_by(replay)
 
     @cache
     def fails(ids: tuple[str, ...]) -> bool:
         nonlocal found
-        if time.monotonic() > deadline:  # noqa: TID251 - as above
+        if len(durations_s) >= RUNS_MAX or sum(durations_s) >= SHRINKING_S_MAX:
             return False
         result = play(Trial(seed, ids))
+        durations_s.append(result.run.duration_s)
         if result.failure == first.failure:
             found = attrs.evolve(found, result=result)
         return result.failure == first.failure

@@ -13,6 +13,7 @@ from functools import partial
 from threading import current_thread
 from typing import Any, Final
 
+import attrs
 from django.conf import settings
 from django.core.signals import got_request_exception
 from django.db import OperationalError, connections
@@ -115,7 +116,9 @@ def _query(process: Process, run: Callable[..., Any], *arguments: Any) -> Any:
     __tracebackhide__ = True
     if is_importing():
         return run(*arguments)
-    wait_at(process, point_here(BEFORE_QUERY), STEP_S)
+    is_read = bool(arguments) and str(arguments[1]).startswith("SELECT")  # a commit has none
+    point = attrs.evolve(point_here(BEFORE_QUERY), key=b"" if is_read else b"the database")
+    wait_at(process, point, STEP_S)
     waited_s = 0.0
     while True:
         try:

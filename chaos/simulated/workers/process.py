@@ -40,6 +40,7 @@ class Simulation:
     Attributes:
         points: the first visits of fault points, each with its client's name.
         on_point: may inject a fault at a point, and returns whether it did.
+        start_delay_s: varies the order in which workers start.
         near_memories: the shared near caches, as if all workers were on one host.
     """
 
@@ -48,6 +49,7 @@ class Simulation:
     nursery: trio.Nursery
     points: list[tuple[str, Point]] = attrs.field(factory=list)
     on_point: Callable[[str, Point], bool] | None = None
+    start_delay_s: Callable[[str], float] | None = None
     near_memories: dict[Hashable, PlainMemory] = attrs.field(factory=dict)
     refusal: Exception | None = None
 

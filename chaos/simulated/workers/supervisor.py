@@ -93,6 +93,8 @@ class SimulatedWorker(Worker):
     async def _call(self, process: Process) -> Any:
         """Call the function in a thread. An async one only returns its coroutine there."""
         __tracebackhide__ = True
+        if self._simulation.start_delay_s is not None:
+            await trio.sleep(self._simulation.start_delay_s(self.name))
         try:
             result = await WorkerThread(process, self._function, Context()).serve()
             return await result if inspect.iscoroutine(result) else result

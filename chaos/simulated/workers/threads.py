@@ -137,6 +137,10 @@ def block_on(process: Process, function: Callable[[], Any]) -> Any:
 
 def wait_at(process: Process, point: Point | None, seconds: float) -> None:
     """Sleep in the calling thread, after visiting a fault point if one is given."""
-    if point is not None:
-        on_loop(partial(process.reach, point))
-    block_on(process, partial(process.simulation.world.sleep, max(seconds, STEP_S)))
+
+    async def sleep() -> None:
+        if point is not None:
+            process.reach(point)
+        await process.simulation.world.sleep(max(seconds, STEP_S))
+
+    block_on(process, sleep)
