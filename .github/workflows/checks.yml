@@ -77,6 +77,9 @@ jobs:
           echo "$RUNNER_TEMP/tools/bin" >>"$GITHUB_PATH"
           sudo apt-get update
           sudo apt-get install -y haproxy
+      - name: Pull the base images
+        if: matrix.part == 'tests'
+        run: docker pull python:3.14-slim && docker pull haproxy:lts
       - name: Install Sidekiq
         if: matrix.part == 'applications'
         run: sudo apt-get install -y ruby-sidekiq

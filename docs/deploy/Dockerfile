@@ -12,6 +12,9 @@ COPY chaos chaos
 RUN python -m venv --without-pip /opt/hypercache \
     && pip --python /opt/hypercache/bin/python install --no-cache-dir --no-compile "./[$EXTRAS]" \
     && python -m compileall -q --invalidation-mode unchecked-hash /opt/hypercache/lib
+COPY docs/deploy/healthcheck.py /opt/hypercache/
+# The checkout may be private to its owner
+RUN chmod 644 /opt/hypercache/healthcheck.py
 
 FROM python:3.14-slim
 COPY --from=build /opt/hypercache /opt/hypercache
@@ -27,8 +30,7 @@ RUN install --directory --owner=10001 --group=10001 --mode=700 /var/lib/hypercac
 WORKDIR /var/lib/hypercache
 USER 10001:10001
 EXPOSE 7946 8946
-# Of the process, not of its data: some platforms replace an unhealthy container, and a node that only waits for its
-# data has to stay. The check ignores http_proxy, which Docker may set in every container
-HEALTHCHECK --interval=30s --timeout=10s --start-period=1m CMD ["python", "-c", "import os, ssl, urllib.request as web; web.build_opener(web.ProxyHandler({}), web.HTTPSHandler(context=ssl._create_unverified_context())).open('http' + 's' * ('HYPERCACHE_TLS_CERT' in os.environ) + '://127.0.0.1:8946/healthz')"]
+# Checks liveness, not readiness: some platforms replace unhealthy containers, which would interrupt a recovery
+HEALTHCHECK --interval=30s --timeout=10s --start-period=1m CMD ["python", "/opt/hypercache/healthcheck.py", "/healthz"]
 ENTRYPOINT ["hypercache"]
 CMD ["node"]

@@ -9,12 +9,11 @@ x-node: &node
   depends_on: {identities: {condition: service_completed_successfully}}
   stop_grace_period: 45s  # a clean shutdown takes up to about 35 s
   mem_limit: 1280m  # at least one and a half times HYPERCACHE_MEMORY_MAX, and 500 MiB
-  healthcheck:  # healthy: ready to serve. The check ignores http_proxy, which Docker may set in every container
-    test: [CMD, python, -c, "import urllib.request as web; web.build_opener(web.ProxyHandler({})).open('http://127.0.0.1:8946/readyz')"]
+  healthcheck:  # healthy: ready to serve
+    test: [CMD, python, /opt/hypercache/healthcheck.py, /readyz]
     interval: 10s
     timeout: 10s
     start_period: 10m
-    start_interval: 1s
 
 x-options: &options
   HYPERCACHE_SEED: n1:7946,n2:7946,n3:7946

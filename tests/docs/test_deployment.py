@@ -34,7 +34,6 @@ ROOT = Path(__file__).parents[2]
 DEPLOY = ROOT / "docs/deploy"
 DOCKERFILE = (DEPLOY / "Dockerfile").read_text()
 IMAGE = dict(re.findall(r"(HYPERCACHE_\w+)=(\S+)", DOCKERFILE))
-ASKED = re.compile(r"://127\.0\.0\.1:(\d+)(/\w+)")
 LONGEST_STOP_S = (
     node.REDIS_TIMEOUT_S
     + 3 * node.DRAIN_TIMEOUT_S
@@ -60,7 +59,8 @@ def test_the_image_has_all_packages_and_asks_for_the_health_of_its_node():
     assert config.resp_redeliver == "all"
     ports = [port_of(config.bind), port_of(config.http)]
     assert re.findall(r"^EXPOSE (\d+) (\d+)$", DOCKERFILE, re.MULTILINE) == [tuple(map(str, ports))]
-    assert ASKED.findall(DOCKERFILE) == [(str(ports[1]), "/healthz")]
+    assert f"127.0.0.1:{ports[1]}" in (DEPLOY / "healthcheck.py").read_text()
+    assert 'healthcheck.py", "/healthz"]' in DOCKERFILE
 
 
 @pytest.fixture
@@ -81,17 +81,13 @@ def dialled(monkeypatch):
 
 
 @pytest.mark.parametrize(
-    ("file", "variables", "kind"),
-    [
-        ("Dockerfile", {}, "HTTPConnection"),
-        ("Dockerfile", {"HYPERCACHE_TLS_CERT": "node.pem"}, "HTTPSConnection"),
-        ("compose.yaml", {}, "HTTPConnection"),
-    ],
+    ("variables", "kind"),
+    [({}, "HTTPConnection"), ({"HYPERCACHE_TLS_CERT": "node.pem"}, "HTTPSConnection")],
 )
-def test_a_health_check_asks_its_node_and_no_proxy(file, variables, kind, dialled):
-    [check] = re.findall(r'-c"?, "(.*)"]', (DEPLOY / file).read_text())
-    with patch.dict(os.environ, variables), pytest.raises(urllib.error.URLError):
-        exec(check, {})
+def test_a_health_check_asks_its_node_and_no_proxy(variables, kind, dialled):
+    check = runpy.run_path(str(DEPLOY / "healthcheck.py"))["check"]
+    with patch.dict(os.environ, variables), pytest.raises(SystemExit, match="/healthz"):
+        check("/healthz")
     assert dialled == [(kind, "127.0.0.1", 8946)]
 
 
@@ -134,9 +130,8 @@ def test_the_services_of_compose_are_one_cluster_with_a_volume_each():
         assert service["volumes"] == [f"{name}:{config.data_dir}", identities]
         server = f"server {name} {name}:{port_of(config.resp_ordered)} port {port_of(config.http)}"
         assert server in (DEPLOY / "haproxy/haproxy.cfg").read_text()
-        [(port, path)] = ASKED.findall(service["healthcheck"]["test"][-1])
-        assert port == str(port_of(config.http))
-        assert path in HEALTH_CHECKS
+        assert config.http == IMAGE["HYPERCACHE_HTTP"]
+        assert service["healthcheck"]["test"][-1] in HEALTH_CHECKS
     assert "FOLLOW_DNS" in compose["services"]["redis"]["environment"]
     assert sum("build" in service for service in compose["services"].values()) == 1
     assert set(compose["volumes"]) == {*configs, "auth"}
