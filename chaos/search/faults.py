@@ -50,7 +50,7 @@ SWARM_KINDS: Final = {
     "network": ("drop", "delay", "cut", "clog", "blackhole", "partition"),
     "nodes": ("pause", "lag", "isolate", "crash"),
 }
-RATES: Final = (0.9, 0.7, 0.4, 0.6, 0.15)
+RATES: Final = (1.0, 1.0, 0.6, 0.6, 0.3, 0.5, 0.1)
 """For each round of themes, the probability of a fault at the first write of a line."""
 FAULTS_MAX: Final = 12
 """The limit for one block."""
@@ -139,7 +139,7 @@ class RandomFaults:
         fault_id = rng.randbytes(4).hex()
         is_main = rng.random() < THEME_SHARE and self._main_kind in kinds
         kind = self._main_kind if is_main else rng.choice(kinds)
-        rate = RATES[self._round % len(RATES)] * self._interest(client, point)
+        rate = self._rate_at(client, point)
         rate /= math.sqrt(self._visits[site]) * (1 + self._hits[line])
         is_drawn = rng.random() < rate and self._left > 0
         is_due = is_drawn if self._only is None else fault_id in self._only
@@ -155,14 +155,16 @@ class RandomFaults:
         self.injected.append(InjectedFault(fault_id, self._world.now_s(), text, point.source))
         return True
 
-    def _interest(self, client: str, point: Point) -> float:
-        """Return the factor for the probability of a fault at a point."""
+    def _rate_at(self, client: str, point: Point) -> float:
+        """Return the probability of a fault at the first visit of a point."""
+        rate = RATES[self._round % len(RATES)]
         if self._ttls_s[client] and point.moment in (IN_SLEEP, BEFORE_QUERY):
-            return 1.0
+            return rate
         victim = self._victim()
         if victim and (client != victim or point.moment not in self._moments):
             return 0.0
-        return 1.0 if point.key else FACTORS[point.moment]
+        # An earlier pause would spoil the seeds that aim at the victim's first write.
+        return rate if point.key else FACTORS[point.moment] * (1 - rate if victim else rate)
 
     def _victim(self) -> str:
         """Return the worker that this seed pauses while the others run, if there is one."""
