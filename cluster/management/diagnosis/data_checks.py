@@ -65,6 +65,7 @@ def check_data(situation: Situation) -> Iterator[Finding]:
     if situation.has_disks:
         yield _disks(situation)
         yield _set_aside(situation)
+        yield from _history(situation)
     yield _certificates(nodes)
 
 
@@ -300,6 +301,21 @@ def _sync_s(node: NodeAnswers) -> float:
     """
     medians_s = [percentile(each.syncs, 0.5) or 0.0 for each in node.samples if each.syncs]
     return median_high(medians_s[-RECENT:] or [0.0])
+
+
+def _history(situation: Situation) -> Iterator[Finding]:
+    """Warn if nodes have deleted journal history early: snapshots may then lack pages."""
+    kept_s = {x.id: (x.status.get("disk") or {}).get("history_cut_to_s") for x in situation.nodes}
+    short = [f"{node} ({age_s:.0f} s)" for node, age_s in kept_s.items() if age_s is not None]
+    if short:
+        yield judged(
+            "journal history is kept",
+            f"within the last day, lack of disk space cut the history on {named(short, ', ')}",
+            "enlarge these volumes, or take all snapshots within that time and lower "
+            "--journal-history (docs/operating/disk.md#disk-space-and-speed)",
+            headline="Disk snapshots may not restore ordered databases",
+            is_warning=True,
+        )
 
 
 def _set_aside(situation: Situation) -> Finding:

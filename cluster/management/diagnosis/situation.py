@@ -390,6 +390,8 @@ def _presence(silent: Answer, nodes: Sequence[NodeAnswers], ring: Mapping[str, A
         return Presence.STALLED
     if any(each.state_of(member.id) == ALIVE for each in nodes):
         return Presence.HIDDEN
+    if not nodes and member.state == ALIVE:  # by the member list, as from behind a load balancer
+        return Presence.HIDDEN
     is_owner = member.is_owner
     if ring:
         is_owner = any(each["id"] == member.id for each in ring["nodes"])

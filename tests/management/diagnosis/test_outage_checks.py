@@ -299,6 +299,16 @@ def test_nodes_of_earlier_releases_do_not_say_how_many_keys_lack_a_majority(size
     assert troubles(asked)[-1].headline == f"{headline} unavailable at QUORUM"
 
 
+def test_members_that_a_balancer_lists_as_alive_are_not_called_down():
+    asked = outage(down=("n1", "n2", "n3"))
+    statuses = [
+        attrs.evolve(each, member=attrs.evolve(each.member, state=state))
+        for each, state in zip(asked.statuses, ("alive", "alive", "dead"), strict=True)
+    ]
+    absent = Situation.of(attrs.evolve(asked, statuses=statuses)).absent
+    assert absent == {"n1": Presence.HIDDEN, "n2": Presence.HIDDEN, "n3": Presence.DOWN}
+
+
 EVERY_TROUBLE = {
     "role": "coordinator",
     "release": "0.2.0",
