@@ -49,8 +49,12 @@ from cluster.services.node_context import NodeContext
 INTERVAL_S: Final = float(STEP_S)
 INTERVAL_PER_NODE_S: Final = 0.6
 """Least time between two answers, and for each member."""
-ANSWER_TIMEOUT_S: Final = 1.0
-"""A node that has not answered by then counts as silent."""
+ANSWER_SHARE: Final = 0.5
+"""A node counts as silent after this share of the request's timeout."""
+DATABASES_SHARE: Final = 0.4
+"""The share for checking the ordered databases afterwards."""
+DEAD_WAIT_S: Final = 0.25
+"""The most by which a member that counts as dead delays each overview."""
 TIMES_KEPT: Final = 3
 """A node is slow if it was each of the last times."""
 EVENTS_MAX: Final = 20
@@ -142,7 +146,7 @@ class Overview:
         is_stalled = self._node.node_id not in rings
         latest = max(rings.values(), key=lambda each: each["epoch"], default=None)
         ring = rings.get(self._node.node_id, latest) or await self._answer("ring", {}, timeout_s)
-        ordered = await self._ordered(_answers_to(reports, "status"))
+        ordered = await self._ordered(_answers_to(reports, "status"), DATABASES_SHARE * timeout_s)
         partitions = None
         if ring["digest"] and not is_stalled and may_share_hosts(reports):
             partitions = await self._answer("partitions", {}, timeout_s)
@@ -184,14 +188,12 @@ class Overview:
         for watched in self._watched.values():
             watched.samples = {at: each for at, each in watched.samples.items() if at <= latest}
 
-    async def _ordered(self, statuses: Sequence[Answer]) -> Answer | None:
+    async def _ordered(self, statuses: Sequence[Answer], limit_s: float) -> Answer | None:
         """This node's answer to `databases`, if ordered ones are used."""
         if (holder := holder_of_ordered(statuses)) is None:
             return None
         try:
-            return Answer(
-                holder, await self._answer("databases", {"check": True}, ANSWER_TIMEOUT_S)
-            )
+            return Answer(holder, await self._answer("databases", {"check": True}, limit_s))
         except ClusterError as error:
             return Answer.failed(holder, error)
 
@@ -215,7 +217,9 @@ class Overview:
                 )
                 return
             else:
-                body = await self._ask_other(row["address"], node_id, arguments)
+                body = await self._ask_other(
+                    row["address"], node_id, arguments, ANSWER_SHARE * timeout_s
+                )
         except ClusterError as error:
             answers[node_id] = Answer.failed(member, error)
             return
@@ -231,7 +235,7 @@ class Overview:
                 row["address"],
                 "status",
                 {"partial": 1},
-                ANSWER_TIMEOUT_S / 4,
+                DEAD_WAIT_S,
             )
         except ClusterError:
             return False
@@ -243,13 +247,13 @@ class Overview:
         )
 
     async def _ask_other(
-        self, address: str, node_id: str, arguments: Mapping[str, int]
+        self, address: str, node_id: str, arguments: Mapping[str, int], limit_s: float
     ) -> Mapping[str, Any]:
         """The report of another member; a node of an earlier release is asked for its parts."""
         node = self._node
 
         async def ask(topic: str, **given: int) -> Any:
-            return await ask_member(node, node_id, address, topic, given, ANSWER_TIMEOUT_S)
+            return await ask_member(node, node_id, address, topic, given, limit_s)
 
         try:
             report: Mapping[str, Any] = await ask_or_partial(
