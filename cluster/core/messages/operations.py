@@ -267,7 +267,7 @@ class Atomic:
 
     request_id: int
     level: int
-    """LINEARIZABLE; any other is refused."""
+    """LINEARIZABLE, or QUORUM for an ADD with `NO_LOCK`; see `replicator.requests.fills`."""
     deadline: float
     keys: list[bytes]
     kind: int
