@@ -11,7 +11,7 @@ from typing import Final, NamedTuple
 
 from cluster.client.machine.links import ClientLink, Links, LinkState
 from cluster.client.machine.output import Actions
-from cluster.core.ring.ring_spec import RingSpec, RingWire
+from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import CoreError
 from cluster.wire.client_messages import RingState
 from cluster.wire.handshake import Welcome
@@ -44,7 +44,7 @@ class Connector:
         self._links: Final = links
         self._actions: Final = actions
         self._on_new_home: Final = on_new_home
-        self._last_ring: tuple[RingWire, RingSpec] | None = None
+        self._last_ring: tuple[object, RingSpec] | None = None
 
     # ---------------------------------------------------------------- dialling and closing
 
@@ -176,7 +176,7 @@ class Connector:
             return False
         return ring.epoch >= known.epoch
 
-    def _parse_ring(self, wire: RingWire) -> RingSpec:
+    def _parse_ring(self, wire: object) -> RingSpec:
         """Parse a ring, or reuse the last one: nearly every handshake and probe repeats it."""
         if self._last_ring is None or self._last_ring[0] != wire:
             self._last_ring = wire, RingSpec.from_wire(wire)
