@@ -4,6 +4,8 @@
 
 Only HyperCache's own Python code counts, without trio and the simulated network. The busiest node
 limits a cluster, so its count gives the estimated throughput relative to the smallest cluster.
+Nodes' counts include their background work. Clients find the table of owners already computed,
+which a new process has to do once.
 """
 
 import argparse
@@ -122,7 +124,7 @@ def table(clusters):
             [cost.all_nodes / 1000 for cost in costs],
             [costs[0].busiest_node / cost.busiest_node for cost in costs],
         )
-        cells = [" / ".join(f"{x:,.{int(x < 10)}f}" for x in each if x) for each in columns]
+        cells = [" / ".join(f"{x:,.{int(x < 10)}f}" for x in each) for each in columns]
         lines.append(f"| {load} | {' | '.join(cells)} |")
     return "\n".join(lines)
 
