@@ -53,7 +53,8 @@ SWARM_KINDS: Final = {
 RATES: Final = (1.0, 1.0, 0.6, 0.6, 0.3, 0.5, 0.1)
 """For each round of themes, the probability of a fault at the first write of a line."""
 FAULTS_MAX: Final = 12
-"""The limit for one block."""
+"""The limit for one block. A fault that outlasts a TTL also counts once per `COUNTED_S`."""
+COUNTED_S: Final = 2.0
 OUTLAST_SHARE: Final = 0.8
 OUTLASTED_S_MAX: Final = 60.0
 """Longer TTLs and timeouts are not aimed at, since idle nodes cost CPU time too."""
@@ -206,6 +207,7 @@ class RandomFaults:
             return f"{client} lost its replies for {seconds:.3g} s"
         if self._ttls_s[client] and rng.random() < OUTLAST_SHARE:
             seconds = rng.uniform(1.1, 1.5) * rng.choice([*self._ttls_s[client].values()])
+            self._left -= int(seconds / COUNTED_S)
         self._run(self._stop_after, seconds, getattr(world, kind)(client).stop)
         return f"{client} was {kind}d for {seconds:.3g} s"
 

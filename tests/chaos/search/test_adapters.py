@@ -1,0 +1,157 @@
+"""The Django and Flask backends keep their promises under random faults, with any near cache."""
+
+import logging
+import time
+from contextlib import suppress
+from types import SimpleNamespace
+
+import flask_caching
+import pytest
+from flask import Flask
+
+from chaos.search.findings import shrink
+from chaos.search.trials import Trial
+from cluster.client import Near, django, flask
+from cluster.errors import ClusterError
+from tests.chaos.kit.applications import player
+
+pytestmark = pytest.mark.nightly
+
+ADDRESS = "127.0.0.1:1"
+SEEDS = 45
+STALE_S = 0.3
+NEARS = (None, STALE_S, Near(shared=True))
+
+
+def options_of(world):
+    return {"near": NEARS[world.seed % len(NEARS)]}
+
+
+def django_cache(world):
+    return django.Cache(ADDRESS, {"OPTIONS": options_of(world)})
+
+
+def flask_cache(world):
+    return flask.Cache(ADDRESS, **options_of(world))
+
+
+async def counters(world, backend):
+    cache, attempts, totals, winners = backend(world), [], [], []
+    increment = getattr(cache, "incr", None) or cache.inc
+
+    def count():
+        for _ in range(3):
+            with suppress(ClusterError):
+                winners.append(cache.add("views", 0))
+                attempts.append(1)
+                totals.append(increment("views"))
+
+    async with world.random_faults():
+        await world.run_workers(count)
+    await world.sleep(STALE_S)
+    assert sum(winners) <= 1
+    assert len(totals) == len(set(totals))
+    assert len(totals) <= (await world.run_worker(cache.get, "views") or 0) <= len(attempts)
+
+
+async def failed_writes(world, backend):
+    """A process never reads a value that it has tried to replace or delete."""
+    cache = backend(world)
+
+    def write():
+        for number in range(6):
+            value = None if number % 3 == 2 else number
+            with suppress(ClusterError):
+                cache.delete("session") if value is None else cache.set("session", value)
+            time.sleep(1)
+            with suppress(ClusterError):
+                assert cache.get("session") in (value, None)
+
+    async with world.random_faults(without="crash"):
+        await world.run_worker(write)
+
+
+async def check_invalidation(world, db, read, invalidate):
+    done = []
+
+    def reader():
+        while not done:
+            with suppress(ClusterError):
+                announced = db.announced
+                assert read() >= announced
+            time.sleep(0.5)
+
+    def writer():
+        for _ in range(3):
+            time.sleep(0.5)
+            with suppress(ClusterError):
+                db.price += 1
+                invalidate()
+                time.sleep(STALE_S)
+                db.announced = db.price
+
+    async with world.random_faults():
+        readers = [world.start_worker(reader) for _ in range(2)]
+        done.append(await world.run_worker(writer))
+        for worker in readers:
+            await worker.wait()
+    assert await world.run_worker(read) >= db.announced
+
+
+async def get_or_set(world, backend):
+    cache, db = backend(world), SimpleNamespace(price=0, announced=0)
+    delete = cache.delete if world.seed % 2 else cache.delete_pattern
+    await check_invalidation(
+        world, db, lambda: cache.get_or_set("price", lambda: db.price), lambda: delete("price")
+    )
+
+
+async def memoize(world, backend):
+    config = {"CACHE_TYPE": backend, "CACHE_ARGS": [ADDRESS], "CACHE_OPTIONS": options_of(world)}
+    cache = flask_caching.Cache(Flask(__name__), config=config)
+    db = SimpleNamespace(price=0, announced=0)
+
+    @cache.memoize(timeout=300)
+    def price():
+        return db.price
+
+    await check_invalidation(world, db, price, lambda: cache.delete_memoized(price))
+
+
+async def lock(world, backend):
+    """A lock without a timeout is exclusive, and living workers never leave it behind."""
+    cache, holders, done = backend(world), [], []
+
+    def work():
+        for _ in range(2):
+            with suppress(ClusterError), cache.lock("job", sleep=0.5, blocking_timeout=100):
+                holders.append(1)
+                time.sleep(0.1)
+                assert (holders.pop(), holders) == (1, [])
+        done.append(1)
+        while len(done) < 2:  # its background threads may still have to release the lock
+            time.sleep(1)
+
+    async with world.random_faults(without="crash"):
+        await world.run_workers(work)
+
+
+@pytest.mark.parametrize(
+    ("scenario", "backend"),
+    [
+        (failed_writes, django_cache),
+        (get_or_set, django_cache),
+        (memoize, "cluster.client.flask.caching"),
+        (lock, django_cache),
+        (counters, django_cache),
+        (counters, flask_cache),
+        (failed_writes, flask_cache),
+    ],
+)
+def test_no_seed_fails(scenario, backend, caplog):
+    caplog.set_level(logging.CRITICAL)
+    play = player(scenario, nodes=3, backend=backend)
+    for seed in range(1, SEEDS + 1):
+        if not (result := play(Trial(seed))).has_held:
+            finding = shrink(result, play)
+            pytest.fail("\n".join([f"seed {seed}", finding.result.run.error, *finding.lines()]))
