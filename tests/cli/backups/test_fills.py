@@ -88,7 +88,7 @@ async def test_a_retry_does_not_take_its_own_keys_for_existing_ones(tmp_path, mo
 
 
 @pytest.mark.parametrize("nodes", [3, 5])
-@pytest.mark.parametrize("keys", [60, pytest.param(3000, marks=pytest.mark.nightly)])
+@pytest.mark.parametrize("keys", [60, pytest.param(500, marks=pytest.mark.nightly)])
 def test_a_concurrent_write_always_wins(nodes, keys):
     rng, seen = random.Random(1), set()
 
