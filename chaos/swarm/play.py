@@ -29,7 +29,6 @@ from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
 from chaos.runner.scenario import Scenario
-from chaos.simulated.watch import void_members
 from chaos.simulated.world import SimulatedWorld
 from chaos.swarm.cached_calls import CachedCalls
 from chaos.swarm.loads.bursts import BURST, STEADY_BUSY_MS
@@ -123,7 +122,7 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         trials = Trials(world, plan)
         watcher = await _safety(world, plan, cached_calls, [*locks, *counts, trials], deletes)
         buggify_sites.stop_site("container_is_full")  # a full node rightly refuses writes
-        await _liveness(world, plan, watcher, buggify_sites)
+        await _liveness(world, plan, watcher)
         buggify_sites.stop()
         await _demand_commands(world, plan)
         await _steady_burst(world, plan)
@@ -412,14 +411,9 @@ class _Steps:
             await self._world.restart(node)
 
 
-async def _liveness(
-    world: SimulatedWorld, plan: Plan, watcher: KeyWatcher | None, sites: BuggifySites
-) -> None:
+async def _liveness(world: SimulatedWorld, plan: Plan, watcher: KeyWatcher | None) -> None:
     """Check that every operation works in the core while the outcast is broken."""
     world.heal()
-    if void_members(world.cluster):
-        # Lost probes are a fault: they keep a member degraded, and a degraded member stays void.
-        sites.stop_site("detector_loses_messages")
     await wait_for_void_members(world)
     await _wait_until_recovered(world, has_pages=not WITH_ORDERED.isdisjoint(plan.kinds))
     _break_outcast(world, plan.outcast)
