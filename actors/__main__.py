@@ -70,7 +70,7 @@ def _of_failed_calls(
         warnings += ["messages between actors failed: omit --json to see them"] if messages else []
         return []
     if messages:
-        return ["only messages between actors failed:", *map(lines_view.text, messages)]
+        return ["no failed call matches; actors failed:", *map(lines_view.text, messages)]
     return ["no call failed"]
 
 

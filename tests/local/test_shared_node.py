@@ -224,7 +224,11 @@ def test_the_steps_of_get_or_set_share_a_timeout_and_the_default_is_free(directo
         return get(key, (b"", absent(bytes(16))), options["timeout"])  # a claim that is lost
 
     session = SimpleNamespace(
-        _decide=decide, _encode_value=str.encode, _consistency=2, _read_consistency=2
+        _decide=decide,
+        _driver=framework_store.host,
+        _encode_value=str.encode,
+        _consistency=2,
+        _read_consistency=2,
     )
     node = with_client(
         monkeypatch,

@@ -15,6 +15,7 @@ from cluster.management.diagnosis.findings import Finding
 from cluster.management.diagnosis.situation import Presence, Situation
 from cluster.parsing.values import host_of
 
+_CLIENTS: Final = "clients reach every member"
 _CPU: Final = "nodes are not overloaded"
 _DISTANCE: Final = "nodes are close to each other"
 _HEADROOM: Final = "the others can take the load of a node"
@@ -72,6 +73,7 @@ def _actor_rules(situation: Situation, failures: Sequence[str]) -> Iterator[_Rul
     ]
     yield _Rule(_ACTORS, (_PACE,), [node for node, _ in stalled])
     if nodes := {node for node, actor in stalled if actor in _ON_REQUEST_PATH}:
+        yield _Rule(_ACTORS, (_CLIENTS,), nodes)
         if all(nodes & {*each.nodes} for each in situation.late_places):
             yield _Rule(_ACTORS, (_PROBES, _SUSPICIONS))
         if all(nodes & {*link} for link in situation.distant_links):

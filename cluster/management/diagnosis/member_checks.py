@@ -71,11 +71,12 @@ def _clients(situation: Situation) -> Iterator[Finding]:
     yield judged(
         "clients reach every member",
         named(f"{x} is unreachable for clients on {_hosts_text(hosts[x])}" for x in members),
-        f"open the network from the clients to {names} (hypercache story names their hosts); "
+        f"if this lasts, open the network from the clients to {names} (hypercache story names "
+        "their hosts, and shows whether a node only stalled briefly); "
         "if they are meant to use only the other nodes, do nothing; do not restart any node",
         headline=nodes_that(members, predicate, predicate),
         is_warning=True,
-    )
+    ).about(members)
 
 
 def _hosts_text(count: int) -> str:

@@ -236,7 +236,7 @@ async def test_the_deadline_is_kept_and_told(town):
         town.nodes[0].script = mute
         start = trio.current_time()
         with pytest.raises(
-            Timeout, match="n1 was handling it and gave no answer; whether it took effect"
+            Timeout, match="n1 had the request and gave no answer; whether it took effect"
         ):
             await cache.set("k", 1, timeout=0.3)
         assert 0.3 <= trio.current_time() - start < (0.6 if town.kind == "memory" else 20)

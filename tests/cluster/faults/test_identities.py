@@ -218,7 +218,7 @@ async def test_revocation_during_a_pending_write_reports_an_unknown_outcome(iden
             nursery.start_soon(take_out)
             began = trio.current_time()
             with pytest.raises(
-                Timeout, match=r"shut out while node n1 was handling it.*not known here"
+                Timeout, match=r"shut out while node n1 had the request.*not known here"
             ):
                 await old.set("k", 2)
             assert trio.current_time() - began < 10

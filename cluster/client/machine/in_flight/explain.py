@@ -37,7 +37,7 @@ def no_answer(part: NodePart, why: str, failures: str, owners: Collection[str] =
     """
     operation = part.operation
     unknown = "" if operation.moves_freely else f"; {_UNKNOWN}"
-    had_it = f"while node {part.link.node_id} was handling it and gave no answer"
+    had_it = f"while node {part.link.node_id} had the request and gave no answer"
     had_it += _silent(operation, owners, but=part.link.node_id)
     if type(failures) is NotAccepted:
         had_it += f" ({failures})"

@@ -77,7 +77,7 @@ FAULTS = {
     "WRITING waits for no such ReadRound": afterwards(ReadCoordinator, "submit", take_for_a_write),
     "in the queue of its key": left_out(KeyQueues, "add"),
     "every follow-up is carried out": left_out(Coordinator, "_follow_agenda"),
-    "only a write that asks reserves": left_out(Backlog, "release"),
+    "an ended write reserves none": left_out(Backlog, "release"),
     "held messages have a timer": afterwards(Output, "hold", forget_the_timer),
     "has ended is not kept": afterwards(Stragglers, "keep", close_but_keep),
 }

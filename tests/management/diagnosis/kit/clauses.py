@@ -36,7 +36,7 @@ CLAUSES = {
     r"nodes refuse each other: give (.*) the secret of .*": "correct_secret",
     r"if this persists, give .* in the secret_file .*": None,
     r"look for packet loss (?:at|between) (.*)": "end_delays",
-    r"open the network from the clients to (.*) \(.*": "admit_clients",
+    r"if this lasts, open the network from the clients to (.*) \(.*": "admit_clients",
     r"run a time service .* on (.*)": "set_clocks",
     r"give (.*) the --memory-max of the other nodes": "raise_memory",
     r"to lower it on all nodes, reduce it by at most half per rolling restart": None,
