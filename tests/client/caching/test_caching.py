@@ -191,7 +191,7 @@ async def test_a_later_result_that_is_not_kept_is_told_about_once(town):
                 return later if number else []
 
             rows.__qualname__ = type(later[0]).__name__
-            function = cached(cache, ttl=60, key=str)(rows)
+            function = cached(cache, ttl=60, name=rows.__qualname__, key=str)(rows)
             with logged() as lines:
                 assert await function(0) == []
                 assert [await function(1) is later for _ in range(3)] == [True] * 3
