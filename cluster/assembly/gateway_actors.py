@@ -23,7 +23,7 @@ from cluster.gateway.access.client_slots import ClientSlots
 from cluster.gateway.own_client import HttpDataClient, OwnDriver
 from cluster.gateway.websocket.front_door import FrontDoor, FrontDoorOptions
 from cluster.management.control.actor import ControlActor
-from cluster.management.control.api import ControlAccess, ControlApi
+from cluster.management.control.api import ControlAccess, ControlApi, Standby
 from cluster.management.control.fault_topic import NodeFaults
 from cluster.management.control.lag_injector import LAG_INJECTOR, LagInjector
 from cluster.management.history_keeper import HistoryKeeper
@@ -67,6 +67,7 @@ class GatewayParts:
 
     Attributes:
         control: returns the object that answers questions about the node.
+        standby: returns a new such object; see `Standby`.
         replica_reader: returns the reader of the local records.
         bind: returns the address to listen at, `host:port`.
         on_bound: called with the address once the node listens.
@@ -79,6 +80,7 @@ class GatewayParts:
     """
 
     control: Callable[[], ControlApi]
+    standby: Callable[[], ControlApi]
     replica_reader: Callable[[], ReplicaReader]
     bind: Callable[[], str]
     on_bound: Callable[[str], None]
@@ -120,11 +122,14 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
     return SupervisorSpec("", tuple(specs))
 
 
-def _control(
-    wiring: Wiring, faults: NodeFaults | None = None, api: ControlApi | None = None
-) -> ControlAccess:
+def _control(wiring: Wiring, faults: NodeFaults | None = None) -> ControlAccess:
+    return ControlAccess(wiring.node, wiring.config, wiring.events, wiring.access_control, faults)
+
+
+def _control_with_standby(wiring: Wiring, gateway: GatewayParts) -> ControlAccess:
+    standby = Standby(gateway.control().actor_health, gateway.standby)
     return ControlAccess(
-        wiring.node, wiring.config, wiring.events, wiring.access_control, faults, api=api
+        wiring.node, wiring.config, wiring.events, wiring.access_control, standby=standby
     )
 
 
@@ -177,7 +182,7 @@ def _http(wiring: Wiring, gateway: GatewayParts) -> HttpActor:
     data = DataEndpoints(
         client.cache, config.value_max_bytes, config.read_consistency, config.write_consistency
     )
-    app = make_app(_control(wiring, api=gateway.control()), data, wiring.node)
+    app = make_app(_control_with_standby(wiring, gateway), data, wiring.node)
     return HttpActor(
         app,
         client,
@@ -278,7 +283,7 @@ def _front_door(
             local=wiring.local,
             limits=wiring.limits,
             access_control=wiring.access_control,
-            answer=_control(wiring, api=gateway.control()).answer_to,
+            answer=_control_with_standby(wiring, gateway).answer_to,
             known_boots=boots,
             tickets=tickets,
             has_saved_ring=wiring.has_saved_ring,

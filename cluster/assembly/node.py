@@ -225,13 +225,17 @@ class Node:
     def _find_actor(self, name: str) -> Ref[Any]:
         return self.system.ref(name)
 
-    def _make_control(self) -> ControlApi:
+    def _make_standby(self) -> ControlApi:
+        return self._make_control(self.control)
+
+    def _make_control(self, stalled: ControlApi | None = None) -> ControlApi:
         return ControlApi(
             self._wiring.node,
             self.config,
             self.system,
             self.events,
             end=self.drained.set,
+            stalled=stalled,
             access_control=self._wiring.access_control,
             http_address=self.http_address,
             resp_addresses=resp_advertised(self._wiring.config, self.resp_addresses),
@@ -361,6 +365,7 @@ class Node:
         on_failure = partial(self._on_outdated, 0)  # ends the node without a restart
         gateway = GatewayParts(
             control=lambda: self.control,
+            standby=self._make_standby,
             replica_reader=lambda: self._replicator.replica_reader,
             bind=self._bind_address,
             on_bound=self._on_bound,

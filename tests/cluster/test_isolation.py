@@ -24,9 +24,9 @@ ALLOWED = {
         "*",
         "Wiring.say Wiring.say_held Wiring.happened EventLog ThrottledLog count.__next__",
     ),
-    "plug-in errors are telemetry like the log, and only reports read them": (
+    "plug-in errors and actor crashes are telemetry like the log, and only reports read them": (
         "*",
-        "PluginFailures",
+        "PluginFailures ActorHealth",
     ),
     "clock and network are the machine's": (
         "*",
@@ -44,7 +44,7 @@ ALLOWED = {
     "the node above the actors knows their names and its address, and ends them": (
         "*",
         "Wiring.local Node._bind_address Node._client_environment Node._on_bound",
-        "Node._on_outdated Node._on_fenced Node._inherit",
+        "Node._on_outdated Node._on_fenced Node._inherit Node._make_standby",
     ),
     "a message for several peers is encoded once": ("peers link-* front_door session-*", "Codec"),
     "frozen, with a dict or list that is filled once": ("*", "RingView Hello"),

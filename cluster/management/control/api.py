@@ -141,6 +141,17 @@ def control_ref(node: NodeContext) -> Ref[ToControl]:
     return cast("Ref[ToControl]", node.refs.control)
 
 
+@attrs.frozen
+class Standby:
+    """Lets a port answer `STATUS_TOPICS` itself while the actor `control` is stalled.
+
+    Each request gets a new `ControlApi`, because actors must not share the state of topics.
+    """
+
+    health: ActorHealth
+    new_api: Callable[[], "ControlApi"]
+
+
 class ControlAccess:
     """Lets one actor use the control topics, which the actor `control` answers.
 
@@ -161,10 +172,9 @@ class ControlAccess:
         access_control: AccessControl,
         faults: NodeFaults | None = None,
         *,
-        api: "ControlApi | None" = None,
+        standby: Standby | None = None,
     ) -> None:
-        self._api: Final = api
-        """Answers `STATUS_TOPICS` in the caller's task while the actor `control` is stalled."""
+        self._standby: Final = standby
         self._node: Final = node
         self._config: Final = config
         self.registry: Final = node.registry
@@ -190,7 +200,7 @@ class ControlAccess:
         """Return the metrics as text, as an identity may see them."""
         busiest = self.access_control.busiest_clients
         clients = scraped_clients(busiest, self._node.environment.now(), asker)
-        problems = self._api.actor_health.problems() if self._api else ()
+        problems = self._standby.health.problems() if self._standby else ()
         return await scrape(self._node, asker, clients, *actor_families(Registry(), problems))
 
     async def answer_to(
@@ -227,8 +237,8 @@ class ControlAccess:
         asker: Identity = UNRESTRICTED,
     ) -> Any:
         """Ask for the body of a topic; returns and raises as `ControlApi.answer`."""
-        if self._api and topic in STATUS_TOPICS and self._api.actor_health.delayed(["control"]):
-            return await self._api.answer(topic, arguments, timeout_s, asker)
+        if self._standby and topic in STATUS_TOPICS and self._standby.health.delayed(["control"]):
+            return await self._standby.new_api().answer(topic, arguments, timeout_s, asker)
         request = AnswerTopic(Arguments(topic, dict(arguments), asker), timeout_s)
         try:
             return await ask(control_ref(self._node), request, timeout_s + LATE_S)
@@ -318,6 +328,7 @@ class ControlApi(ControlAccess):
         resp_addresses: Mapping[PortKind, str] | None = None,
         faults: NodeFaults | None = None,
         certificates: Certificates | None = None,
+        stalled: "ControlApi | None" = None,
     ) -> None:
         """Creates the topics of one node.
 
@@ -332,15 +343,20 @@ class ControlApi(ControlAccess):
             resp_addresses: where clients reach the Redis ports that are open.
             faults: how to inject faults into this node; None if that is off.
             certificates: TLS of its connections; None if they have none.
+            stalled: the object that this one replaces for one request; see `Standby`.
         """
-        super().__init__(node, config, events, access_control, faults, api=self)
+        health = stalled.actor_health if stalled else ActorHealth(system)
+        standby = Standby(health, lambda: self)
+        super().__init__(node, config, events, access_control, faults, standby=standby)
         self._system = system
-        self.actor_health: Final = ActorHealth(system)
+        self.actor_health: Final[ActorHealth] = health
         self.http_address: Final = http_address
         self._resp_addresses: Final = resp_addresses or {}
         self.channels: Final = Channels(node.environment.now, config.clock_offset_max_ms)
-        self._started_at = node.environment.now()
-        self._drain: Final = DrainTopic(node, self._own_status, end)
+        self._started_at: float = node.environment.now()
+        self._drain: Final[DrainTopic] = DrainTopic(node, self._own_status, end)
+        if stalled:
+            self._started_at, self._drain.ending = stalled._started_at, stalled._drain.ending  # noqa: SLF001 - same class
         self._ring: Final = RingTopics(node, self._own_status)
         self._live: Final = LiveTopics(
             node,
