@@ -32,8 +32,8 @@ from chaos.runner.command import (
     show,
 )
 from chaos.runner.scenario import Scenario, load
-from chaos.search.findings import Finding, is_repeatable, shrink
-from chaos.search.trials import Trial, TrialResult, format_faults, parse_faults, play_trial
+from chaos.search.findings import SearchFinding, is_repeatable, shrink
+from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
 from chaos.swarm.pool import Lost, Pool
 from cluster.cli.terminal.quoting import harmless
 from cluster.unix import IS_UNIX
@@ -107,7 +107,7 @@ def _run(arguments: argparse.Namespace) -> int:
     return run.verdict.exit_code
 
 
-def _find(arguments: argparse.Namespace) -> Finding:
+def _find(arguments: argparse.Namespace) -> SearchFinding:
     """Return the run to report. A simulated failure is shrunk and replayed first."""
     if why := bad_paths(arguments):
         raise ScenarioError(why)
@@ -115,32 +115,34 @@ def _find(arguments: argparse.Namespace) -> Finding:
         if number is not None and number < 1:
             raise ScenarioError(f"{flag}: must be at least 1, not {number}")
     if arguments.seeds is None:
-        first = _checked(_play(arguments, Trial(arguments.seed, arguments.faults, is_final=True)))
+        first = _checked(
+            _play(arguments, SeedTrial(arguments.seed, arguments.faults, is_final=True))
+        )
     elif arguments.faults is None:
         first = _search(arguments)
     else:
         raise ScenarioError("--faults belongs to one seed: leave out --seeds")
     if first.has_held:
-        return Finding(first, 0)
+        return SearchFinding(first, 0)
     if arguments.processes or arguments.faults is not None or not is_repeatable(first):
-        return Finding(first, len(first.faults))
+        return SearchFinding(first, len(first.faults))
     arguments.folder = first.run.trace_dir
     pool = _pool(_play_quietly, arguments, jobs=1)
 
-    def play(trial: Trial) -> TrialResult:
+    def play(trial: SeedTrial) -> TrialResult:
         [(_, result)] = pool.run(partial(next, iter([trial]), None))
         return _checked(result)
 
     finding = shrink(first, play)
     if finding.result is first and first.run.trace_dir:  # its traces must not be overwritten
-        return attrs.evolve(finding.confirmed_by(play(Trial(first.run.seed))), result=first)
+        return attrs.evolve(finding.confirmed_by(play(SeedTrial(first.run.seed))), result=first)
     return finding.confirmed_by(play(finding.trial))
 
 
 def _search(arguments: argparse.Namespace) -> TrialResult:
     """Return the result of the lowest seed that fails, or else of the last seed."""
     seeds = range(arguments.seed, arguments.seed + arguments.seeds)
-    trials = (Trial(seed, is_final=seed == seeds[-1] or arguments.processes) for seed in seeds)
+    trials = (SeedTrial(seed, is_final=seed == seeds[-1] or arguments.processes) for seed in seeds)
     jobs = 1 if arguments.processes else arguments.jobs or os.cpu_count() or 1
     results = _pool(_play, arguments, jobs).run(partial(next, trials, None))
     early: dict[int, TrialResult | str | Lost] = {}
@@ -162,7 +164,7 @@ def _search(arguments: argparse.Namespace) -> TrialResult:
 
 def _pool(
     play: Callable[..., TrialResult | str], arguments: argparse.Namespace, jobs: int
-) -> Pool[Trial, TrialResult | str]:
+) -> Pool[SeedTrial, TrialResult | str]:
     method = "fork" if IS_UNIX else "spawn"
     if IS_UNIX and arguments.seeds is None:  # the application has run in this process
         method = "forkserver"
@@ -176,12 +178,12 @@ def _checked(result: TrialResult | str | Lost) -> TrialResult:
     raise ScenarioError(result if isinstance(result, str) else f"a run was lost: {result.reason}")
 
 
-def _play_quietly(arguments: argparse.Namespace, trial: Trial) -> TrialResult | str:
+def _play_quietly(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
     with redirect_stdout(StringIO()), redirect_stderr(StringIO()):
         return _play(arguments, trial)
 
 
-def _play(arguments: argparse.Namespace, trial: Trial) -> TrialResult | str:
+def _play(arguments: argparse.Namespace, trial: SeedTrial) -> TrialResult | str:
     """Load and run the scenario; return the result, or why it cannot be loaded."""
     logger.remove()  # a new interpreter starts with the default handler
     random.seed(trial.seed)

@@ -9,7 +9,7 @@ import attrs
 
 from chaos.checkers.phrases import counted
 from chaos.history.result import Verdict
-from chaos.search.trials import Trial, TrialResult
+from chaos.search.trials import SeedTrial, TrialResult
 from chaos.swarm.shrink import RUNS_MAX, minimize
 
 SHRINKING_S_MAX: Final = 3600.0
@@ -19,7 +19,7 @@ LEFTOVER: Final = "state left by an earlier run (a global, a file, a database ro
 
 
 @attrs.frozen
-class Finding:
+class SearchFinding:
     """A failure.
 
     Attributes:
@@ -33,16 +33,16 @@ class Finding:
     warning: str = ""
 
     @property
-    def trial(self) -> Trial:
+    def trial(self) -> SeedTrial:
         """The trial that repeats it for the report."""
         ids = tuple(each.id for each in self.result.faults)
-        return Trial(self.result.run.seed, ids, is_final=True)
+        return SeedTrial(self.result.run.seed, ids, is_final=True)
 
-    def confirmed_by(self, replay: TrialResult) -> "Finding":
+    def confirmed_by(self, replay: TrialResult) -> "SearchFinding":
         """Return the finding after another run of its `trial`."""
         warning = self.warning or _difference(self.result, replay)
         result = replay if replay.failure == self.result.failure else self.result
-        return Finding(result, self.found_with, warning)
+        return SearchFinding(result, self.found_with, warning)
 
     def lines(self) -> Iterator[str]:
         """Describe the remaining faults, and warn if the replay differed."""
@@ -74,13 +74,13 @@ def is_repeatable(result: TrialResult) -> bool:
     return result.run.verdict is not Verdict.USAGE and not result.has_hung
 
 
-def shrink(first: TrialResult, play: Callable[[Trial], TrialResult]) -> Finding:
+def shrink(first: TrialResult, play: Callable[[SeedTrial], TrialResult]) -> SearchFinding:
     """Remove the faults that a failure does not need. The caller must then confirm the finding."""
-    found = Finding(first, len(first.faults))
+    found = SearchFinding(first, len(first.faults))
     if not (first.faults and is_repeatable(first)):
         return found
     seed, durations_s = first.run.seed, list[float]()
-    replay = play(Trial(seed))
+    replay = play(SeedTrial(seed))
     found = found.confirmed_by(replay)
 
     @cache
@@ -88,7 +88,7 @@ def shrink(first: TrialResult, play: Callable[[Trial], TrialResult]) -> Finding:
         nonlocal found
         if len(durations_s) >= RUNS_MAX or sum(durations_s) >= SHRINKING_S_MAX:
             return False
-        result = play(Trial(seed, ids))
+        result = play(SeedTrial(seed, ids))
         durations_s.append(result.run.duration_s)
         if result.failure == first.failure:
             found = attrs.evolve(found, result=result)

@@ -27,8 +27,8 @@ from actors.testing import HorizonPassed
 from chaos.errors import ScenarioError
 from chaos.history.result import Verdict
 from chaos.runner.scenario import Scenario
-from chaos.search.findings import LEFTOVER, Finding, is_repeatable, shrink
-from chaos.search.trials import Trial, TrialResult, format_faults, parse_faults, play_trial
+from chaos.search.findings import LEFTOVER, SearchFinding, is_repeatable, shrink
+from chaos.search.trials import SeedTrial, TrialResult, format_faults, parse_faults, play_trial
 from chaos.simulated.watch import Stuck
 from chaos.simulated.workers.patches import Patches, current_process
 from chaos.simulated.workers.points import is_users
@@ -104,10 +104,10 @@ class _Test:
         self._item: Final = item
         self._scenario: Final = scenario
         self._time_limit_s: Final = time_limit_s
-        self._trial = Trial(1)
+        self._trial = SeedTrial(1)
         self._result: TrialResult | None = None
         self._error: BaseException | None = None
-        self._finding: Finding | None = None
+        self._finding: SearchFinding | None = None
         self._first_error: BaseException | None = None
         self._fixture_failure = ""
         self._unreported_s = 0.0
@@ -142,15 +142,15 @@ class _Test:
         if count < 1:
             raise pytest.UsageError(f"--hypercache-seeds must be 1 or more, not {count}")
         if option.hypercache_faults is not None:
-            self._trial = Trial(first, parse_faults(option.hypercache_faults), is_final=True)
+            self._trial = SeedTrial(first, parse_faults(option.hypercache_faults), is_final=True)
             return
         try:
             for seed in range(first, first + count):
-                if not (result := self._run_unreported(Trial(seed))).has_held:
+                if not (result := self._run_unreported(SeedTrial(seed))).has_held:
                     self._first_error = self._error
                     finding = shrink(result, self._run_unreported)
                     may_check = seed > first and is_repeatable(result)
-                    if may_check and not self._run_unreported(Trial(first)).has_held:
+                    if may_check and not self._run_unreported(SeedTrial(first)).has_held:
                         warning = f"seed {first} passed, but now fails. Likely cause: {LEFTOVER}"
                         finding = attrs.evolve(finding, warning=warning)
                     self._finding, self._trial = finding, finding.trial
@@ -159,7 +159,7 @@ class _Test:
             self._fixture_failure = str(error)
         self._trial = attrs.evolve(self._trial, is_final=True)
 
-    def _run_unreported(self, trial: Trial) -> TrialResult:
+    def _run_unreported(self, trial: SeedTrial) -> TrialResult:
         item: Any = self._item
         self._trial, self._result = trial, None
         # With its parent as the next item, only the test's own fixtures are torn down.
@@ -185,7 +185,7 @@ class _Test:
                 if self._fixture_failure:
                     pytest.fail(f"a fixture failed:\n{self._fixture_failure}", pytrace=False)
                 return
-            finding = (finding or Finding(result, len(result.faults))).confirmed_by(result)
+            finding = (finding or SearchFinding(result, len(result.faults))).confirmed_by(result)
             error = self._error if finding.result is result else error
         run = finding.result.run
         error = error or AssertionError(run.error or "HyperCache has violated a guarantee")
@@ -205,7 +205,7 @@ class _Test:
             )  # fmt: skip
         return result
 
-    def _report(self, finding: Finding) -> Iterator[str]:
+    def _report(self, finding: SearchFinding) -> Iterator[str]:
         run = finding.result.run
         yield from (f"violated {each.property}: {each.text}" for each in run.violations)
         yield from finding.lines()

@@ -19,7 +19,7 @@ NO_FAULTS: Final = "none"
 
 
 @attrs.frozen
-class Trial:
+class SeedTrial:
     """What to run.
 
     Attributes:
@@ -73,7 +73,7 @@ def format_faults(faults: Iterable[InjectedFault]) -> str:
 
 
 def play_trial(
-    scenario: Scenario, trial: Trial, **options: Any
+    scenario: Scenario, trial: SeedTrial, **options: Any
 ) -> tuple[TrialResult, BaseException | None]:
     """Return the result, and the exception that ended the run; see `run_simulated` for options."""
     faults: list[InjectedFault] = []

@@ -36,7 +36,7 @@ from chaos.simulated.watch import (
 from chaos.simulated.workers.clients import add_fault_points
 from chaos.simulated.workers.patches import current_process
 from chaos.simulated.workers.process import Simulation
-from chaos.simulated.workers.supervisor import Supervisor
+from chaos.simulated.workers.supervisor import WorkerSupervisor
 from chaos.world import Worker, World
 from chaos.world.base import (
     CRASHED,
@@ -170,7 +170,7 @@ class SimulatedWorld(World):
         cluster.network.delivery.on_backlog = self._take_backlog
         cluster.network.faults.on_hit = self.traces.hits.append
         self.traces.anchor_s = WALL_START_MS / 1000
-        self.supervisor: Final = Supervisor(Simulation(self, cluster, nursery))
+        self.supervisor: Final = WorkerSupervisor(Simulation(self, cluster, nursery))
         self.open_random_faults: Callable[..., AbstractAsyncContextManager[None]] | None = None
         """Implements `random_faults`. It is provided by `chaos.search`, which shrinks them."""
         self.spawn(self._watch)

@@ -103,7 +103,7 @@ class SimulatedWorker(Worker):
                 raise
 
 
-class Supervisor:
+class WorkerSupervisor:
     """The workers of one run.
 
     Attributes:

@@ -10,7 +10,7 @@ import pytest
 from flask import Flask
 
 from chaos.search.findings import shrink
-from chaos.search.trials import Trial
+from chaos.search.trials import SeedTrial
 from cluster.client import Near, django, flask
 from cluster.errors import ClusterError
 from tests.chaos.kit.applications import player
@@ -152,6 +152,6 @@ def test_no_seed_fails(scenario, backend, caplog):
     caplog.set_level(logging.CRITICAL)
     play = player(scenario, nodes=3, backend=backend)
     for seed in range(1, SEEDS + 1):
-        if not (result := play(Trial(seed))).has_held:
+        if not (result := play(SeedTrial(seed))).has_held:
             finding = shrink(result, play)
             pytest.fail("\n".join([f"seed {seed}", finding.result.run.error, *finding.lines()]))

@@ -5,7 +5,7 @@ import time
 import pytest
 
 from chaos.search.findings import shrink
-from chaos.search.trials import Trial
+from chaos.search.trials import SeedTrial
 from tests.chaos.kit.applications import holds, player
 from tests.chaos.search.programs import PROGRAMS
 
@@ -14,7 +14,7 @@ pytestmark = [pytest.mark.nightly, pytest.mark.parametrize("program", PROGRAMS)]
 
 def test_the_bug_is_found_and_shrunk(program):
     play = player(program, nodes=3, is_fixed=False)
-    first = next(each for each in map(play, map(Trial, range(1, 51))) if not each.has_held)
+    first = next(each for each in map(play, map(SeedTrial, range(1, 51))) if not each.has_held)
     finding = shrink(first, play)
     finding = finding.confirmed_by(play(finding.trial))
     print(f"\n{program.__name__}, seed {first.run.seed}", *finding.lines(), sep="\n")  # noqa: T201
