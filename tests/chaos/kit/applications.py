@@ -4,7 +4,7 @@ import inspect
 from functools import partial
 
 from chaos.runner.scenario import Scenario
-from chaos.search.trials import Trial, play_trial
+from chaos.search.trials import SeedTrial, play_trial
 
 
 def player(scenario, *, nodes=1, horizon_s=3600, **arguments):
@@ -14,7 +14,7 @@ def player(scenario, *, nodes=1, horizon_s=3600, **arguments):
 
 
 def attempt(scenario, seed=1, **options):
-    return player(scenario, **options)(Trial(seed))
+    return player(scenario, **options)(SeedTrial(seed))
 
 
 def holds(scenario, seed=1, **options):
