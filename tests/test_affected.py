@@ -12,6 +12,7 @@ pytestmark = pytest.mark.slow  # it needs ruff, which the fast tests do not inst
 ROOT = Path(__file__).parents[1]
 FILES = {
     "pyproject.toml": "",
+    ".importlinter": "",
     "README.md": "",
     "shop/__init__.py": "",
     "shop/prices.py": "",
@@ -69,8 +70,9 @@ def test_a_file_affects_its_users_and_the_tests_that_read_files(script, edited, 
     assert chosen(script) == users | {"test_pages"}
 
 
-def test_settings_affect_all_tests(script):
-    Path("pyproject.toml").write_text("# edited")
+@pytest.mark.parametrize("edited", ["pyproject.toml", ".importlinter"])
+def test_settings_affect_all_tests(script, edited):
+    Path(edited).write_text("# edited")
     assert chosen(script) == {"tests"}
 
 
