@@ -1,1 +1,1 @@
-"""The rules of the failure detector: SWIM with Lifeguard. `detector` is the way in."""
+"""The failure detector's core: SWIM with Lifeguard. The entry point is `detector`."""

@@ -1,29 +1,29 @@
-"""The failure detector: SWIM with Lifeguard, as a state machine of messages and times.
+"""The failure detector: SWIM with Lifeguard, as a state machine driven by messages and time.
 
 Das, Gupta, Motivala, "SWIM: Scalable Weakly-consistent Infection-style Process Group Membership
-Protocol" (DSN 2002); Dadgar et al., "Lifeguard" (DSN 2018). In each interval one member is probed,
-in turn. If it does not answer, and other members cannot reach it either, it is suspected
-(`suspect`), and gossip spreads this to all members. Unless it refutes in time it is declared
-`dead`. Only the member itself can end either state.
+Protocol" (DSN 2002); Dadgar et al., "Lifeguard" (DSN 2018). One member is probed per interval, in
+round-robin order. If it does not answer and other members cannot reach it either, it becomes
+`suspect`, and gossip spreads this to all members. Unless it refutes the suspicion in time, it is
+declared `dead`. Only the member itself can end either state.
 
-The differences from the papers, and the reasons:
+Differences from the papers:
 
-* The interval never grows, only timeouts do: a node that doubts its own health notices just as
-  quickly that all is well again. Pings are repeated within a probe.
-* The accuser probes a suspect in every interval, and some of the members that learn of the
-  suspicion probe it, too. So there is soon a confirmation or a refutation.
-* A member that others can reach and this node cannot is `unreachable` here. Other nodes are not
-  told, since it is alive. This is how a connection shows that is cut in one direction.
-* One member that is dead or has left is probed in each interval, in turn and for ever, so that a
-  network partition of any length heals. A new connection leads to a probe at once.
-* A member is suspected only if it has sent a message of this protocol in its current boot.
-* A probe that may be queued behind a large message has no verdict while that makes progress.
-* After a pause of its own, the node suspects no other member for a while.
-* A node that is pinged shortly before its own next probe begins that probe at once. So all nodes
-  come to probe at about the same moment, and an idle process wakes up once in an interval instead
-  of three times.
+* A poor health score lengthens timeouts but not the probe interval, so an unhealthy node notices
+  its recovery just as quickly. Pings are repeated within a probe.
+* The accuser probes a suspect in every interval, and some members that hear of the suspicion probe
+  it too. A confirmation or refutation therefore follows quickly.
+* A member that only other nodes can reach is `unreachable` on this node. This is not gossiped,
+  since the member is alive. A connection that is cut in one direction shows up this way.
+* Each interval also probes one member that is dead or has left, in round-robin order and
+  indefinitely, so that a network partition of any length heals. A new connection triggers an
+  immediate probe.
+* A member is suspected only if it has sent a SWIM message in its current boot.
+* A probe that may be queued behind a large message cannot fail while that message makes progress.
+* After a stall, the node briefly stops suspecting other members.
+* A node that is pinged shortly before its next probe starts that probe immediately. This
+  synchronizes the nodes, so that an idle process wakes up once per interval instead of three times.
 
-This module does no I/O: it is told whether there is a connection, and what time it is.
+This module does no I/O: the caller reports connections and passes in the time.
 """
 
 import random
@@ -59,14 +59,14 @@ from cluster.core.values import BootId, NodeId
 SYNC_INTERVAL_S: Final = 30.0
 GOSSIP_INTERVAL_S: Final = 0.2
 EARLY: Final = 0.5
-"""Part of an interval by which the next one may begin early, if the node is awake anyway. With a
-half, one of any two nodes can follow the other; with more, they would chase each other."""
+"""Fraction of an interval by which the next one may start early if the node is awake anyway. With
+half, one of any two nodes can follow the other; with more, they would trigger each other."""
 QUIET_INTERVALS: Final = 2.0
-"""Intervals for which a node that was paused suspects no member."""
+"""Number of intervals after a stall during which the node suspects no member."""
 
 LEAVE_TIMEOUT_S: Final = 0.5
 NEWS_MAX: Final = 64
-"""Most updates that a message may carry. Lists of members may carry one for each member."""
+"""Maximum number of gossip updates per message. A `StateList` may instead carry one per member."""
 
 
 @attrs.frozen
@@ -74,16 +74,16 @@ class SwimOutput:
     """The actions that follow from an event.
 
     Attributes:
-        sends: messages, each with the member to send it to.
-        verdicts: members whose observed state has changed, in this order.
+        sends: the messages to send, each with its recipient.
+        verdicts: changes to the observed state of members, in order.
         probe_times_s: the members that have just answered, each with its response time.
-        late: those of these members whose ping had to be repeated.
-        queued: members whose probe has waited behind a large message.
-        overdue: connected members that have just missed the timeout of a probe.
+        late: the members in `probe_times_s` whose ping had to be repeated.
+        queued: members whose probe was delayed by a large message.
+        overdue: connected members whose probe has just passed its first timeout.
         is_degraded: see `Prober.degraded_until`.
         distant: see `Prober.distant`.
-        has_left: whether all members have acknowledged that this node leaves, or did not answer.
-        wake_at: when to call `wake`, on the clock whose time is passed in.
+        has_left: whether every member has acknowledged this node's departure or timed out.
+        wake_at: when to call `wake`, on the caller's clock.
     """
 
     sends: Sequence[tuple[NodeId, SwimMessage]]
@@ -99,7 +99,7 @@ class SwimOutput:
 
 
 class Swim:
-    """The failure detector of one node; see the module."""
+    """One node's failure detector. Its event methods return a `SwimOutput` to carry out."""
 
     def __init__(
         self,
@@ -122,7 +122,7 @@ class Swim:
         self._next_gossip = now
         self._quiet_until = now
         self._farewells: dict[int, float] | None = None
-        """The deadlines of unanswered farewell pings, by number; None until this node leaves."""
+        """Deadlines of unanswered leave pings, by sequence number; None until this node leaves."""
         self._reactions: Final[dict[type, Callable[[KnownMember, Any, float, int], None]]] = {
             Ping: self._on_ping,
             Ack: self._on_ack,
@@ -135,17 +135,17 @@ class Swim:
 
     @property
     def counters(self) -> SwimCounters:
-        """Counts of events since the start."""
+        """Event counts since startup."""
         return self.members.counters
 
     # ------------------------------------------------------------------ events
 
     def begin(self, now: float) -> SwimOutput:
-        """Return when to wake up first."""
+        """Return the initial output, which says when to call `wake` first."""
         return self._output(self._time(now))
 
     def introduce(self, node_id: NodeId, boot: BootId, now: float) -> SwimOutput:
-        """Add a member, in this boot or a later one."""
+        """Add a member, or record that it has a later boot."""
         own_now = self._time(now)
         self.members.introduce(node_id, boot)
         return self._output(own_now)
@@ -163,7 +163,7 @@ class Swim:
         return self._output(own_now)
 
     def unlinked(self, node_id: NodeId, now: float) -> SwimOutput:
-        """Note that the connection to a member is down, and probe it at once through others."""
+        """Note that the connection to a member is down, and start an indirect probe immediately."""
         own_now = self._time(now)
         member = self.members.known.get(node_id)
         if member is not None and member.linked:
@@ -180,7 +180,7 @@ class Swim:
         return self._output(own_now)
 
     def probe_now(self, node_id: NodeId, now: float) -> SwimOutput:
-        """Probe a member, since another part of this node doubts that it answers."""
+        """Probe a member now, because another actor suspects that it is unresponsive."""
         own_now = self._time(now)
         member = self.members.known.get(node_id)
         if member is not None and not self.members.leaving:
@@ -192,7 +192,7 @@ class Swim:
         self._prober.progressed(node_id)
 
     def leave(self, now: float) -> SwimOutput:
-        """Tell all members that this node leaves.
+        """Tell all members that this node is leaving.
 
         `has_left` is set once each of them has acknowledged it or timed out.
         """
@@ -208,7 +208,7 @@ class Swim:
         return self._output(own_now)
 
     def wake(self, now: float) -> SwimOutput:
-        """Do what is due at the time that the last output named."""
+        """Run the work that is due. Call this at the `wake_at` of the last output."""
         own_now = self._time(now)
         for indirect in self._indirect_probes.due_nacks(own_now):
             self._sender.send(indirect.requester, Nack(indirect.their_seq))
@@ -226,9 +226,9 @@ class Swim:
         Args:
             sender: the member, from the handshake of its connection.
             boot: its boot, from the same handshake.
-            message: a `SwimMessage` whose fields have the right types.
-            now: the time in seconds.
-            wall_ms: the wall clock, against which boots are judged.
+            message: a `SwimMessage` whose field types have been validated.
+            now: the current time in seconds.
+            wall_ms: the wall clock time, used to reject boot ids from the future.
         """
         own_now = self._time(now)
         self.counters.messages_received += 1
@@ -260,7 +260,7 @@ class Swim:
             self._begin_interval(own_now)
 
     def _on_ack(self, member: KnownMember, ack: Ack, own_now: float, _wall_ms: int) -> None:
-        """Take the answer to a farewell, to this node's probe, or to one for another member."""
+        """Handle the ack of a leave ping, a direct probe or an indirect probe."""
         if self._farewells is not None:  # this node is leaving
             self._farewells.pop(ack.seq, None)
             return
@@ -275,7 +275,7 @@ class Swim:
     def _on_request(
         self, requester: KnownMember, request: PingRequest, own_now: float, _wall_ms: int
     ) -> None:
-        """Probe a member for another one that cannot reach it: SWIM's indirect probe."""
+        """Start an indirect probe on behalf of a member that cannot reach the target."""
         target = self.members.known.get(request.target)
         if target is None or not target.linked:
             self._sender.send(requester.node_id, Nack(request.seq))
@@ -295,7 +295,7 @@ class Swim:
     def _on_digest(
         self, sender: KnownMember, message: StateDigest, own_now: float, _wall_ms: int
     ) -> None:
-        if not (sender.answers or self.members.leaving):  # each new connection brings a digest
+        if not (sender.answers or self.members.leaving):  # a digest is sent on each reconnect
             self._prober.reconnected(sender, own_now)
         if message.digest != self.members.digest():
             states = StateList(self.members.all_news(), answer=True)
@@ -304,8 +304,8 @@ class Swim:
     def _on_list(
         self, sender: KnownMember, message: StateList, own_now: float, wall_ms: int
     ) -> None:
-        """Merge the whole view of a member, and send back what it lacks if it asks for that."""
-        if len(message.members) > self._settings.members_max + 1:  # with the sender itself
+        """Merge a member's full view, and reply with the updates it lacks if it asked for them."""
+        if len(message.members) > self._settings.members_max + 1:  # plus one for the sender
             self.counters.news_refused += 1
             return
         theirs = {}
@@ -321,10 +321,10 @@ class Swim:
             if lacking:
                 self._sender.send(sender.node_id, StateList(lacking, answer=False))
 
-    # ------------------------------------------------------------------ time
+    # ------------------------------------------------------------------ timers
 
     def _time(self, now: float) -> float:
-        """Return the time on the node's own clock; if the node is late, adjust its health score."""
+        """Convert `now` to `OwnTime`. If the timer is late, worsen the health score."""
         own_now, late_s = self._clock.read(now)
         if late_s >= LATE_S:
             self.members.health.worsen()
@@ -333,7 +333,7 @@ class Swim:
         return own_now
 
     def _run(self, own_now: float) -> None:
-        """Do what is due: probe, declare suspects dead, and gossip."""
+        """Run the work that is due: probe, declare suspects dead, and gossip."""
         members = self.members
         quiet = own_now < self._quiet_until
         self._prober.run(own_now, quiet=quiet)
@@ -347,7 +347,7 @@ class Swim:
             self._sender.gossip()
 
     def _begin_interval(self, own_now: float) -> None:
-        """Probe the members that are due, and now and then compare views with a random member."""
+        """Probe the members that are due, and periodically compare views with a random member."""
         self._next_probe = own_now + self._settings.probe_interval_s
         self._prober.begin_interval(own_now)
         if own_now >= self._next_sync:
@@ -356,7 +356,7 @@ class Swim:
                 self._sender.digest_to(node)
 
     def _wake_at(self, own_now: float) -> float:
-        """Return when something is due next, on the clock of `OwnTime`."""
+        """Return the next deadline, in `OwnTime`."""
         if self._farewells is not None:
             return min((*self._farewells.values(), own_now + SYNC_INTERVAL_S))
         times = [self._next_probe]
@@ -369,7 +369,7 @@ class Swim:
         return min(times)
 
     def _output(self, own_now: float) -> SwimOutput:
-        """Take all that has gathered for the shell since the last output."""
+        """Return and clear everything collected since the last output."""
         wake_at = self._clock.sleep_until(self._wake_at(own_now))
         verdicts = tuple(self.members.verdicts.values())
         self.members.verdicts = {}

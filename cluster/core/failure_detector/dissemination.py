@@ -1,11 +1,11 @@
-"""Gossip: updates about members that travel with messages that are sent anyway.
+"""Gossip: membership updates that are piggybacked on other messages.
 
-Das, Gupta, Motivala, "SWIM" (DSN 2002), section 4.1: each update is passed on a few times more than
-the logarithm of the number of members, the least passed on first. That reaches all members with
-high probability. A newer update about a member replaces the older one, so that there is at most one
-for each member.
+Das, Gupta, Motivala, "SWIM" (DSN 2002), section 4.1. The number of times each update is sent is a
+small multiple of the logarithm of the cluster size, which reaches all members with high
+probability. The least-sent updates go first. A newer update about a member replaces the older one,
+so the queue holds at most one per member.
 
-The updates in one message are bounded by count and bytes, however many are waiting.
+The number and size of the updates in one message are bounded, however many are queued.
 """
 
 import heapq
@@ -51,9 +51,8 @@ class GossipQueue:
         """Pick the updates that go with the next message.
 
         Args:
-            members: number of members, which determines how often an update is passed on.
-            first: update that the receiver must get before all others, if any; it counts towards
-                the limits.
+            members: number of members, which determines how many times an update is sent.
+            first: an update to put before all others, if any. It counts towards the limits.
         """
         if not self._waiting and first is None:
             return []
@@ -75,10 +74,10 @@ class GossipQueue:
 
 
 def transmissions(members: int) -> int:
-    """Return how often each update is passed on."""
+    """Return how many times each update is sent in a cluster of this size."""
     return math.ceil(RETRANSMIT_FACTOR * math.log10(members + 1))
 
 
 def _rank(rumour: _QueuedUpdate) -> tuple[int, int]:
-    """Order updates: the least passed on first, then the newest."""
+    """Return the sort key: least-sent updates first, then the newest."""
     return rumour.passed_on, -rumour.number

@@ -1,18 +1,18 @@
-"""Lifeguard: a failure detector that doubts its own health before it suspects others.
+"""Lifeguard: makes the failure detector account for its own slowness before suspecting others.
 
 Dadgar, Phillips, Currey, "Lifeguard: Local Health Awareness for More Accurate Failure Detection"
-(DSN 2018). Most false suspicions are raised by nodes that are slow themselves. There are three
-parts:
+(DSN 2018). Most false suspicions are raised by nodes that are slow themselves. This module has
+three parts:
 
-* `LocalHealth` (section IV.A): a score of how unhealthy this node seems to be. The higher it is,
-  the longer the node waits for others. It rises when helpers do not answer either, when this node
-  has to refute a suspicion, and when its event loop is late.
+* `LocalHealth` (section IV.A): a score of how unhealthy this node seems to be. A higher score
+  lengthens probe timeouts. It rises when the helpers of a failed probe do not answer either, when
+  this node has to refute a suspicion, and when its event loop is late.
 * `Suspicion` (IV.B): the fewer members confirm a suspicion, the longer the suspect has to refute
   it.
-* `OwnTime`: time in which this node did not run does not count as time in which others failed to
-  answer. The paper has no such clock; it relies on the score alone.
+* `OwnTime`: time during which this node was stalled does not count towards timeouts. The paper has
+  no such clock; it relies on the score alone.
 
-The buddy system (IV.C), which tells a suspect first, is in `sending`, where gossip is chosen.
+The buddy system (IV.C), which notifies a suspect first, is in `sending`.
 """
 
 import math
@@ -33,14 +33,14 @@ LATE_S: Final = 0.1
 """A node whose timers are at least this late counts as unhealthy."""
 
 PAUSE_S: Final = 0.5
-"""A node whose timers are at least this late was paused: it listens before it suspects others."""
+"""A timer this late indicates a stall, after which the node briefly suspects no member."""
 
 CONFIRMATIONS: Final = 2
-"""Further accusers that make a suspicion as short as it can be."""
+"""Number of additional accusers that reduces a suspicion to its minimum duration."""
 
 SUSPICION_FACTOR: Final = 4.0
 SUSPICION_FACTOR_MAX: Final = 6.0
-"""How many times longer than the shortest a suspicion lasts if no other member confirms it."""
+"""Duration of an unconfirmed suspicion, as a multiple of the minimum duration."""
 
 
 class LocalHealth:
@@ -55,19 +55,19 @@ class LocalHealth:
         return self.score + 1
 
     def worsen(self) -> None:
-        """Raise the score: something went wrong that this node itself may have caused."""
+        """Raise the score after a failure that this node itself may have caused."""
         self.score = min(SCORE_MAX, self.score + 1)
 
     def improve(self) -> None:
-        """Lower the score: a member has answered in time."""
+        """Lower the score after a successful probe."""
         self.score = max(0, self.score - 1)
 
 
 class OwnTime:
-    """A clock that stands still while this node does not run.
+    """A clock that stops while this node is stalled.
 
-    The node sets the time until which it will sleep (`sleep_until`). If it wakes up later, the
-    difference is subtracted.
+    The node declares its next wake-up time with `sleep_until`. If it wakes up late, the delay is
+    subtracted from the clock.
     """
 
     def __init__(self) -> None:
@@ -80,7 +80,7 @@ class OwnTime:
         """Return the time on this clock, and how late the node is (0 if on time), in seconds."""
         late_s = now - self._due
         if abs(late_s) < ROUNDING_S:
-            # A timer set by a difference of floats may fire slightly early: that is on time.
+            # Floating-point rounding can make a timer fire slightly early. Treat it as on time.
             self._own = max(self._own, self._own_due)
             return self._own, _ON_TIME
         if late_s > TOLERATED_S:
@@ -99,15 +99,15 @@ class OwnTime:
 
 @attrs.define
 class Suspicion:
-    """A suspicion of one member, which has some time to refute it.
+    """A suspicion that a member is dead, and the deadline for refuting it.
 
     Attributes:
         began: when this node first learned of the suspicion.
-        shortest_s: how long it lasts if enough members confirm it, or if there are too few to do
-            so.
-        members: how many members there are.
-        accusers: the members that accuse, in order. Their number is bounded; further ones would
-            change nothing.
+        shortest_s: its duration if enough members confirm it, or if the cluster is too small for
+            that.
+        members: the cluster size.
+        accusers: the accusing members, in order. Only as many are kept as can shorten the
+            suspicion.
     """
 
     began: float
@@ -116,7 +116,7 @@ class Suspicion:
     accusers: dict[str, None] = attrs.field(factory=dict)
 
     def confirm(self, accuser: str) -> bool:
-        """Add an accuser. Returns whether this is new and worth passing on."""
+        """Add an accuser, and return whether that is new information worth gossiping."""
         if accuser in self.accusers or len(self.accusers) > CONFIRMATIONS:
             return False
         self.accusers[accuser] = None
@@ -126,9 +126,9 @@ class Suspicion:
     def ends_at(self) -> float:
         """When the member is declared dead unless it refutes.
 
-        The logarithm in the number of accusers is the paper's: the first confirmation counts most.
+        As in the paper, the timeout falls logarithmically, so the first confirmation counts most.
         """
-        if self.members - 2 < CONFIRMATIONS:  # besides the accused and its first accuser
+        if self.members - 2 < CONFIRMATIONS:  # excluding the suspect and its first accuser
             return self.began + self.shortest_s
         agreeing = max(0, len(self.accusers) - 1)
         share = math.log(agreeing + 1) / math.log(CONFIRMATIONS + 1)

@@ -4,20 +4,20 @@ There is one `KnownMember` for each member. It holds the update with the highest
 (`swim.precedence`), and what this node has observed itself: whether there is a connection to the
 member, and whether the member has answered.
 
-**Which updates are believed.** A member's own updates hold, whatever others have said about it.
-Updates from others must be plausible: about a member that was introduced, in a boot that has begun
-by this node's wall clock, with a refutation count near the known one (each refutation raises it by
-one). All others are refused and counted. So are a later boot of a member that has just answered in
-its known boot, and a suspicion raised by an unknown member or by the suspect itself. If this node
-itself is accused, it refutes: it says that it is alive, with a refutation count above that of the
-accusation. No other node ever raises that count.
+**Accepted updates.** A member's own messages override what others say about it. An update from
+another node must be plausible: the member has been introduced, the boot is not in the future by
+this node's wall clock, and the refutation count is close to the known one (each refutation adds
+one). Other updates are rejected and counted. So are a later boot of a member that is still
+answering in its known boot, and a suspicion raised by an unknown member or by the suspect itself.
+If this node is accused, it refutes the accusation by announcing that it is alive with a higher
+refutation count. No other node ever raises that count.
 
-**Nothing is forgotten.** A dead member stays known, together with the update that declared it dead,
-so that older updates about it never count again. Only the member itself can end that state, by a
-higher refutation count or a later boot.
+**Dead members are remembered**, together with the update that declared them dead, so that older
+updates about them never apply again. Only the member itself can end that state, with a higher
+refutation count or a later boot.
 
-This module sends nothing. Updates to spread go to `gossip_queue`, and changes that other parts of
-this node must know go to `verdicts`.
+This module sends nothing. It adds updates for other nodes to `gossip_queue`, and state changes for
+this node's other actors to `verdicts`.
 """
 
 import enum
@@ -35,11 +35,11 @@ from cluster.core.ring.ring_spec import MEMBERS_MAX
 from cluster.core.values import COUNTER_BITS, NO_BOOT, BootId, NodeId
 
 COUNTER_LEAP_MAX: Final = 1_000
-"""How far a second-hand refutation count may be above the one that this node knows."""
+"""How far a refutation count reported by a third party may exceed the known count."""
 
 
 class ObservedState(enum.StrEnum):
-    """A member as this node sees it."""
+    """The state of a member as this node sees it."""
 
     ALIVE = "alive"
     UNREACHABLE = "unreachable"
@@ -59,7 +59,7 @@ _OBSERVED_STATES: Final = {
 
 @attrs.frozen
 class MemberChange:
-    """How this node sees a member in one of its boots."""
+    """A member's new observed state, and the boot to which it applies."""
 
     node_id: NodeId
     boot: BootId
@@ -72,12 +72,12 @@ class SwimSettings:
     """Times and limits of the failure detector.
 
     Attributes:
-        probe_interval_s: pause between two probes. Each member is probed once in as many intervals
-            as there are members.
+        probe_interval_s: time between two probes. With n other members, each is probed once every n
+            intervals.
         probe_timeout_s: how long a member may take to answer before other members are asked to
             probe it. After twice this time it is suspected.
-        sample: number of random members to probe in each interval; 0 probes one, in turn.
-        members_max: most members that are remembered.
+        sample: number of random members to probe per interval; 0 probes one, round-robin.
+        members_max: maximum number of members to track.
         clock_offset_max_ms: how far the clocks of other nodes may be ahead.
     """
 
@@ -90,13 +90,13 @@ class SwimSettings:
 
 @attrs.define
 class SwimCounters:
-    """Counts of events since the start."""
+    """Event counts since startup."""
 
     probes_answered: int = 0
     probes_failed: int = 0
     probes_void: int = 0
-    """Probes without a verdict: this node itself had been paused, or the member has refuted or
-    restarted meanwhile."""
+    """Failed probes that were ignored: this node had stalled, the member refuted a suspicion or
+    restarted meanwhile, or a large message delayed the probe."""
     probes_indirect: int = 0
     """Failed probes of members that another node could still reach."""
     suspicions: int = 0
@@ -106,7 +106,7 @@ class SwimCounters:
     messages_received: int = 0
     bytes_sent: int = 0
     news_refused: int = 0
-    """Implausible updates, messages that are too long, and members and indirect probes beyond the
+    """Implausible updates, oversized messages, and members or indirect probes that exceed the
     limits."""
     news_unknown: int = 0
     """Updates about members that have not been introduced yet."""
@@ -114,7 +114,7 @@ class SwimCounters:
 
 @attrs.define
 class KnownMember:
-    """One member. Its state holds for one boot and refutation count (`boot`, `counter`)."""
+    """The state of one member. It applies to one `boot` and refutation count (`counter`)."""
 
     node_id: NodeId
     boot: BootId
@@ -122,15 +122,15 @@ class KnownMember:
     state: MemberState = MemberState.ALIVE
     suspicion: Suspicion | None = None
     linked: bool = False
-    """Whether there is a connection to send by."""
+    """Whether there is a connection to the member."""
     answers: bool = True
     """Whether it answered this node's last probe. If not, other nodes may still reach it."""
     is_degraded: bool = False
-    """What it reported in its last `Ack`."""
+    """The `is_degraded` flag of its last `Ack`."""
     proven: BootId = NO_BOOT
-    """The latest boot in which this node has met it, by handshake or message."""
+    """Its latest boot that this node has seen directly, in a handshake or message."""
     spoken: BootId = NO_BOOT
-    """The latest boot in which this node has received a message of this protocol from it."""
+    """Its latest boot from which this node has received a SWIM message."""
     told: tuple[BootId, ObservedState] | None = None
     """The boot and state in the last verdict about it; None before the first."""
 
@@ -146,7 +146,7 @@ class KnownMember:
 
     @property
     def observed_state(self) -> ObservedState:
-        """How this node sees the member."""
+        """The member's state as this node sees it."""
         if self.state is MemberState.ALIVE and not self.answers:
             return ObservedState.UNREACHABLE
         return _OBSERVED_STATES[self.state]
@@ -160,7 +160,7 @@ class KnownMember:
 
 
 class Members:
-    """All members that one node knows, except itself; see the module."""
+    """All members that one node knows, except itself."""
 
     def __init__(
         self, node_id: NodeId, boot: BootId, settings: SwimSettings, rng: random.Random
@@ -173,7 +173,7 @@ class Members:
         self.leaving = False
         self.known: dict[NodeId, KnownMember] = {}
         self.order: list[NodeId] = []
-        """All members, each inserted at a random place: the order in which they are probed."""
+        """The probe order. Each new member is inserted at a random position."""
         self.suspects: dict[NodeId, KnownMember] = {}
         self.gone: dict[NodeId, KnownMember] = {}
         """Members that are dead or have left."""
@@ -182,18 +182,17 @@ class Members:
         self.counters: Final = SwimCounters()
         self._digest = 0
         self._digest_of: int | None = None
-        """The `version` of which `_digest` was computed."""
+        """The `version` for which `_digest` was computed."""
         self.version = 0
-        """Rises with every change that could alter the digest."""
+        """Increases with every change that could alter the digest."""
         self.verdicts: dict[NodeId, MemberChange] = {}
-        """By member that is seen differently than before: its latest state, to be reported
-        next."""
+        """The latest state of each member whose change has not been reported yet."""
         self.accused: list[NodeId] = []
         """Members that other nodes have just accused. This node may want to probe them itself."""
 
     @property
     def count(self) -> int:
-        """Members that are neither dead nor have left, this node included."""
+        """The number of members that are not dead and have not left, including this node."""
         return len(self.known) - len(self.gone) + 1
 
     def own_news(self) -> SwimUpdate:
@@ -202,12 +201,12 @@ class Members:
         return SwimUpdate(self.node_id, self.boot, self.counter, state)
 
     def all_news(self) -> list[SwimUpdate]:
-        """Return the updates about all members, this node included, sorted by id."""
+        """Return the update about this node, followed by those about all others sorted by id."""
         known = [self.known[node].news() for node in sorted(self.known)]
         return [self.own_news(), *known]
 
     def digest(self) -> int:
-        """Return a hash of this node's view, equal on nodes that agree; accusers are left out."""
+        """Return a hash of this node's view, excluding accusers. It is equal if two views agree."""
         if self._digest_of != self.version:
             rows = sorted((n.node_id, *map(int, precedence(n))) for n in self.all_news())
             self._digest = xxhash.xxh3_64_intdigest(repr(rows).encode())
@@ -219,7 +218,7 @@ class Members:
         self.leaving = True
         self.version += 1
 
-    # ------------------------------------------------------------------ first hand
+    # ------------------------------------------------------------------ direct observations
 
     def introduce(self, node_id: NodeId, boot: BootId) -> KnownMember | None:
         """Add a member, or note that it has a later boot.
@@ -242,12 +241,13 @@ class Members:
         return member
 
     def met(self, node_id: NodeId, boot: BootId, counter: int | None = None) -> KnownMember | None:
-        """Note the boot, and perhaps the refutation count, that a member itself has sent.
+        """Record the boot and, if given, the refutation count received from a member itself.
 
         Args:
             node_id: the member.
             boot: its boot, from the handshake of its connection.
-            counter: refutation count in its message; None if there was only a handshake.
+            counter: the refutation count in its message; None for a handshake or a message without
+                one.
 
         Returns:
             The member; None if it is not known, its boot has ended, or its refutation count is
@@ -263,15 +263,15 @@ class Members:
         if counter is not None:
             member.spoken = boot
         if boot != member.boot:
-            # If its boot is later than the known one, the member has restarted. If it is earlier,
-            # other nodes named a later boot that this node has never met, and that was not true.
+            # A later boot means that the member has restarted. An earlier one means that the known
+            # boot came from incorrect gossip, since this node never saw it directly.
             self._set(member, boot, counter or 0, MemberState.ALIVE)
         elif counter is not None and counter > member.counter:
             self._set(member, boot, counter, MemberState.ALIVE)
         return member
 
     def answered(self, member: KnownMember) -> None:
-        """Note that a member has answered a probe of this node."""
+        """Note that a member has answered this node's probe."""
         member.answers = True
         self._tell(member)
 
@@ -297,7 +297,7 @@ class Members:
         self._apply(member, attrs.evolve(member.news(), state=MemberState.DEAD, by=""), now)
 
     def forget(self, node_id: NodeId) -> None:
-        """Remove a member that owned nothing and will not be back."""
+        """Remove a member that owned nothing and is not expected to return."""
         if self.known.pop(node_id, None) is not None:
             self.order.remove(node_id)
             self.suspects.pop(node_id, None)
@@ -306,7 +306,7 @@ class Members:
             self.accused = [each for each in self.accused if each != node_id]
             self.version += 1
 
-    # ------------------------------------------------------------------ hearsay
+    # ------------------------------------------------------------------ gossip from other nodes
 
     def hear(self, news: SwimUpdate, sender: NodeId, now: float, wall_ms: int) -> None:
         """Apply an update about a member that `sender` passed on, if it is plausible and newer."""
@@ -332,12 +332,12 @@ class Members:
     def _credible(
         self, news: SwimUpdate, member: KnownMember, sender: NodeId, wall_ms: int
     ) -> bool:
-        """Whether an update about another member is plausible, by the rules of the module."""
+        """Return whether an update about another member is plausible; see the module docstring."""
         ahead_ms = (news.boot >> COUNTER_BITS) - wall_ms
         if ahead_ms > self.settings.clock_offset_max_ms + BOOT_SLACK_MS:
             return False
         if news.boot > member.boot and member.in_touch:
-            return False  # this node is in touch with the known boot, and will notice its end
+            return False  # the known boot still answers, and this node would notice a restart
         known_count = member.counter if news.boot == member.boot else 0
         if news.counter > COUNTER_MAX:
             return False
@@ -349,14 +349,14 @@ class Members:
         return node_id == self.node_id or node_id in self.known
 
     def _hear_of_myself(self, news: SwimUpdate) -> None:
-        """Take an update about this node, and refute it if it is a current accusation."""
+        """Handle an update about this node, and refute it if it is a current accusation."""
         if news.boot > self.boot or news.counter >= COUNTER_MAX:
             self.counters.news_refused += 1  # a boot or count that this node never had
             return
         if news.boot < self.boot or news.counter < self.counter or self.leaving:
             return
         if news.counter > self.counter:
-            self.counters.news_refused += 1  # only this node raises it, but it must outrank this
+            self.counters.news_refused += 1  # invalid, but the refutation must still outrank it
             self.counter = news.counter
         if news.state is not MemberState.ALIVE:
             self._refute()
@@ -368,7 +368,7 @@ class Members:
         self.health.worsen()
         self.gossip_queue.add(self.own_news())
 
-    # ------------------------------------------------------------------ what holds
+    # ------------------------------------------------------------------ state changes
 
     def _apply(self, member: KnownMember, news: SwimUpdate, now: float) -> None:
         self._set(member, news.boot, news.counter, news.state)
@@ -379,7 +379,7 @@ class Members:
         self.gossip_queue.add(member.news())
 
     def _confirm(self, member: KnownMember, news: SwimUpdate) -> None:
-        """Add the accuser in an update to a suspicion, and gossip it if that is new."""
+        """Add the update's accuser to the current suspicion, and gossip it if it is new."""
         suspicion = member.suspicion
         if suspicion is not None and suspicion.confirm(news.by):
             self.gossip_queue.add(member.news())
@@ -401,7 +401,7 @@ class Members:
         self._tell(member)
 
     def _tell(self, member: KnownMember) -> None:
-        """Add a verdict about a member if its boot or state differs from the last one."""
+        """Add a verdict if the member's boot or state has changed since the last verdict."""
         standing = member.observed_state
         if member.told != (member.boot, standing):
             member.told = (member.boot, standing)

@@ -1,8 +1,8 @@
-"""Chooses the members that a failure detector probes, and judges the outcome.
+"""Chooses which members to probe, and evaluates the results.
 
-In each interval these are probed: the next member in turn, some of those that did not answer the
-last time, and one that is dead or has left. `probes` describes how a probe runs, and `members` what
-follows from a suspicion.
+Each interval probes the next member in round-robin order, some members that failed their last
+probe, and one member that is dead or has left. `probes` describes the steps of a probe, and
+`members` describes the effects of a suspicion.
 """
 
 import random
@@ -19,22 +19,22 @@ from cluster.core.values import BootId, NodeId
 HELPERS: Final = 3
 
 WATCHED_MAX: Final = 3
-"""Members that did not answer and are probed again in each interval, besides the one in turn."""
+"""Maximum number of unresponsive members to probe per interval, besides the regular probe."""
 
 LOOKERS: Final = 8
-"""About how many of the nodes that learn of a suspicion probe the suspect themselves."""
+"""Approximate number of nodes that probe a suspect after hearing of the suspicion."""
 
 REPROBE_AFTER_S: Final = 0.2
 """A member that answered within this time is not probed again on request."""
 
 DEGRADED_S: Final = 30.0
-"""How long a late answer counts against this node."""
+"""How long a late answer counts as evidence that this node is degraded."""
 WITNESSES_MIN: Final = 2
-"""The late answers of one member do not show at which end the fault is."""
+"""Minimum number of members with late answers. One alone does not show which end is at fault."""
 
 
 class Prober:
-    """The probes of one node. Times are on its own clock."""
+    """Runs one node's probes. Times are in `OwnTime`."""
 
     def __init__(
         self, members: Members, sender: Sender, settings: SwimSettings, rng: random.Random
@@ -50,16 +50,16 @@ class Prober:
         self._turn_gone = 0
         self._turn_watched = 0
         self.times_s: list[tuple[NodeId, float]] = []
-        """How long members took to answer, since this list was last taken."""
+        """The response time of each probe answered since the last output."""
         self.late: list[NodeId] = []
-        """Those of them whose ping had to be repeated."""
+        """The members in `times_s` whose ping had to be repeated."""
         self.queued: list[NodeId] = []
-        """Members whose probe has waited behind a large message."""
+        """Members whose probe was delayed by a large message."""
         self.overdue: list[NodeId] = []
-        """Connected members that have missed a timeout, since this list was last taken."""
+        """Connected members whose probe has passed its first timeout since the last output."""
         self.degraded_until = -inf
-        """Until when this node is *degraded*: most members answer it late, so the fault is its
-        own."""
+        """When this node stops being *degraded*, which means that most members answer it late and
+        the fault is therefore local."""
         self._late_at: dict[NodeId, float] = {}
         self._round_trips: dict[NodeId, RoundTrips] = {}
         self._far: frozenset[NodeId] = frozenset()
@@ -67,16 +67,16 @@ class Prober:
 
     @property
     def distant(self) -> frozenset[NodeId]:
-        """The members far from this node if a majority is near it; otherwise only this node."""
+        """The members far from this node, or only this node if it is not near a majority."""
         is_central = 2 * len(self._far.difference(self._members.gone)) < self._members.count
         return self._far if is_central else frozenset([self._members.node_id])
 
     @property
     def wake_at(self) -> float | None:
-        """When a probe next needs attention; None if none is under way."""
+        """The next deadline of any probe; None if no probe is in progress."""
         return self._probes.wake_at
 
-    # ------------------------------------------------------------------ whom
+    # ------------------------------------------------------------------ choosing members
 
     def begin_interval(self, own_now: float) -> None:
         """Probe the members that are due in this interval."""
@@ -84,7 +84,7 @@ class Prober:
             self.probe(member, own_now)
 
     def _regular(self) -> list[KnownMember]:
-        """Pick the next member in turn, or some at random if `sample` is set."""
+        """Pick the next member in round-robin order, or random members if `sample` is set."""
         known, order = self._members.known, self._members.order
         if self._settings.sample:
             there = [node for node in order if not known[node].gone]
@@ -98,7 +98,7 @@ class Prober:
         return []
 
     def _watched(self) -> list[KnownMember]:
-        """Return the silent members to probe again. If there are too many, they rotate."""
+        """Return the unresponsive members to probe again, rotating if there are too many."""
         silent = [
             each
             for each in self._members.known.values()
@@ -111,10 +111,9 @@ class Prober:
         return silent
 
     def _next_dead(self) -> list[KnownMember]:
-        """Pick one connected member that is dead or has left, in turn.
+        """Pick one connected member that is dead or has left, in round-robin order.
 
-        Such members are probed for ever, in case they are alive after all. Without a connection
-        that would be pointless.
+        Such members are probed indefinitely, in case they are alive after all.
         """
         dead = [each for each in self._members.gone.values() if each.linked]
         if not dead:
@@ -137,7 +136,7 @@ class Prober:
             self.probe(member, own_now)
 
     def progressed(self, node_id: NodeId) -> None:
-        """Excuse the current probe of a member, which may be queued behind a large message."""
+        """Note that a member's current probe may be queued behind a large message."""
         if (probe := self._probes.of(node_id)) is not None:
             probe.is_behind_transfer = True
 
@@ -153,14 +152,14 @@ class Prober:
             self._probes.end(under_way)
 
     def probe_suspects(self, own_now: float) -> None:
-        """Probe some members that other nodes have just accused, chosen at random."""
+        """Probe newly accused members at random, so that about `LOOKERS` nodes probe each."""
         accused, self._members.accused = self._members.accused, []
         for node in accused:
             if self._rng.random() * self._members.count < LOOKERS:
                 self.probe(self._members.known[node], own_now)
 
     def probe(self, member: KnownMember, own_now: float) -> None:
-        """Begin a probe, unless one of the member's current boot is under way."""
+        """Start a probe, unless one is already in progress for the member's current boot."""
         under_way = self._probes.of(member.node_id)
         if under_way is not None and under_way.boot != member.boot:
             self._probes.end(under_way)
@@ -176,13 +175,13 @@ class Prober:
             probe.ask_at = own_now
         self._continue(probe, own_now)
 
-    # ------------------------------------------------------------------ a probe
+    # ------------------------------------------------------------------ running probes
 
     def run(self, own_now: float, *, quiet: bool) -> None:
         """Continue or end the probes that are due.
 
         Args:
-            own_now: the time on this node's own clock.
+            own_now: the current time in `OwnTime`.
             quiet: whether to ignore failures, since this node itself may be the cause.
         """
         for probe in self._probes.due(own_now):
@@ -193,7 +192,7 @@ class Prober:
                 self._continue(probe, own_now)
 
     def _continue(self, probe: MemberProbe, own_now: float) -> None:
-        """Ping the member, and ask helpers, as far as each is due."""
+        """Send the next ping and the requests to helpers, if they are due."""
         member = self._members.known[probe.target]
         if probe.next_ping <= own_now:
             probe.pinged(own_now)
@@ -262,12 +261,12 @@ class Prober:
         self._members.answered(member)
 
     def _note_late(self, member: KnownMember, own_now: float) -> None:
-        """Note a late answer. Late answers of a majority make this node degraded."""
+        """Record a late answer. This node is degraded if a majority of its peers answer late."""
         if not member.answers or self._answered_in.get(member.node_id) != member.boot:
-            return  # The probe has waited for the end of an outage, or for new connections.
+            return  # The delay was caused by an outage or by connection setup.
         self.late.append(member.node_id)
         self._late_at[member.node_id] = own_now
-        # Peers that do not answer at all are no evidence that this node is well.
+        # Leave unresponsive peers out: they are not evidence that this node is healthy.
         peers = sum(each.in_touch for each in self._members.known.values())
         needed = max(WITNESSES_MIN, peers // 2 + 1)
         times = sorted(self._late_at.values())
@@ -287,7 +286,7 @@ class Prober:
         self._members.hear(news, helper.node_id, own_now, wall_ms)
 
     def on_nack(self, helper: KnownMember, seq: int) -> None:
-        """Note that a helper has no answer either, but does receive this node's messages."""
+        """Note that a helper received the request but has not reached the member either."""
         probe = self._probes.get(seq)
         if probe is not None and helper.node_id in probe.helpers:
             probe.helpers[helper.node_id] = True

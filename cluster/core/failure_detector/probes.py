@@ -1,16 +1,15 @@
-"""Keeps track of the probes under way: when to ping, when to ask helpers, when to give up.
+"""Tracks the probes in progress: when to ping, when to ask helpers and when to give up.
 
-SWIM, section 3.1. A probe begins with a `Ping`. It is repeated a few times, since a lost message
-does not mean a dead member. After one timeout, or at once if there is no connection, other members
-are asked to ping the member as well (`PingRequest`): that tells a dead member from a broken
-connection. After two timeouts the probe has failed. Timeouts grow with the score of a node that
-doubts its own health (`lifeguard`).
+See SWIM, section 3.1. A probe starts with a `Ping`, which is repeated a few times in case it is
+lost. After one timeout, or immediately if there is no connection, other members (*helpers*) are
+asked to ping the member too (`PingRequest`). This distinguishes a dead member from a broken
+connection. After two timeouts, the probe has failed. Timeouts grow with the node's health score
+(`lifeguard`).
 
-A member that is asked for help runs an indirect probe: it pings the member and passes on the
-answer. If there is none yet, it says so in time (`Nack`), so that the requester knows that its
-request has arrived.
+A helper runs an indirect probe: it pings the member and forwards the answer. If no answer arrives,
+it sends a `Nack` before the timeout, so that the requester knows that its request was received.
 
-This module only says what to send when. `prober` decides what the outcome means.
+This module only keeps the schedule. `prober` interprets the results.
 """
 
 from typing import Final
@@ -22,12 +21,12 @@ from cluster.core.values import BootId, NodeId
 PINGS_PER_TIMEOUT: Final = 3
 INDIRECT_PROBES_MAX: Final = 64
 NACK_SHARE: Final = 0.8
-"""Part of the timeout after which a helper reports that it has no answer yet."""
+"""Fraction of the timeout after which a helper reports that it has no answer yet."""
 
 
 @attrs.define
 class MemberProbe:
-    """A probe of one member. Times are on the node's own clock."""
+    """A probe of one member. Times are in `OwnTime`."""
 
     seq: int
     target: NodeId
@@ -48,26 +47,26 @@ class MemberProbe:
 
     @property
     def ends_at(self) -> float:
-        """When the probe has failed."""
+        """When the probe fails if it is still unanswered."""
         return self.began + 2 * self.timeout_s
 
     @property
     def wake_at(self) -> float:
-        """When this probe next needs attention."""
+        """When the probe's next step is due."""
         due = min(self.next_ping, self.ends_at)
         return due if self.asked else min(due, self.ask_at)
 
     def was_repeated_by(self, now: float) -> bool:
-        """Whether the first ping has not been answered before the second one was due."""
+        """Return whether the second ping was due by `now`."""
         return now >= self.began + self.timeout_s / PINGS_PER_TIMEOUT
 
     def pinged(self, now: float) -> None:
-        """Schedule the next ping. The one that was due has been sent, if there is a connection."""
+        """Schedule the next ping."""
         self.next_ping = now + self.timeout_s / PINGS_PER_TIMEOUT
 
 
 class Probes:
-    """The probes of this node, at most one for each member."""
+    """This node's probes in progress, at most one per member."""
 
     def __init__(self) -> None:
         self._by_seq: dict[int, MemberProbe] = {}
@@ -87,11 +86,11 @@ class Probes:
         return probe
 
     def of(self, target: NodeId) -> MemberProbe | None:
-        """Return the probe of this member that is under way, if any."""
+        """Return this member's probe in progress, if any."""
         return self._by_target.get(target)
 
     def get(self, seq: int) -> MemberProbe | None:
-        """Return the probe with this sequence number, if it is under way."""
+        """Return the probe with this sequence number, if it is in progress."""
         return self._by_seq.get(seq)
 
     def end(self, probe: MemberProbe) -> None:
@@ -99,12 +98,12 @@ class Probes:
         del self._by_seq[probe.seq], self._by_target[probe.target]
 
     def due(self, now: float) -> list[MemberProbe]:
-        """List the probes that need attention now, the oldest first."""
+        """Return the probes whose next step is due, oldest first."""
         return [probe for probe in self._by_seq.values() if probe.wake_at <= now]
 
     @property
     def wake_at(self) -> float | None:
-        """When a probe next needs attention; None if none is under way."""
+        """The next deadline of any probe; None if no probe is in progress."""
         return min((probe.wake_at for probe in self._by_seq.values()), default=None)
 
 
@@ -122,7 +121,7 @@ class IndirectProbe:
 
     @property
     def wake_at(self) -> float:
-        """When this probe next needs attention."""
+        """When the probe's next step is due."""
         return self.ends_at if self.nacked else self.nack_at
 
 
@@ -144,7 +143,7 @@ class IndirectProbes:
         now: float,
         timeout_s: float,
     ) -> bool:
-        """Register an indirect probe; False if there are too many."""
+        """Register an indirect probe; return False if there are too many."""
         if len(self._by_seq) >= INDIRECT_PROBES_MAX:
             return False
         nack_at = now + NACK_SHARE * timeout_s
@@ -171,5 +170,5 @@ class IndirectProbes:
 
     @property
     def wake_at(self) -> float | None:
-        """When an indirect probe next needs attention; None if there is none."""
+        """The next deadline of any indirect probe; None if there is none."""
         return min((probe.wake_at for probe in self._by_seq.values()), default=None)

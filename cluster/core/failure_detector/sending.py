@@ -45,7 +45,7 @@ class Sender:
         self.send(member.node_id, ping)
 
     def gossip(self) -> None:
-        """Send waiting gossip to some members without waiting for a probe."""
+        """Send queued updates to a few random members, without waiting for a probe."""
         for node in self.others(GOSSIP_FANOUT):
             news = self.news_for(self._members.known[node])
             if news:
@@ -56,7 +56,7 @@ class Sender:
         self.send(node, StateDigest(self._members.digest()))
 
     def news_for(self, receiver: KnownMember) -> list[SwimUpdate]:
-        """Pick the gossip for a message; what the receiver is accused of comes first.
+        """Pick the gossip for a message. Any accusation against the receiver comes first.
 
         This is Lifeguard's buddy system (section IV.C): a suspect should be the first to learn of
         the suspicion, so that it can refute it.
@@ -67,7 +67,7 @@ class Sender:
         return self._members.gossip_queue.take(self._members.count, accusation)
 
     def others(self, number: int, but: NodeId = "") -> list[NodeId]:
-        """Pick up to `number` connected members at random, without `but`."""
+        """Pick up to `number` random members that are connected and not gone, excluding `but`."""
         known = self._members.known.values()
         there = [m.node_id for m in known if m.linked and not m.gone and m.node_id != but]
         return self._rng.sample(there, min(number, len(there)))

@@ -1,1 +1,1 @@
-"""The rules of the hint queue: the writes that a peer misses are kept, and replayed."""
+"""The hint queue's core: records the writes that a peer missed, and replays them."""

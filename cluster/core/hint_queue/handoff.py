@@ -1,15 +1,17 @@
 """Hinted handoff: keeps the writes that a peer missed, and replays them once it is reachable.
 
-The idea is Dynamo's (DeCandia et al., SOSP 2007, section 4.6), with dirty keys in place of a log
-(`store`) and a pace that yields to clients (`pace`). A hint is no acknowledgement: it counts
-towards no quorum. A hint replayed late does no harm, since the record with the higher stamp wins.
+This follows Dynamo (DeCandia et al., SOSP 2007, section 4.6), but stores dirty keys instead of a
+log (`store`) and throttles the replay in favour of clients (`pace`). A hint is not an
+acknowledgement and never counts towards a quorum. A late replay is harmless, because the higher
+stamp wins.
 
-No loss goes unnoticed. A hint is dropped if it does not fit, waits for too long, is refused by the
-peer or can no longer be read. Then its partition is marked for a comparison of replicas, and the
-loss is counted.
+A hint is dropped if it exceeds a limit, expires, is rejected by the peer or its record can no
+longer be read. The drop is then counted and the partition is marked for anti-entropy, so no loss
+goes unnoticed.
 
-`on_...`, `set_view` and `tick` take events; `take_output` returns what to do; `wake_at` says when
-`tick` is due. Other modules send the deliveries, resend them and watch their deadline.
+The caller passes in events through `on_*`, `set_view` and `tick`, collects the resulting actions
+with `take_output`, and calls `tick` at `wake_at`. The replicator sends the deliveries, resends them
+and enforces their timeout.
 """
 
 from collections import Counter
@@ -26,23 +28,23 @@ from cluster.core.ring.ring import RingView
 from cluster.core.values import VALUE_BYTES_MAX, NodeId, partition_of, partition_shift
 
 DELIVERY_S: Final = 2.0
-"""How long a batch is resent."""
+"""How long the replicator keeps resending a batch."""
 
 UNANSWERED_S: Final = 1.0
-"""How much longer to wait for the outcome of a delivery; after that, none is reported."""
+"""Extra time to wait for the outcome of a delivery before counting it as failed."""
 
 RESUME_S: Final = 0.2
-"""Pause before the replay to a peer that has just become reachable."""
+"""Delay before replaying to a peer that has just become reachable."""
 
 BATCH_BYTES_MAX: Final = 256 << 10
-"""Approximate limit of the keys and records in one batch; more in one step would keep an event loop
-busy."""
+"""Approximate size limit for the keys and records in one batch. A larger batch would block the
+event loop for too long."""
 
 PEERS_AT_ONCE: Final = 4
-"""Peers that get hints at the same time."""
+"""Maximum number of peers with a batch in flight."""
 
 EXPIRED_MAX: Final = 2_000
-"""Approximate number of hints that one step drops because of their age."""
+"""Approximate maximum number of expired hints to drop in one step."""
 
 EXPIRED: Final = "expired"
 REFUSED: Final = "refused"
@@ -51,25 +53,25 @@ NO_OWNER: Final = "no_owner"
 GONE: Final = "gone"
 MAILBOX: Final = "mailbox"
 CRASHED: Final = "crashed"
-"""Reasons why hints are dropped, besides the limits of the store."""
+"""Reasons for dropping hints, in addition to the limits in `store`."""
 
 _ALL_PEERS: Final = ""
 
 _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
-"""Refusals that a peer would repeat for the same hints."""
+"""Permanent rejections: resending the same hints would fail again."""
 
 
 @attrs.frozen
 class HintDelivery:
     """Keys whose local records are to be sent to a peer.
 
-    `HintedHandoff.on_delivered` takes the outcome.
+    Report the outcome to `HintedHandoff.on_delivered`.
 
     Attributes:
-        token: number of this delivery.
+        token: identifies this delivery.
         node: the peer.
         keys: the keys whose writes it missed.
-        ring: digest of the ring by which the peer owns the keys; None if no ring is known.
+        ring: digest of the ring in which the peer owns the keys; None if no ring is known.
     """
 
     token: int
@@ -80,16 +82,16 @@ class HintDelivery:
 
 @attrs.define
 class HintCounts:
-    """Events since the last output: numbers of hints, by peer or by reason."""
+    """Hint counts since the last output, by peer or by reason."""
 
     queued: Counter[NodeId] = attrs.field(factory=Counter)
     replayed: Counter[NodeId] = attrs.field(factory=Counter)
     failed: Counter[NodeId] = attrs.field(factory=Counter)
-    """Failed batches."""
+    """Counts batches, not hints."""
     dropped_for: Counter[tuple[NodeId, str]] = attrs.field(factory=Counter)
-    """By peer and reason. The peer is empty if a crash has lost the hints of all."""
+    """By peer and reason. The peer is empty for hints that were lost in a crash."""
     marked: int = 0
-    """Partitions that were marked; each time counts."""
+    """Partitions marked for comparison, including repeats."""
 
     @property
     def dropped(self) -> Counter[str]:
@@ -105,11 +107,11 @@ class HintOutput:
     """The actions that follow from an event.
 
     Attributes:
-        deliveries: deliveries to begin.
-        handed_over: missed writes of which this node owns no replica: the owners that are to keep
-            the hints, the peer that missed the writes, and the keys.
-        marks: by peer, the partitions whose replicas are to be compared with it.
-        drained: whether some peer has no hints left, so that code waiting for this should check.
+        deliveries: deliveries to start.
+        handed_over: missed writes for keys that this node does not own. Each entry holds the owners
+            that should keep the hints, the peer that missed the writes, and the keys.
+        marks: the partitions to compare with each peer.
+        drained: whether a peer has run out of hints, so that waiters should be rechecked.
         counts: increments of the metrics.
     """
 
@@ -122,7 +124,7 @@ class HintOutput:
 
 @attrs.define
 class _Batch:
-    """A batch on its way to a peer."""
+    """A batch in flight to a peer."""
 
     token: int
     taken: HintBatch
@@ -130,7 +132,7 @@ class _Batch:
 
 
 class HintedHandoff:
-    """The hints of one node; see the module. Times are seconds on the node's clock."""
+    """Stores and replays one node's hints. Times are seconds on the node's clock."""
 
     def __init__(
         self,
@@ -145,10 +147,10 @@ class HintedHandoff:
 
         Args:
             node_id: this node.
-            partitions: how many the ring has.
-            limits: of the store.
-            ledger: counts the hints, and outlives this object if its actor crashes.
-            window_max: most hints in one batch.
+            partitions: number of partitions in the ring.
+            limits: the limits of the hint store.
+            ledger: hint counts that survive a crash of the actor.
+            window_max: maximum number of hints per batch.
         """
         self._node_id: Final = node_id
         self._partitions: Final = partitions
@@ -159,13 +161,13 @@ class HintedHandoff:
         self._store: Final = HintStore(limits, ledger)
         self._view: RingView | None = None
         self._paces: dict[NodeId, ReplayPace] = {}
-        """For each reachable peer, how fast hints are replayed to it."""
+        """The replay pace for each reachable peer."""
         self._keepers: set[NodeId] = set()
-        """Reachable peers that keep hints for coordinators that own no replica."""
+        """Reachable peers that accept hints from coordinators that do not own the key."""
         self._batches: dict[NodeId, _Batch] = {}
         self._output = HintOutput()
 
-    # ------------------------------------------------------------------ what happened
+    # ------------------------------------------------------------------ events
 
     def start(self) -> None:
         """Mark all partitions for each peer whose hints were lost when this actor crashed."""
@@ -187,26 +189,26 @@ class HintedHandoff:
                 self._drop(node, partition, MOVED, marks=node in owners)
 
     def peer_up(self, node: NodeId, now: float, *, keeps_hints: bool = True) -> None:
-        """Start the replay to a peer that is reachable now.
+        """Start replaying to a peer that has become reachable.
 
-        It may be in another boot, for which the hints are just as valid.
+        The hints remain valid if the peer has restarted.
 
         Args:
             node: the peer.
-            now: the time.
-            keeps_hints: whether it keeps hints for coordinators that own no replica.
+            now: the current time.
+            keeps_hints: whether it accepts hints from coordinators that do not own the key.
         """
         self._paces[node] = ReplayPace(now + RESUME_S, self._window_max)
         if keeps_hints:
             self._keepers.add(node)
 
     def peer_progressed(self, node: NodeId, now: float) -> None:
-        """Keep waiting for the batch of a peer while a large message makes progress."""
+        """Extend the deadline of a peer's batch while a large message is making progress."""
         if (batch := self._batches.get(node)) is not None:
             batch.timer.note_progress(now, DELIVERY_S + UNANSWERED_S)
 
     def peer_down(self, node: NodeId) -> None:
-        """Stop the replay to a peer that is unreachable now."""
+        """Stop replaying to a peer that has become unreachable."""
         self._paces.pop(node, None)
         self._keepers.discard(node)
 
@@ -220,15 +222,15 @@ class HintedHandoff:
     ) -> None:
         """Keep hints for an owner that has not acknowledged completed writes.
 
-        Hints are replayed from the local replica. If this node owns none, the other owners are to
-        keep them.
+        Hints are replayed from the local replica, so hints for keys that this node does not own are
+        handed over to the other owners.
 
         Args:
-            node: the owner.
+            node: the owner that missed the writes.
             keys: the keys of these writes.
-            records: as they were written.
+            records: the record written for each key.
             partitions: partitions in which it missed more writes than could be listed.
-            now: the time.
+            now: the current time.
         """
         self._ledger.in_hand = node
         self._mark(node, partitions)
@@ -237,7 +239,7 @@ class HintedHandoff:
         for key, record in zip(keys, records, strict=True):
             partition = partition_of(key, self._shift)
             owners = self._owners(partition)
-            if owners and node not in owners:  # no longer, or not yet in the known ring
+            if owners and node not in owners:  # an owner only in an earlier or later ring
                 self._count_dropped(node, MOVED, count=1)
                 self._mark(node, (partition,))
                 continue
@@ -255,7 +257,7 @@ class HintedHandoff:
         self._ledger.in_hand = None
 
     def _hand_over(self, node: NodeId, owners: Sequence[NodeId], keys: list[bytes]) -> None:
-        """Have other owners keep the hints for `node`; they are dropped if none can."""
+        """Hand the hints for `node` over to other owners, or drop them if none can keep them."""
         keepers = tuple(each for each in owners if each in self._keepers and each != node)
         if keepers:
             self._output.handed_over.append((keepers, node, keys))
@@ -263,24 +265,24 @@ class HintedHandoff:
             self._count_dropped(node, NO_OWNER, len(keys))
 
     def refuse(self, node: NodeId, keys: Sequence[bytes]) -> None:
-        """Mark the partitions of missed writes that did not fit into the mailbox."""
+        """Drop hints that did not fit into the mailbox, and mark their partitions."""
         self._mark(node, [partition_of(key, self._shift) for key in keys])
         self._count_dropped(node, MAILBOX, len(keys))
 
     def on_delivered(
         self, token: int, *, failure: int, took_s: float, keys: int, now: float
     ) -> NodeId | None:
-        """Register the outcome of a delivery.
+        """Handle the outcome of a delivery.
 
         Args:
-            token: number of the delivery.
+            token: the token of the `HintDelivery`.
             failure: a `FailureCode`; 0 if the peer acknowledged the batch.
-            took_s: seconds that the delivery took.
+            took_s: how long the delivery took.
             keys: how many keys were sent.
-            now: the time.
+            now: the current time.
 
         Returns:
-            The peer, or None if the delivery was given up before.
+            The peer, or None if the delivery has already timed out here.
         """
         node = next((each for each, batch in self._batches.items() if batch.token == token), None)
         if node is None:
@@ -302,7 +304,7 @@ class HintedHandoff:
         return node
 
     def _on_acked(self, node: NodeId, taken: HintBatch, keys: int) -> None:
-        """Remove the hints of an acknowledged batch, of which `keys` many were sent."""
+        """Remove the hints of an acknowledged batch. `keys` is the number actually sent."""
         gone = max(0, taken.count - keys)  # hints whose records the table no longer holds
         done = self._store.done(node, taken)
         if gone:
@@ -313,13 +315,13 @@ class HintedHandoff:
             self._output.counts.replayed[node] += done - gone
 
     def not_begun(self, token: int, now: float) -> None:
-        """Register that a delivery could not be started."""
+        """Count a delivery that could not be started as failed."""
         self.on_delivered(token, failure=FailureCode.OVERLOADED, took_s=0.0, keys=0, now=now)
 
-    # ------------------------------------------------------------------ time
+    # ------------------------------------------------------------------ timers
 
     def tick(self, now: float) -> None:
-        """Drop hints that are too old, and continue the replay."""
+        """Drop expired hints, fail overdue batches and continue the replay."""
         self._expire(now)
         self._fail_overdue_batches(now)
         self._replay(now)
@@ -336,11 +338,11 @@ class HintedHandoff:
         return min(times)
 
     def _waiting(self) -> list[NodeId]:
-        """Reachable peers that have hints and no batch under way."""
+        """Return the reachable peers that have hints and no batch in flight."""
         return [each for each in self._paces if each in self._store and each not in self._batches]
 
     def _expire(self, now: float) -> None:
-        """Drop hints that are too old, partition by partition."""
+        """Drop expired hints, one partition at a time."""
         expired = 0
         while expired < EXPIRED_MAX:
             oldest = min(self._store.oldest(), default=None)
@@ -376,16 +378,16 @@ class HintedHandoff:
         delivery = HintDelivery(token, node, taken.keys(), ring)
         self._output.deliveries.append(delivery)
 
-    # ------------------------------------------------------------------ what is to be done
+    # ------------------------------------------------------------------ output
 
     def take_output(self) -> HintOutput:
-        """Return and clear what there is to do since the last call."""
+        """Return and clear the actions collected since the last call."""
         output = self._output
         self._output = HintOutput()
         return output
 
     def _owners(self, partition: int) -> tuple[NodeId, ...]:
-        """The current and target owners; none if no ring is known."""
+        """Return a partition's current and target owners; empty if no ring is known."""
         return () if self._view is None else self._view.rows[partition]
 
     def _drop(self, node: NodeId, partition: int, reason: str, *, marks: bool) -> int:
@@ -397,7 +399,7 @@ class HintedHandoff:
         return count
 
     def _mark(self, node: NodeId, partitions: Iterable[int]) -> None:
-        """Mark partitions for a comparison of replicas with a peer."""
+        """Mark partitions for anti-entropy to compare with a peer."""
         marks = dict.fromkeys(partitions)
         if marks:
             self._output.marks.setdefault(node, {}).update(marks)
@@ -410,37 +412,37 @@ class HintedHandoff:
         if node not in self._store:
             self._output.drained = True
 
-    # ------------------------------------------------------------------ looking in
+    # ------------------------------------------------------------------ status
 
     @property
     def count(self) -> int:
-        """How many hints are held."""
+        """The number of hints held."""
         return self._store.count
 
     @property
     def size_bytes(self) -> int:
-        """Memory that the hints take."""
+        """The estimated memory used by the hints."""
         return self._store.size_bytes
 
     def counts(self) -> dict[NodeId, int]:
-        """How many hints there are for each peer that has missed something."""
+        """Return the number of hints for each peer that has any."""
         return self._store.counts()
 
     def count_of(self, node: NodeId) -> int:
-        """How many hints there are for one peer."""
+        """Return the number of hints for one peer."""
         return self._store.count_of(node)
 
     def is_drained(self, node: NodeId | None) -> bool:
-        """Whether a peer has no hints left; for None, whether there are no hints at all."""
+        """Return whether no hints are left for a peer, or for any peer if `node` is None."""
         return not self._store.count if node is None else node not in self._store
 
     def oldest_age_s(self, now: float) -> float:
-        """Longest time in seconds that a hint may have waited; 0 if there is none."""
+        """Return an upper bound on the age of the oldest hint; 0 if there is none."""
         since = self._store.oldest_since
         return 0.0 if since is None else max(0.0, now - since)
 
     def eta_s(self) -> float:
-        """Seconds until the hints for reachable peers are replayed; 0 if that is unknown."""
+        """Estimate the seconds needed to replay all hints to reachable peers; 0 if unknown."""
         return max(
             (pace.eta_s(self.count_of(node)) for node, pace in self._paces.items()), default=0.0
         )

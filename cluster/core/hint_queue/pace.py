@@ -1,14 +1,13 @@
-"""The pace at which hints are replayed to one peer: one batch at a time, of a size that adapts.
+"""Paces the replay of hints to one peer: one batch at a time, with an adaptive batch size.
 
 The size follows additive increase and multiplicative decrease, as in congestion control (Chiu and
-Jain, "Analysis of the Increase and Decrease Algorithms for Congestion Avoidance", 1989). A batch
-that was acknowledged in time makes the next one larger by a fixed number; a slow or failed one
-halves it.
+Jain, "Analysis of the Increase and Decrease Algorithms for Congestion Avoidance", 1989). A full
+batch that is acknowledged in time increases the size by a fixed step; a slow or failed batch halves
+it.
 
-After a batch the peer gets a rest: a multiple of the time that the batch took. So hints take at
-most a fixed share of the capacity between two nodes, whatever that is, and clients get the rest of
-it. If all hints would arrive earlier than necessary at this pace, the rest is longer. A failure
-stops the replay, for twice as long each time.
+Each batch is followed by a pause proportional to its duration. Hints therefore use a bounded share
+of the capacity between two nodes, leaving the rest for clients. The pause is longer if the replay
+would otherwise finish earlier than necessary. Failures cause exponential backoff.
 """
 
 from typing import Final
@@ -21,32 +20,31 @@ WINDOW_FIRST: Final = 32
 WINDOW_STEP: Final = 32
 WINDOW_MIN: Final = 4
 WINDOW_MAX: Final = 250
-"""Most hints in one batch: a node works on that many for less than a millisecond. Client requests
-wait for as long, so larger batches would show in their latencies."""
+"""Maximum number of hints per batch. A node processes this many in under a millisecond. Client
+requests wait meanwhile, so larger batches would increase their latency."""
 
 SLOW_S: Final = 0.1
 SLOW_FACTOR: Final = 2.0
-"""A batch is slow if it took longer than `SLOW_FACTOR` times the fastest batch plus this many
-seconds."""
+"""A batch is slow if it takes longer than `SLOW_S` plus `SLOW_FACTOR` times the fastest batch."""
 
 REST_FACTOR: Final = 3.0
-"""Rest after a batch, as a multiple of its duration: hints get at most a quarter of the time."""
+"""Pause after a batch, as a multiple of its duration. Hints get a quarter of the time or less,
+unless `REST_MAX_S` shortens the pause."""
 
 DRAIN_S: Final = 8.0
-"""How long a replay may be stretched. The comparison of replicas waits for it, but not for ever,
-and both at once send the same records twice."""
+"""The period over which a replay may be spread. Anti-entropy waits for the replay only for a
+limited time, and running both at once would send the same records twice."""
 
 REST_MAX_S: Final = 0.1
-"""Longest rest that follows from a batch's duration. Two nodes work on a batch for a few
-milliseconds. If it took longer than this, other load is the reason, and a longer rest would not
-help."""
+"""Upper limit for the pause derived from a batch's duration. A batch needs only a few milliseconds
+of work, so a much slower one was delayed by other load, and a longer pause would not help."""
 
 EASY_MAX_S: Final = 0.2
-"""Longest rest while there is time, so that a few hints still reach their owner soon."""
+"""Upper limit for the pause that spreads out a replay, so that a few hints still arrive soon."""
 
 BACKOFF: Final = ExponentialBackoff(0.5, 8.0)
 SMOOTHING: Final = 0.2
-"""Weight of the newest batch in the mean speed."""
+"""Weight of the latest batch in the moving average `hint_s`."""
 
 
 @attrs.define
@@ -54,10 +52,10 @@ class ReplayPace:
     """The pace of replay to one peer. Times are seconds on the node's clock.
 
     Attributes:
-        next_at: when the next batch may be sent; at first, when the peer gets its first one.
-        window_max: most hints in a batch.
-        window: hints in the next batch.
-        hint_s: mean seconds per hint, rests included; 0 if not known yet.
+        next_at: when the next batch may be sent.
+        window_max: maximum number of hints per batch.
+        window: number of hints in the next batch.
+        hint_s: average seconds per hint, including pauses; 0 if not known yet.
     """
 
     next_at: float
@@ -73,14 +71,14 @@ class ReplayPace:
         self.window = min(WINDOW_FIRST, self.window_max)
 
     def done(self, count: int, took_s: float, now: float, left: int = 0) -> None:
-        """Register that a batch of `count` hints was acknowledged, and that `left` more wait."""
+        """Record that a batch of `count` hints was acknowledged, with `left` hints remaining."""
         self._failures = 0
         self._fastest_s = min(self._fastest_s, took_s)
         if took_s > SLOW_S + SLOW_FACTOR * self._fastest_s:
             self._halve()
         elif count >= self.window:
             self.window = min(self.window + WINDOW_STEP, self.window_max)
-        # With this rest after each batch, the last hint would leave just by `_drained_by`.
+        # With this pause after each batch, the last hint would be sent at `_drained_by`.
         easy_s = (self._drained_by - now) * count / left if left else 0.0
         rest_s = max(min(took_s * REST_FACTOR, REST_MAX_S), min(easy_s, EASY_MAX_S))
         self.next_at = now + rest_s
@@ -91,13 +89,13 @@ class ReplayPace:
             self.hint_s = each_s
 
     def failed(self, now: float) -> None:
-        """Register that a batch was refused, or not acknowledged in time."""
+        """Back off after a batch was rejected or timed out."""
         self._halve()
         self.next_at = now + BACKOFF.pause_s(self._failures)
         self._failures += 1
 
     def eta_s(self, count: int) -> float:
-        """Seconds until `count` hints are replayed at the present pace; 0 if that is unknown."""
+        """Estimate the seconds needed to replay `count` hints at the current pace; 0 if unknown."""
         return count * self.hint_s
 
     def _halve(self) -> None:

@@ -1,11 +1,11 @@
 """The hints that a node holds: keys whose writes a peer missed, by peer and partition.
 
-A hint is a dirty key, not a log entry: a key that was written a thousand times while its owner was
-unreachable is one hint. It consists of the stamp; the record is read from the table for the replay.
+A hint is a dirty key, not a log entry: a key written a thousand times while its owner was
+unreachable needs one hint. A hint stores only the stamp and size; the replay reads the record from
+the table.
 
-The store has limits. If a hint does not fit, or has waited for too long, the caller drops it and
-marks the partition for a comparison of replicas. `HintLedger` knows for which peers there were
-hints if the store is lost.
+If a hint exceeds a limit or expires, the caller drops it and marks the partition for anti-entropy.
+`HintLedger` remembers which peers had hints, in case the store is lost in a crash.
 """
 
 from collections import Counter
@@ -19,18 +19,18 @@ from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.values import ITEM_BYTES, NodeId
 
 HINT_BYTES: Final = 160
-"""Memory of a hint besides its key and its stamp: two objects and a dict entry."""
+"""Memory overhead per hint, excluding its key and stamp: two objects and a dict entry."""
 
 COUNT: Final = "count"
 NODE_COUNT: Final = "node_count"
 BYTES: Final = "bytes"
 NODE_BYTES: Final = "node_bytes"
-"""The limit that a hint would exceed."""
+"""Names of the limits that a hint can exceed."""
 
 WITHIN_LIMITS: Final = ""
 
 _SIZE_BYTES: Final = 4
-"""A hint is a stamp, followed by the size of key and record in a message."""
+"""A hint is a stamp followed by this many bytes, which hold the wire size of its key and record."""
 
 
 @attrs.frozen
@@ -38,12 +38,11 @@ class HintLimits:
     """Limits for the number, size and age of hints.
 
     Attributes:
-        count_max: most hints in total.
-        bytes_max: most memory that all hints take.
-        node_count_max: most hints for one peer.
-        ttl_s: seconds from the first hint of a partition until all hints of that partition are
-            dropped.
-        node_bytes_max: most memory that the hints for one peer take, so that others have room.
+        count_max: maximum number of hints in total.
+        bytes_max: maximum memory for all hints.
+        node_count_max: maximum number of hints per peer.
+        ttl_s: how long a peer's hints for a partition are kept, counted from the first one.
+        node_bytes_max: maximum memory per peer, so that one peer cannot fill the store.
     """
 
     count_max: int = 1_000_000
@@ -55,12 +54,12 @@ class HintLimits:
 
 @attrs.define
 class HintLedger:
-    """Counts of the hints in a store, kept outside of it in case the store is lost.
+    """Hint counts that are kept outside the store, so that they survive a crash of the actor.
 
     Attributes:
-        buckets: by peer, how many partitions it has hints for.
+        buckets: the number of partitions with hints, for each peer.
         held: number of hints.
-        in_hand: the peer whose hints are being added at the moment; None if there is none.
+        in_hand: the peer whose hints are currently being added, if any.
     """
 
     buckets: Counter[NodeId] = attrs.field(factory=Counter)
@@ -69,17 +68,17 @@ class HintLedger:
     _token: int = 0
 
     def opened(self, node: NodeId) -> None:
-        """Count the first hint of a partition for a peer."""
+        """Count a partition that has received its first hint for a peer."""
         self.buckets[node] += 1
 
     def closed(self, node: NodeId) -> None:
-        """Count that a peer has no more hints of a partition."""
+        """Stop counting a partition that has no more hints for a peer."""
         self.buckets[node] -= 1
         if not self.buckets[node]:
             del self.buckets[node]
 
     def lost(self) -> tuple[list[NodeId], int]:
-        """Reset the counts, since the store was lost.
+        """Reset the counts after the store was lost.
 
         Returns:
             The peers that may have missed writes, and how many hints were lost.
@@ -94,7 +93,7 @@ class HintLedger:
         return list(nodes), held
 
     def new_token(self) -> int:
-        """A number that no delivery had before in this boot."""
+        """Return a delivery token that is unique within this boot."""
         self._token += 1
         return self._token
 
@@ -104,14 +103,14 @@ class _Bucket:
     """The hints of one partition for one peer."""
 
     since: float
-    """When the first hint was added; the others are younger."""
+    """When the first hint was added."""
     hints: dict[bytes, bytes] = attrs.field(factory=dict)
     size_bytes: int = 0
 
 
 @attrs.define(eq=False)
 class _Target:
-    """The hints for one peer; buckets in the order of their age."""
+    """The hints for one peer, by partition, with the oldest bucket first."""
 
     buckets: dict[int, _Bucket] = attrs.field(factory=dict)
     count: int = 0
@@ -120,26 +119,26 @@ class _Target:
 
 @attrs.define
 class HintBatch:
-    """Some of the hints for a peer, which the store holds until `HintStore.done`.
+    """A batch of hints for one peer. They stay in the store until `HintStore.done` is called.
 
     Attributes:
-        hints: by partition and key. A hint that has changed since is another object.
-        count: how many hints.
+        hints: by partition and key. `done` compares them by identity to detect newer writes.
+        count: number of hints.
     """
 
     hints: dict[int, dict[bytes, bytes]]
     count: int
 
     def keys(self) -> list[bytes]:
-        """The keys of the hints."""
+        """Return the keys of the hints."""
         return [key for hints in self.hints.values() for key in hints]
 
 
 class HintStore:
-    """Hints within limits; see the module. Times are seconds on the node's clock.
+    """A bounded store of hints. Times are seconds on the node's clock.
 
     Attributes:
-        size_bytes: memory that the hints take, never more than the limit.
+        size_bytes: estimated memory used by the hints; never exceeds the limit.
     """
 
     def __init__(self, limits: HintLimits, ledger: HintLedger) -> None:
@@ -149,22 +148,21 @@ class HintStore:
         self.size_bytes = 0
 
     def add(self, node: NodeId, partition: int, key: bytes, record: bytes, now: float) -> str:
-        """Add a hint: the peer has missed this record.
+        """Add a hint for a record that a peer has missed.
 
         Args:
             node: the peer.
-            partition: of the key.
-            key: of the record.
-            record: as it was written.
-            now: the time.
+            partition: the key's partition.
+            key: the key that was written.
+            record: the record that was written.
+            now: the current time.
 
         Returns:
-            The limit that prevents the hint; `WITHIN_LIMITS` if the hint is held.
+            The limit that the hint would exceed, or `WITHIN_LIMITS` if the key now has a hint.
         """
         target = self._targets.get(node)
         bucket = None if target is None else target.buckets.get(partition)
-        # A new object each time: that is how `done` sees that the peer missed another write of the
-        # key.
+        # Always a new object, so that `done` can detect that the peer missed another write.
         hint = _stamp_and_size(key, record)
         held = None if bucket is None else bucket.hints.get(key)
         if held is not None and hint < held:
@@ -190,12 +188,12 @@ class HintStore:
         return WITHIN_LIMITS
 
     def take(self, node: NodeId, count_max: int, bytes_max: int) -> HintBatch:
-        """Return the oldest hints for a peer that fit into a message; at least one.
+        """Return a peer's oldest hints, as many as fit into one message but at least one.
 
         Args:
             node: the peer; it must have hints.
-            count_max: most hints, from 1.
-            bytes_max: most bytes of keys and records, by their last known sizes.
+            count_max: maximum number of hints; at least 1.
+            bytes_max: maximum size of the keys and records, based on their last known sizes.
         """
         buckets = self._targets[node].buckets
         taken = HintBatch(hints={}, count=0)
@@ -211,7 +209,7 @@ class HintStore:
         return taken
 
     def done(self, node: NodeId, taken: HintBatch) -> int:
-        """Remove hints that were taken, except those that have changed since.
+        """Remove the hints of a batch, except those that were replaced after `take`.
 
         Returns:
             How many hints were removed.
@@ -238,7 +236,7 @@ class HintStore:
         return before - target.count
 
     def drop(self, node: NodeId, partition: int) -> int:
-        """Remove the hints of one partition for a peer; returns how many there were."""
+        """Remove a peer's hints for one partition, and return how many there were."""
         target = self._targets.get(node)
         bucket = None if target is None else target.buckets.get(partition)
         if target is None or bucket is None:
@@ -271,27 +269,27 @@ class HintStore:
             return BYTES
         return WITHIN_LIMITS
 
-    # ------------------------------------------------------------------ looking in
+    # ------------------------------------------------------------------ status
 
     def __contains__(self, node: NodeId) -> bool:
         return node in self._targets
 
     @property
     def count(self) -> int:
-        """How many hints are held."""
+        """The number of hints held."""
         return self._ledger.held
 
     def counts(self) -> dict[NodeId, int]:
-        """How many hints there are for each peer."""
+        """Return the number of hints for each peer."""
         return {node: target.count for node, target in self._targets.items()}
 
     def count_of(self, node: NodeId) -> int:
-        """How many hints there are for one peer."""
+        """Return the number of hints for one peer."""
         target = self._targets.get(node)
         return 0 if target is None else target.count
 
     def buckets(self) -> list[tuple[NodeId, int]]:
-        """Each peer and partition with hints."""
+        """Return every (peer, partition) pair that has hints."""
         return [
             (node, partition)
             for node, target in self._targets.items()
@@ -299,14 +297,14 @@ class HintStore:
         ]
 
     def oldest(self) -> Iterator[tuple[float, NodeId, int]]:
-        """Since when each peer has hints, the peer, and the partition of its oldest ones."""
+        """Yield the creation time, peer and partition of each peer's oldest bucket."""
         for node, target in self._targets.items():
             partition, bucket = next(iter(target.buckets.items()))
             yield bucket.since, node, partition
 
     @property
     def oldest_since(self) -> float | None:
-        """No hint was added before this time; None if there are no hints."""
+        """A lower bound on when the oldest hint was added; None if there are no hints."""
         return min((since for since, _, _ in self.oldest()), default=None)
 
 

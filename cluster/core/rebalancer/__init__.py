@@ -1,1 +1,1 @@
-"""The rules of the rebalancer: which partitions to pull, from which owner, and how fast."""
+"""The rebalancer's core: decides which partitions to pull, from which owner and how fast."""

@@ -1,9 +1,9 @@
-"""The digests of the local replicas of the partitions that a node pulls.
+"""Caches the digests of the local replicas of the partitions that a node is pulling.
 
-Requests to sources name them, so that a source sends nothing that is the same here (`source`). The
-owner of the record table looks them up: with each page that is merged, or in advance if most of a
-partition is here already. An older digest can still be used as long as records are only added: each
-record that was held then is still held, or a newer one.
+Requests include these digests, so that a source can skip data that this node already has
+(`replicator.recovery.source`). The replicator looks them up with each merged page, or in advance if
+most of a partition is already here. A stale digest is safe as long as records are only added: the
+node still holds each record that the digest covers, or a newer version.
 """
 
 from collections.abc import Container, Iterable, Sequence
@@ -14,10 +14,10 @@ _UNKNOWN_ROOT: Final = 0
 _UNKNOWN_SUMS: Final = b""
 
 ROOTS_AHEAD: Final = 64
-"""Partitions whose digests are refreshed before a source is asked for them."""
+"""Maximum number of upcoming partitions whose digests are refreshed before they are requested."""
 
 HELD_AT_ONCE: Final = 16
-"""Partitions whose digests are looked up in advance at one time."""
+"""Maximum number of partitions in one advance lookup of digests."""
 
 
 class LocalDigests:
@@ -25,8 +25,8 @@ class LocalDigests:
 
     Attributes:
         roots: digest of each whole partition.
-        held: partitions that are mostly here already, and whose digests are not known yet.
-        look_up_at: when some of these may be looked up; infinite while a look-up is under way.
+        held: partitions that are mostly here already, but whose digests are not known yet.
+        look_up_at: when the next lookup may start; infinite while one is in progress.
     """
 
     def __init__(self, held: Iterable[int] = ()) -> None:
@@ -34,10 +34,10 @@ class LocalDigests:
         self.held: Final = set(held)
         self.look_up_at = 0.0
         self._sums: Final[dict[int, bytes]] = {}
-        """Digests of the sixteenths of some partitions, as of the same time."""
+        """Digests of the sixteen subranges of some partitions, looked up with their roots."""
 
     def expect(self, held: Iterable[int]) -> None:
-        """Note further partitions that are mostly here already."""
+        """Add partitions to `held`, unless their digests are already known."""
         self.held.update(each for each in held if each not in self.roots)
 
     def keep_to(self, wanted: Container[int]) -> None:
@@ -53,21 +53,21 @@ class LocalDigests:
         self.held.discard(partition)
 
     def learn(self, roots: Iterable[tuple[int, int]], sums: Iterable[tuple[int, bytes]]) -> None:
-        """Store the current digests of partitions and of their sixteenths."""
+        """Store the current digests of partitions and of their subranges."""
         self._sums.update(sums)
         for partition, root in roots:
             self.roots[partition] = root
             self.held.discard(partition)
 
     def to_look_up(self, now: float) -> list[int]:
-        """Return some of the `held` partitions to look up; none until `look_up_at` is set again."""
+        """Return the next `held` partitions to look up, and suspend lookups until that is done."""
         if not self.held or now < self.look_up_at:
             return []
         self.look_up_at = inf
         return sorted(self.held)[:HELD_AT_ONCE]
 
     def named(self, partitions: Sequence[int]) -> tuple[list[int], list[bytes]]:
-        """Return the digests that a request for these partitions names; see `TransferRead`."""
+        """Return the `roots` and `sums` for a `TransferRead` of these partitions."""
         roots, sums = self.roots, self._sums
         return (
             [roots.get(each, _UNKNOWN_ROOT) for each in partitions] if roots else [],

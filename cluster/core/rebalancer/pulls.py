@@ -1,24 +1,25 @@
 """Decides which partitions to pull from which owner next, until each replica is complete.
 
-`wanted` keeps the partitions and the answers about them. Every other owner is a `remote_source`
-with a queue of partitions. This module shares the work among the sources.
+`wanted` tracks the partitions and the sources' answers about them. Each other owner is a
+`remote_source` with a queue of partitions. This module distributes the work among the sources.
 
-There is one request under way per source. Its page is merged into the local table before the next
-request is sent, so a pull is never faster than this node. Each source starts at a different place
-of its queue: when a second source gets to a partition, the local replica is equal already. Requests
-name the digests of the local replicas that were pulled; for partitions that come next, these are as
-old as the previous page. A source sends nothing that is the same here.
+Each source has at most one request in flight. Its page is merged into the local table before the
+next request is sent, which provides backpressure. Requests include the digests of the local
+replicas, as of the previous page, and a source skips data that matches them. Each source starts at
+a different position in its queue, so when a second source reaches a partition, the local replica
+usually matches already.
 
-Sources take turns, and a partition that one has sent comes next at the others. So replicas are
-completed one after the other: they vote early, and peers can tell a long pull from a stuck one.
+Sources take turns, and a partition that one source has sent moves to the front of the other queues.
+Replicas therefore complete one by one: they vote early, and peers can tell a long pull from a stuck
+one.
 
-A page belongs to the boot of the source that sent it. If a source turns out to have restarted, its
-earlier pages no longer count, and it is asked again. The merged records stay, since merging does no
-harm. Answers from an earlier epoch of the ring do not count either.
+A page is valid only for the boot of the source that sent it. If a source restarts, its earlier
+pages no longer count and are requested again. The merged records stay, since merging is harmless.
+Answers from an earlier ring epoch do not count either.
 
-While replicas lack their votes, a source whose link is broken is asked through a *relay*: another
-source, whose pages say that it reaches the first. After a power cut, both ends of the link would
-otherwise wait for each other.
+While replicas are recovering, a source whose link is broken is asked through a *relay*: another
+source that reports being able to reach it. Otherwise, after a power failure, the two ends of the
+link would wait for each other.
 
 This module does not decide whether a replica may vote: it reports the answers of the sources to
 `VotingReplicas.try_complete`.
@@ -54,42 +55,42 @@ from cluster.core.ring.ring import RingView
 from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId, is_fence
 
 SOURCES_MAX: Final = 4
-"""Sources that are asked at the same time. Together with the largest page, this limits the data
-under way to this node."""
+"""Maximum number of sources to ask concurrently. Together with the page size, this limits the data
+in flight to this node."""
 
 GENTLE_KEYS: Final = 400
 GENTLE_BYTES: Final = 64 * 1024
-"""Limits of a page while clients wait for the work on it: less than a millisecond. Smaller pages
-would cost more in total. A page may have more bytes if it does not have more keys, judging by the
-sizes of earlier ones."""
+"""Page limits while clients are active, so that a page delays them by less than a millisecond.
+Smaller pages would cost more in total. A page may exceed `GENTLE_BYTES` if, at the average record
+size so far, it stays within `GENTLE_KEYS`."""
 
 GENTLE_ASKED: Final = 16
-"""Partitions named in a request for such a page, since their digests are looked up with it."""
+"""Maximum number of partitions in a request for such a page, since each needs a digest lookup."""
 
 BEGIN_S: Final = 0.1
-"""The first requests after a new ring are spread over this time: all nodes start to pull then, and
-clients are finding their new routes."""
+"""The first requests after a new ring are spread over this period, because all nodes start pulling
+at that moment while clients are still switching routes."""
 
 LOOK_UP_REST_S: Final = 0.02
-"""Pause after looking up some digests while clients are active. Pulls hardly ever wait for them."""
+"""Pause after a digest lookup while clients are active. Pulls rarely have to wait for lookups."""
 
 
 @attrs.define
 class PullCounters:
-    """Counts of events since the start."""
+    """Event counts since startup."""
 
     pages: int = 0
     keys: int = 0
     bytes: int = 0
     retries: int = 0
     failures: int = 0
-    """Answers that were refusals or malformed, and pages that could not be merged."""
+    """Refusals, malformed replies, and pages that could not be merged."""
     throttled: int = 0
-    """Pages that were delayed, see `pace`."""
+    """Pages that were followed by a pause; see `pace`."""
 
 
 class Pulls:
-    """The pulls of one node from all its sources. Times are seconds on its clock."""
+    """Schedules one node's pulls from all its sources. Times are seconds on the node's clock."""
 
     def __init__(
         self,
@@ -106,12 +107,13 @@ class Pulls:
 
         Args:
             node_id: this node.
-            new_id: makes ids of requests.
-            page_bytes: most bytes of a page.
-            value_max: maximum size of a value, by which a page may be larger.
+            new_id: returns a new request id.
+            page_bytes: maximum size of a page.
+            value_max: maximum size of a value; a page may exceed `page_bytes` by this much.
             sources_max: how many owners are asked at the same time.
-            pace: pace of replicas for the target owners; None for the default.
-            has_journal: whether a majority of the owners may be enough; see `majority`.
+            pace: throttles the pulls for a ring change; None for the default.
+            has_journal: whether this node has a journal, so that a majority of the owners may be
+                enough; see `replicator.recovery.majority`.
         """
         self._has_journal: Final = has_journal
         self._is_returning = False
@@ -131,7 +133,7 @@ class Pulls:
         """Number of partitions that are not completely pulled yet."""
         return len(self._wanted)
 
-    # ------------------------------------------------------------------ what is wanted
+    # ------------------------------------------------------------------ wanted partitions
 
     def set_wanted(
         self,
@@ -149,14 +151,14 @@ class Pulls:
         Args:
             view: the current ring.
             partitions: partitions that this node owns and is recovering.
-            moves: further ones for the target owners, which are not urgent.
-            held: those of both that are mostly here already. Their digests are looked up first.
+            moves: partitions to pull for a ring change, which are not urgent.
+            held: wanted partitions that are mostly here already. Their digests are looked up first.
             now: seconds on the node's clock.
-            from_start: whether nothing counts that was pulled so far, as in a new ring.
+            from_start: whether to discard all progress so far, as after a new ring.
             is_returning: whether this node was void, so that one voting owner may be enough.
 
         Returns:
-            The partitions that have no other owner to be pulled from.
+            The partitions that have no other owner to pull from.
         """
         self._is_returning = is_returning
         starts_over = from_start or view.epoch != self._wanted.epoch
@@ -179,7 +181,7 @@ class Pulls:
     def _fill_queues(self, owned: Mapping[NodeId, Sequence[int]]) -> None:
         """Queue for each source the partitions that it owns and has not sent yet.
 
-        Each queue begins at another place, so that the sources send different partitions first.
+        Each queue starts at a different position, so that sources send different partitions first.
         """
         for source in self._sources.values():
             source.queue.replace(())
@@ -204,17 +206,17 @@ class Pulls:
             source.queue.remove(partitions)
 
     def put_off(self, partitions: Iterable[int], now: float) -> None:
-        """Note that pulled partitions wait for the clock or the disk of this node."""
+        """Schedule another report of pulled partitions that wait for this node's clock or disk."""
         self._wanted.put_off(partitions, now)
 
     def to_report_again(self, now: float) -> list[Pulled]:
-        """Return the partitions that were put off, if it is time."""
+        """Return the partitions that were put off, once their wait is over."""
         return self._wanted.to_report_again(now)
 
     # ------------------------------------------------------------------ sources
 
     def peer_up(self, node: NodeId, boot: BootId, now: float, *, can_relay: bool = False) -> None:
-        """Note that a node is reachable in this boot, and whether its release can be a relay."""
+        """Note that a node is reachable in this boot, and whether its release supports relaying."""
         self.learn_boot(node, boot)
         source = self._source(node)
         source.can_relay = can_relay
@@ -223,13 +225,13 @@ class Pulls:
             self._give_up_relay(node)
 
     def peer_progressed(self, node: NodeId, now: float) -> None:
-        """Postpone the resends through a peer while a large message makes progress."""
+        """Postpone resends to or through a peer while a large message is making progress."""
         for name, source in self._sources.items():
             if (source.relay or name) == node:
                 source.on_progress(now)
 
     def peer_down(self, node: NodeId) -> None:
-        """Note that a node is unreachable, and with it the sources whose relay it is."""
+        """Mark a node as unreachable, along with the sources for which it is the relay."""
         self._source(node).on_down()
         self._give_up_relay(node)
 
@@ -239,11 +241,11 @@ class Pulls:
                 source.on_down()
 
     def relay_of(self, node: NodeId) -> NodeId | None:
-        """Return the linked peer through which a source is asked; None if by its own link."""
+        """Return the relay through which a source is asked; None if it has none."""
         return self._source(node).relay
 
     def _learn_relays(self, peer: NodeId, report: DiskReport, now: float) -> None:
-        """Use a linked peer as the relay of the unreachable sources that it reports to reach."""
+        """Use a connected peer as the relay for the unreachable sources that it can reach."""
         unreached = {node for node, _, _ in report.absent}
         for node, source in self._sources.items():
             if node in unreached or is_fence(source.boot):
@@ -260,7 +262,7 @@ class Pulls:
                 source.on_down()
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
-        """Note the boot of a node. Partitions that its older boots have sent are queued again."""
+        """Record a node's boot, and requeue the partitions that its earlier boots sent."""
         if node == self._node_id:
             return
         source = self._source(node)
@@ -269,13 +271,13 @@ class Pulls:
             source.queue.extend(self._wanted.void_answers(node, boot))
 
     def _source(self, node: NodeId) -> RemoteSource:
-        """Return the source for a node; a node that is new here begins as unreachable."""
+        """Return the source for a node, creating it as unreachable if it is new."""
         if node not in self._sources:
             self._sources[node] = RemoteSource(self._page_bytes, self._value_max)
         return self._sources[node]
 
     def _absent(self) -> AbstractSet[NodeId]:
-        """Return the unlinked or fenced sources, if replicas may vote without them."""
+        """Return the disconnected or fenced sources, if replicas may vote without them."""
         if not (self._has_journal or self._is_returning):
             return frozenset()
         return {
@@ -284,12 +286,12 @@ class Pulls:
             if not each.is_linked or is_fence(each.boot)
         }
 
-    # ------------------------------------------------------------------ asking
+    # ------------------------------------------------------------------ requests
 
     def requests(self, now: float) -> list[tuple[NodeId, TransferRead]]:
-        """Return the requests to send now, new and unanswered ones, each with its source."""
+        """Return the new requests and resends that are due, each with its source."""
         if not self._wanted.urgent:
-            self._end_relays()  # a ring change waits for the link, as its writes do
+            self._end_relays()  # moves wait for the direct link, as the change's writes do
         self._ask_again(now)
         free_places = self._free_places()
         requests: list[tuple[NodeId, TransferRead]] = []
@@ -307,7 +309,7 @@ class Pulls:
 
     @property
     def wake_at(self) -> float | None:
-        """When a request, a look-up or a report is due next; None if none is planned."""
+        """When the next request, lookup or report is due; None if none is scheduled."""
         has_place = self._free_places() > 0
         times = [self._wanted.report_at]
         for source in self._sources.values():
@@ -323,20 +325,20 @@ class Pulls:
         return self._sources_max - sum(each.is_busy for each in self._sources.values())
 
     def _may_be_asked(self, source: RemoteSource) -> bool:
-        """Whether a source is free for a new request, and has a partition that is worth one."""
+        """Return whether a source is reachable, is idle and has a partition worth requesting."""
         if not source.queue or not source.is_up or not isinstance(source.state, NoRequest):
             return False
         if source.queue.resume_at is not None:
-            # Two sources may be within the same partition, and must not wait for each other.
+            # Two sources may be partway through one partition, and must not wait for each other.
             return True
         return next(self._worth_requesting(source), None) is not None
 
     def _worth_requesting(self, source: RemoteSource) -> Iterator[int]:
-        """Return the most pressing partitions of a source, without those that are cheaper later.
+        """Return a source's highest-priority partitions, except those that will be cheaper later.
 
-        If two sources met at the same partition, both would send the same from then on. So a source
-        skips the partitions that others are about to send: when it comes back to them, they are
-        here already. It also skips those whose digests are still to be looked up.
+        If two sources reached the same partition together, they would send duplicate data from then
+        on. A source therefore skips partitions that others are about to send, and returns to them
+        once they are here. It also skips partitions whose digests have yet to be looked up.
         """
         coming = set[int]()
         for other in self._sources.values():
@@ -346,10 +348,10 @@ class Pulls:
         return (each for each in pressing if each not in coming and each not in self._digests.held)
 
     def _ask(self, source: RemoteSource, now: float) -> TransferRead:
-        """Open the next request to a source and return it. A partly sent partition comes first."""
+        """Create and return a source's next request. A partially sent partition comes first."""
         cursor = source.queue.resume_at
         if cursor is None:
-            source.queue.drop_cursor()  # it may lie in a partition that has left the queue
+            source.queue.drop_cursor()  # its partition may have left the queue
         begun = [] if cursor is None else [cursor.partition]
         bytes_max, partitions_max = self._page_limits(source, begun)
         further = (each for each in self._worth_requesting(source) if each not in begun)
@@ -369,9 +371,9 @@ class Pulls:
         return request
 
     def _page_limits(self, source: RemoteSource, begun: Sequence[int]) -> tuple[int, int]:
-        """Return the most bytes and the most partitions of a source's next page.
+        """Return the maximum bytes and partitions for a source's next page.
 
-        A page with a move is short while clients are active, since they wait for the work on it.
+        A page that includes a move is kept small while clients are active, because it delays them.
         """
         moves = self._wanted.moves
         has_move = not moves.isdisjoint([*begun, *source.queue.most_pressing(moves)])
@@ -382,7 +384,7 @@ class Pulls:
         return min(source.bytes_max, gentle_bytes), min(source.partitions_max, GENTLE_ASKED)
 
     def _ask_again(self, now: float) -> None:
-        """Let each source return to the partitions that it has not settled."""
+        """Requeue, after a delay, partitions that a source withheld or may answer differently."""
         absent = self._absent()
         for node, source in self._sources.items():
             among = self._may_return_to(source)
@@ -390,7 +392,7 @@ class Pulls:
             source.queue.ask_again_later(unsettled, now)
 
     def _may_return_to(self, source: RemoteSource) -> Iterable[int]:
-        """Return the partitions for which a source has time to be asked a second time.
+        """Return the partitions that may be requested from a source again, given its other work.
 
         A move waits until the source has no other work. An urgent partition waits only for other
         urgent ones, since the paced moves last as long as the ring change.
@@ -403,17 +405,17 @@ class Pulls:
             return self._wanted.urgent
         return ()
 
-    # ------------------------------------------------------------------ answers
+    # ------------------------------------------------------------------ replies
 
     def on_reply(self, node: NodeId, reply: TransferReply, now: float) -> TransferReply | None:
-        """Check an answer, and return it if its page is to be merged; call `merged` after that."""
+        """Validate a reply and return it if its page should be merged. Then call `merged`."""
         source = self._source(node)
         request = source.match_reply(reply)
         if request is None:
             return None
         self.learn_boot(node, reply.boot)
         if request.after and source.queue.cursor is None:
-            # The source has restarted within a partition, which has to begin again.
+            # The source restarted partway through a partition, which must start over.
             source.rest_until(now)
             return None
         if reply.refused or not _makes_sense(request, reply):
@@ -426,7 +428,7 @@ class Pulls:
         return reply
 
     def merged(self, node: NodeId, now: float, *, ok: bool, load: int = 0) -> list[Pulled]:
-        """Note that the page of a source was merged into the local table, or could not be.
+        """Handle the result of merging a source's page into the local table.
 
         Args:
             node: the source.
@@ -435,7 +437,7 @@ class Pulls:
             load: the client load of this node.
 
         Returns:
-            The partitions that enough sources have sent by now.
+            The partitions that may now be complete, for the replicator to judge.
         """
         source = self._source(node)
         merging = source.state
@@ -477,27 +479,27 @@ class Pulls:
         return next_at
 
     def _is_move(self, request: TransferRead) -> bool:
-        """Whether a request counts as one for moves; its first partition decides."""
+        """Return whether a request counts as a move, based on its first partition."""
         return request.partitions[0] in self._wanted.moves
 
     # ------------------------------------------------------------------ digests of local replicas
 
     def to_look_up(self, now: float) -> list[int]:
-        """Return some partitions whose digests to look up before any source is asked for them.
+        """Return partitions whose digests must be looked up before they are requested.
 
-        After that it returns none until `looked_up` is called.
+        Further calls return nothing until `looked_up` is called.
         """
         return self._digests.to_look_up(now)
 
     def looked_up(self, now: float) -> None:
-        """Note that a look-up has ended. While clients are active, a pause follows."""
+        """Note that a lookup has ended. While clients are active, a pause follows."""
         self._digests.look_up_at = now + (LOOK_UP_REST_S if self._pace.is_gentle else 0.0)
 
     def roots_wanted(self, node: NodeId) -> list[int]:
         """Return the partitions whose digests to look up when a source's page is merged.
 
-        These are the partitions that the page completes, since other sources are asked for them,
-        too, and the next ones to request from this source, if another source has already sent them.
+        These are the partitions that the page completes, since other sources will be asked for them
+        too, and this source's next partitions if their records are mostly here already.
         """
         source = self._source(node)
         merging = source.state
@@ -509,7 +511,7 @@ class Pulls:
         upcoming = islice((each for each in source.queue if each not in done), ahead)
         completed = [each for each in done if each in self._wanted]
         known = self._digests.roots
-        # A look-up may end before the list does, so the most useful digests come first.
+        # A lookup may stop before the end of the list, so the most useful digests come first.
         return [
             *(each for each in completed if each not in known),
             *(each for each in upcoming if each in known or each in self._digests.held),
@@ -519,7 +521,7 @@ class Pulls:
     def learn_roots(
         self, roots: Iterable[tuple[int, int]], sums: Iterable[tuple[int, bytes]] = ()
     ) -> None:
-        """Store the current digests of the wanted replicas, and of their sixteenths."""
+        """Store the current digests of the wanted replicas and of their subranges."""
         self._digests.learn(
             [(partition, root) for partition, root in roots if partition in self._wanted],
             [(partition, packed) for partition, packed in sums if partition in self._wanted],
@@ -527,7 +529,7 @@ class Pulls:
 
 
 def _makes_sense(asked: TransferRead, reply: TransferReply) -> bool:
-    """Whether an answer fits its request, is within the limits, and makes progress."""
+    """Return whether a reply matches its request, is within the limits and makes progress."""
     return (
         reply.done <= len(asked.partitions)
         and len(reply.keys) == len(reply.records)

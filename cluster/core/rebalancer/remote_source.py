@@ -2,8 +2,8 @@
 
     NoRequest --ask--> AwaitingPage --accept--> MergingPage --finish--> NoRequest
 
-A refusal, or a page that cannot be merged, leads back to `NoRequest` with a pause (`fail`). If the
-source does not answer, the same request is sent again, with growing pauses and for shorter pages.
+A refusal or a failed merge returns to `NoRequest` after a pause (`fail`). If the source does not
+answer, the request is resent with exponential backoff and a smaller page size.
 """
 
 from collections.abc import Container
@@ -20,27 +20,26 @@ from cluster.core.rebalancer.source_queue import SourceQueue
 from cluster.core.values import VALUE_BYTES_MAX, BootId, NodeId
 
 ASKED_MAX: Final = 256
-"""Most partitions named in one request. If all of them are the same here, one page completes
-them."""
+"""Maximum number of partitions per request. If they all match locally, one page completes them."""
 
 ASKED_PER_DONE: Final = 4
-"""Partitions that a request names for each one that the page before it has completed."""
+"""Number of partitions to request for each partition that the previous page completed."""
 
 ASKED_MIN: Final = 4
-"""Partitions named after a page that completed none. Looking up the digests of each costs both ends
-as much as some records do."""
+"""Minimum number of partitions to request. It is low because each digest lookup costs both ends as
+much as transferring several records."""
 
 SILENT_FAILURES: Final = 2
-"""Failures in a row from which a source no longer keeps other sources waiting."""
+"""Number of consecutive failures after which a source no longer blocks other sources."""
 
 PAGE_BYTES_MIN: Final = 4096
-"""Size below which resends do not shorten a page."""
+"""Resends do not shrink the page size below this."""
 
 SILENT: Final = ExponentialBackoff(0.5, 4.0)
 GREETING: Final = ExponentialBackoff(0.05, 4.0)
 REFUSED: Final = ExponentialBackoff(0.02, 1.0)
-"""Pauses before a source is asked again: if it did not answer, if it has never answered (it may
-have no connection back yet), or if it refused."""
+"""Backoff for a source that stopped answering, one that has not answered since connecting (it may
+have no return connection yet), and one that refused."""
 
 
 class _Contact(Enum):
@@ -59,7 +58,7 @@ class NoRequest:
 
 @attrs.frozen
 class AwaitingPage:
-    """A request waits for its answer. It was first sent at `asked_at`."""
+    """A request is waiting for its reply. It was first sent at `asked_at`."""
 
     request: TransferRead
     asked_at: float
@@ -79,13 +78,13 @@ class RemoteSource:
 
     Attributes:
         boot: its latest known boot.
-        relay: the peer through which it is reachable; None if by its own link, or not at all.
-        can_relay: whether its release passes requests on to other sources.
+        relay: the peer through which it is reachable; None if it is connected directly or down.
+        can_relay: whether its release can forward requests to other sources.
         queue: the partitions that it still has to send.
-        state: how far the current request has got. Only a reachable source is `AwaitingPage`.
+        state: the state of the current request. Only a reachable source is `AwaitingPage`.
         timer: when to send the next request, or to resend the open one.
-        bytes_max: most bytes of its next page.
-        partitions_max: most partitions to name in the next request.
+        bytes_max: maximum size of its next page.
+        partitions_max: maximum number of partitions in the next request.
     """
 
     def __init__(self, page_bytes: int, value_max: int = VALUE_BYTES_MAX) -> None:
@@ -101,9 +100,9 @@ class RemoteSource:
         self.partitions_max = ASKED_MAX
         self._contact = _Contact.DOWN
         self._failures = 0
-        """How many requests in a row were unanswered or of no use."""
+        """Number of consecutive requests that timed out or failed."""
         self._new_per_page = 0
-        """How many partitions that are new to this node its next page will probably cover."""
+        """The estimated number of new partitions in its next page."""
 
     @property
     def is_up(self) -> bool:
@@ -112,27 +111,27 @@ class RemoteSource:
 
     @property
     def is_linked(self) -> bool:
-        """Whether the source is reachable by its own link."""
+        """Whether the source is reachable directly, without a relay."""
         return self.is_up and self.relay is None
 
     @property
     def is_silent(self) -> bool:
-        """Whether several requests in a row have brought no page."""
+        """Whether several consecutive requests have timed out or failed."""
         return self._failures >= SILENT_FAILURES
 
     @property
     def is_busy(self) -> bool:
-        """Whether a page is probably under way or being merged. A silent source is not busy."""
+        """Whether a page is probably in flight or being merged. A silent source is not busy."""
         return not isinstance(self.state, NoRequest) and not self.is_silent
 
     def about_to_send(self, here: Container[int]) -> list[int]:
         """Return the partitions whose records will probably come from this source next.
 
         Args:
-            here: the partitions that this node has already, of which little will be sent.
+            here: the partitions that this node already has, for which little will be sent.
         """
         if self._failures or self._contact is _Contact.DOWN:
-            return []  # it may never go on, so no other source should leave anything to it
+            return []  # it may never continue, so other sources must not rely on it
         cursor = self.queue.resume_at
         partitions = [] if cursor is None else [cursor.partition]
         if not isinstance(self.state, NoRequest):
@@ -140,7 +139,7 @@ class RemoteSource:
             partitions.extend(islice(new, self._new_per_page))
         return partitions
 
-    # ------------------------------------------------------------------ changes from outside
+    # ------------------------------------------------------------------ external events
 
     def start_over(self) -> None:
         """Drop the queue, the open request and any pause, since no earlier page counts."""
@@ -150,7 +149,7 @@ class RemoteSource:
         self._failures = 0
 
     def on_up(self, now: float, relay: NodeId | None = None) -> None:
-        """Note a new connection, or a relay, by which the source may be asked at once."""
+        """Note a new connection or relay, and allow a request immediately."""
         self.relay = relay
         self._contact = _Contact.UNPROVEN
         self._failures = 0
@@ -169,17 +168,17 @@ class RemoteSource:
         self._drop_unanswered()
 
     def _drop_unanswered(self) -> None:
-        """Give up a request whose connection is gone. A page that has arrived is still merged."""
+        """Abandon a request whose connection is gone. A page that has arrived is still merged."""
         if isinstance(self.state, AwaitingPage):
             self.state = NoRequest()
 
     def on_restart(self, boot: BootId) -> None:
-        """Note a newer boot, which cannot continue a partition that an older one has begun."""
+        """Record a new boot, which cannot continue a partition that an earlier boot started."""
         assert boot > self.boot, "the boots of a node only rise"
         self.boot = boot
         self.queue.drop_cursor()
 
-    # ------------------------------------------------------------------ one request
+    # ------------------------------------------------------------------ request lifecycle
 
     def rest_until(self, due_at: float) -> None:
         """Drop the open request, if there is one, and allow the next one at this time."""
@@ -194,11 +193,11 @@ class RemoteSource:
         self._plan_resend(now)
 
     def resend(self, now: float) -> TransferRead:
-        """Count the open request as unanswered, and return it to be sent again."""
+        """Count the open request as unanswered, and return it for resending."""
         assert isinstance(self.state, AwaitingPage), "only an unanswered request is sent again"
         self._failures += 1
         if self._contact is _Contact.PROVEN:
-            # The connection has worked, so the page may be too long for it.
+            # The connection worked before, so the page may be too large for it.
             self.bytes_max = max(PAGE_BYTES_MIN, self.bytes_max // 2)
         request = attrs.evolve(self.state.request, bytes_max=self.bytes_max)
         self.state = AwaitingPage(request, self.state.asked_at)
@@ -209,14 +208,14 @@ class RemoteSource:
         assert self.is_up, "only a reachable source is asked"
         backoff = SILENT if self._contact is _Contact.PROVEN else GREETING
         self.timer.due_at = now + backoff.pause_s(self._failures)
-        # A page can end with a value of the largest size, and wait behind another one.
+        # A page can end with a maximum-size value, and be queued behind another one.
         self.timer.allow(now, self.bytes_max + 2 * self._value_max)
 
     def match_reply(self, reply: TransferReply) -> TransferRead | None:
-        """Return the open request that a reply answers, and note that the source does answer.
+        """Return the open request that a reply answers, and mark the source as responsive.
 
         Returns:
-            None for a reply that is late, a duplicate, or from a boot that is over.
+            None if the reply is late, a duplicate or from an earlier boot.
         """
         if not isinstance(self.state, AwaitingPage):
             return None
@@ -232,7 +231,7 @@ class RemoteSource:
         self.state = MergingPage(self.state.request, self.state.asked_at, page)
 
     def fail(self, now: float) -> None:
-        """End a request whose answer was of no use. The pause grows with each failure in a row."""
+        """End a failed request, and back off exponentially."""
         self.rest_until(now + REFUSED.pause_s(self._failures))
         self._failures += 1
 
@@ -244,12 +243,12 @@ class RemoteSource:
         self.partitions_max = partitions_after(page)
         if page.keys:
             known = sum(root != 0 for root in self.state.request.roots[: page.done])  # 0: unknown
-            # A page may also cover a part of a partition at each of its two ends.
+            # A page may also cover a partial partition at each end.
             self._new_per_page = len(self.state.request.partitions[: page.done]) - known + 2
         self._failures = 0
         self.rest_until(next_at)
 
 
 def partitions_after(page: TransferReply) -> int:
-    """Return how many partitions the next request names: some more than this page completed."""
+    """Return how many partitions to request next: a multiple of what this page completed."""
     return min(ASKED_MAX, max(ASKED_MIN, ASKED_PER_DONE * page.done))

@@ -1,4 +1,4 @@
-"""The partitions that one source still has to send, and how far it has got with them."""
+"""The partitions that one source still has to send, and its position within them."""
 
 from collections.abc import Collection, Iterable, Iterator, Sequence
 from typing import Final
@@ -10,19 +10,19 @@ from cluster.core.messages.transfer import TransferRead, TransferReply, is_set
 from cluster.core.owners.voting_replicas import PulledFrom
 
 ASK_AGAIN_S: Final = 1.0
-"""How long to wait before asking a source again whose answer was not enough: it may have recovered
-by now, or have saved a fence."""
+"""How long to wait before asking a source again after an insufficient answer. By then it may have
+recovered its replica or saved a fence."""
 
 
 @attrs.frozen
 class PageCursor:
-    """The place within a partition at which a page has ended.
+    """The position within a partition at which a page ended.
 
     Attributes:
-        partition: the partition of which the source has sent a part.
-        after: the last key that it has sent.
-        removals: its mark for that place; see `TransferReply`.
-        answer: what it has said about its replica in the pages so far.
+        partition: the partially sent partition.
+        after: the last key that the source sent.
+        removals: the source's marker for resuming at that key; see `TransferReply`.
+        answer: what the source has reported about its replica in the pages so far.
     """
 
     partition: int
@@ -35,9 +35,9 @@ class SourceQueue:
     """The partitions to ask one source for, in order. Times are seconds on the node's clock.
 
     Attributes:
-        cursor: where the last page has ended; None if that was at the end of a partition.
-        withheld: the partitions that left the queue because the source may not give them yet.
-        ask_again_at: when partitions return to the queue; None if none is waiting for that.
+        cursor: where the last page ended; None if it ended at a partition boundary.
+        withheld: partitions that were dequeued because the source may not send them yet.
+        ask_again_at: when to requeue partitions; None if none are waiting.
     """
 
     def __init__(self) -> None:
@@ -47,19 +47,17 @@ class SourceQueue:
         self.ask_again_at: float | None = None
 
     def __len__(self) -> int:
-        """Return how many partitions are queued."""
         return len(self._partitions)
 
     def __iter__(self) -> Iterator[int]:
-        """Iterate over the queued partitions in their order."""
         return iter(self._partitions)
 
     def replace(self, partitions: Iterable[int]) -> None:
-        """Queue exactly these partitions."""
+        """Replace the queue's contents with these partitions."""
         self._partitions = dict.fromkeys(partitions)
 
     def extend(self, partitions: Iterable[int]) -> None:
-        """Append partitions; those that are queued already keep their places."""
+        """Append partitions. Those that are already queued keep their positions."""
         self._partitions.update(dict.fromkeys(partitions))
 
     def put_first(self, partitions: Iterable[int]) -> None:
@@ -74,9 +72,9 @@ class SourceQueue:
             self._partitions.pop(partition, None)
 
     def most_pressing(self, moves: frozenset[int]) -> Collection[int]:
-        """Return the urgent partitions of the queue, or its moves if it has no urgent one.
+        """Return the queue's urgent partitions, or its moves if it has no urgent ones.
 
-        Moves are paced, so a recovery behind them would last as long as the ring change.
+        Moves are throttled, so a recovery queued behind them would last as long as the ring change.
         """
         if not moves or moves.issuperset(self._partitions):
             return self._partitions
@@ -96,7 +94,7 @@ class SourceQueue:
         self.cursor = None
 
     def advance(self, request: TransferRead, page: TransferReply) -> dict[int, PulledFrom]:
-        """Move past a merged page.
+        """Advance the queue and the cursor past a merged page.
 
         Returns:
             The partitions that the page completes, each with the source's answer about it.
@@ -118,14 +116,14 @@ class SourceQueue:
         return answers
 
     def _answer(self, request: TransferRead, page: TransferReply, index: int) -> PulledFrom:
-        """Return what the source says of its replica of the request's partition at this index."""
+        """Return what the source reports about its replica of `request.partitions[index]`."""
         is_recovering = is_set(page.warming, index)
         disk = next(iter(page.disk), None)
         replica = ReplicaState.from_row(page.copies[index]) if index < len(page.copies) else None
         cursor = self.cursor
         if index == 0 and cursor is not None and cursor.partition == request.partitions[0]:
-            # The earlier pages lack the records that the source has recovered since, so a state
-            # that has improved meanwhile does not count.
+            # Earlier pages lack any records that the source has recovered since, so keep the worse
+            # of the two states.
             is_recovering = is_recovering or cursor.answer.recovering
             disk = cursor.answer.disk
             if replica is not None and replica.is_whole:
@@ -135,10 +133,10 @@ class SourceQueue:
         remembers = replica.is_whole and not disk.doubt_ms
         return PulledFrom(page.boot, is_recovering, remembers, replica, disk)
 
-    # ------------------------------------------------------------------ asking again
+    # ------------------------------------------------------------------ retries
 
     def ask_again_later(self, partitions: Sequence[int], now: float) -> None:
-        """Queue partitions again after a wait of `ASK_AGAIN_S`, which the first call begins.
+        """Requeue partitions once `ASK_AGAIN_S` has passed since the first call.
 
         A call without partitions cancels the wait.
         """

@@ -1,7 +1,7 @@
 """The partitions that a node has to pull, and what their other owners have answered so far.
 
-A wanted partition is either *urgent* or a *move*. An urgent one is a replica that this node is
-recovering: quorums lack its vote. A move is for the target owners of a ring change only, so no
+A wanted partition is either *urgent* or a *move*. An urgent partition is one that this node is
+recovering, so quorums lack its vote. A move is needed only for the target ring of a change, so no
 request waits for it.
 """
 
@@ -16,7 +16,7 @@ from cluster.core.ring.ring import RingView
 from cluster.core.values import BootId, NodeId
 
 REPORT_AGAIN_S: Final = 1.0
-"""How long a partition that was put off waits until it is reported again."""
+"""Delay before a partition that was put off is reported again."""
 
 
 @attrs.frozen
@@ -33,7 +33,7 @@ class WantedPartitions:
     Attributes:
         epoch: the epoch of the ring in which all answers were given.
         urgent: the wanted partitions that this node is recovering, as an ordered set.
-        moves: the partitions that are not urgent. They stay in this set when they are complete.
+        moves: the partitions that are not urgent. They remain in this set after completion.
     """
 
     def __init__(self, node_id: NodeId) -> None:
@@ -42,16 +42,15 @@ class WantedPartitions:
         self.urgent: dict[int, None] = {}
         self.moves = frozenset[int]()
         self._removed = frozenset[NodeId]()
-        """The members that are being removed, whose answers no partition waits for."""
+        """The members being removed. No partition waits for their answers."""
         self._sources: dict[int, tuple[NodeId, ...]] = {}
-        """By wanted partition: its current owners other than this node."""
+        """The current owners of each wanted partition, excluding this node."""
         self._heard: dict[int, dict[NodeId, PulledFrom]] = {}
-        """By wanted partition: the answers of the sources that have sent all of it."""
+        """For each wanted partition, the answers of the sources that have sent all of it."""
         self._put_off: Final[set[int]] = set()
         self._put_off_until = 0.0
 
     def __len__(self) -> int:
-        """Return how many partitions are wanted."""
         return len(self._sources)
 
     def __iter__(self) -> Iterator[int]:
@@ -59,13 +58,12 @@ class WantedPartitions:
         return iter(self._sources)
 
     def __contains__(self, partition: object) -> bool:
-        """Whether a partition is wanted."""
         return partition in self._sources
 
     # ------------------------------------------------------------------ partitions
 
     def start_over(self, view: RingView) -> None:
-        """Forget all partitions and answers, and count answers of this ring from now on."""
+        """Forget all partitions and answers, and switch to this ring's epoch."""
         self.epoch = view.epoch
         self._removed = frozenset(view.removed)
         self.urgent.clear()
@@ -74,7 +72,7 @@ class WantedPartitions:
         self._put_off.clear()
 
     def replace(self, view: RingView, urgent: Sequence[int], moves: Sequence[int]) -> None:
-        """Want exactly these partitions. Those that were wanted before keep their answers."""
+        """Replace the wanted partitions. Those that remain wanted keep their answers."""
         assert view.epoch == self.epoch, "answers of one ring do not count in another"
         rows = view.holders
         # Many partitions have the same owners, so each distinct row is filtered only once.
@@ -85,7 +83,7 @@ class WantedPartitions:
         self._heard = {each: self._heard.get(each, {}) for each in self._sources}
 
     def remove(self, partition: int) -> None:
-        """Stop wanting a partition, if it is wanted."""
+        """Remove a partition, if it is wanted."""
         self.urgent.pop(partition, None)
         self._sources.pop(partition, None)
         self._heard.pop(partition, None)
@@ -110,7 +108,7 @@ class WantedPartitions:
     # ------------------------------------------------------------------ answers
 
     def unanswered(self, node: NodeId, partitions: Iterable[int]) -> list[int]:
-        """Return those of some wanted partitions that a source has not sent completely."""
+        """Filter wanted partitions down to those that a source has not sent completely."""
         return [each for each in partitions if node not in self._heard[each]]
 
     def note_answer(
@@ -121,8 +119,8 @@ class WantedPartitions:
         Args:
             partition: the partition, which may no longer be wanted.
             node: the source.
-            answer: what the source has said about its replica.
-            absent: the sources without which a majority of the owners may go on.
+            answer: what the source reported about its replica.
+            absent: disconnected or fenced sources, without which a majority may be enough.
 
         Returns:
             The partition with all its answers if these may be enough, else None.
@@ -154,7 +152,7 @@ class WantedPartitions:
         withheld: Container[int],
         absent: AbstractSet[NodeId],
     ) -> list[int]:
-        """Return the partitions that a source has withheld, or about which its answer may change.
+        """Return the partitions that a source withheld, or for which its answer may change.
 
         An answer changes when the source has recovered its own replica, or has saved the fence of
         an `absent` owner. Only the wanted partitions in `among` are considered.
@@ -171,13 +169,13 @@ class WantedPartitions:
         return answer.recovering or (bool(absent) and self._depends_on_majority(partition, absent))
 
     def _depends_on_majority(self, partition: int, absent: AbstractSet[NodeId]) -> bool:
-        """Whether a partition is urgent and has an absent owner, so that `majority` decides."""
+        """Return whether a partition is urgent and has an absent owner, so `majority` applies."""
         return partition not in self.moves and not absent.isdisjoint(self._sources[partition])
 
-    # ------------------------------------------------------------------ verdicts that were put off
+    # ------------------------------------------------------------------ deferred verdicts
 
     def put_off(self, partitions: Iterable[int], now: float) -> None:
-        """Plan to report partitions again, together with those that wait for that already."""
+        """Schedule partitions to be reported again, together with any that are already waiting."""
         if not self._put_off:
             self._put_off_until = now + REPORT_AGAIN_S
         self._put_off.update(partitions)
@@ -188,7 +186,7 @@ class WantedPartitions:
         return self._put_off_until if self._put_off else None
 
     def to_report_again(self, now: float) -> list[Pulled]:
-        """Return the wanted partitions that were put off, once, when their wait is over."""
+        """Return and clear the wanted partitions that were put off, once their wait is over."""
         if not self._put_off or now < self._put_off_until:
             return []
         partitions = sorted(self._put_off.intersection(self._heard))

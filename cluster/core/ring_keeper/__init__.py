@@ -1,1 +1,1 @@
-"""The rules of the ring keeper: which ring is current, and how nodes agree on the next one."""
+"""The ring keeper's core: tracks the current ring and agrees with other nodes on the next one."""

@@ -1,16 +1,17 @@
 """Decides which node drives a ring change, and when the change is finished or cancelled.
 
-One node is the **change driver**: the node whose proposal has decided the change. That is the node
-that was asked for it, unless another one has completed its proposal. If the driver is unreachable
-for a while, it is the reachable member with the lowest id. Two drivers do no harm, since the ring
-that they propose has to be decided, see `ring_consensus`. That member also steps in if the driver
-does not act, since a restarted node has forgotten that it was the driver.
+The **change driver** is the node whose proposal decided the change. That is the node that received
+the request, unless another node completed its proposal. If the driver is unreachable for `AWAY_S`,
+the reachable member with the lowest id takes over. That member also takes over if the driver does
+not act, because a restarted node forgets that it was the driver. Two drivers are harmless, since
+their proposals go through consensus (`ring_consensus`).
 
-The driver finishes the change when every target member has reported, in its current boot, that it
-has all its replicas, also on its disk if it has one. It cancels the change when a joining node has
-been unreachable for `AWAY_S`. If the change makes a member void, that holds for every other member,
-too, and for its disk: writes need all remaining owners of their key, though the one to be void may
-be back. The same goes for a change by which a node of release 0.5.0 brings a void member back.
+The driver finishes the change once every target member has reported, in its current boot, that it
+has all its replicas, and has saved them if it has a disk. It cancels the change if a joining node
+has been unreachable for `AWAY_S`. A change that makes a member void is also cancelled if any other
+target member is unreachable for that long or its disk is stuck: during that change, writes need all
+remaining owners of their key, even if the absent member has returned. The same applies when a 0.5.0
+node uses a change to reinstate a void member.
 """
 
 from math import inf
@@ -23,44 +24,43 @@ from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import BootId, NodeId
 
 AWAY_S: Final = 10.0
-"""Seconds that a node is unreachable before the others do without it: a restart is shorter."""
+"""How long a node must be unreachable before a change stops waiting. A restart takes less time."""
 
 SAVING_S: Final = 2.0
-"""Seconds that a target member may take to save its replicas before people are told of its disk."""
+"""How long a target member may take to save its replicas before its disk is reported as slow."""
 
 STUCK_DISK_S: Final = 30.0
-"""Seconds after which such a disk ends a change that makes a member void."""
+"""A change that makes a member void is cancelled if a slow disk delays it for this long."""
 
 NOT_REPORTED: Final = -1
-"""Stands for the number of missing partitions of a member that has not reported it."""
+"""The count of missing partitions for a member that has not reported yet."""
 
 
 @attrs.define
 class _Peer:
     boot: BootId
     away_since: float | None = None
-    """Since when it is unreachable; None while it is reachable."""
+    """When the peer became unreachable; None while it is reachable."""
 
 
 class ChangeDriver:
-    """The ring change under way, as one node sees it. Times are seconds on that node's clock."""
+    """One node's view of the ring change in progress. Times are seconds on the node's clock."""
 
     def __init__(self, own: NodeId, boot: BootId) -> None:
-        """Start without a ring."""
         self._own: Final = own
         self._peers: Final[dict[NodeId, _Peer]] = {own: _Peer(boot)}
         self._ring: RingSpec | None = None
         self.proposer: NodeId = ""
-        """The node whose proposal has decided the change; empty if unknown."""
+        """The node whose proposal decided the change; empty if unknown."""
         self._began_at = 0.0
         self._due_since = inf
-        """Since when the change could be ended."""
+        """When the change became ready to finish or cancel; infinite if it is not ready."""
         self._told: Final[dict[NodeId, tuple[BootId, int]]] = {}
-        """By target member: the boot of its last report, and the partitions that it lacked."""
+        """Each target member's last report: its boot and the number of missing partitions."""
         self._saving_since: Final[dict[NodeId, float]] = {}
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
-        """Adopt a ring; `proposer` is the node that has decided the change that begins with it."""
+        """Adopt a ring. If the ring begins a change, `proposer` is the node that got it decided."""
         if self._ring is None or ring.epoch != self._ring.epoch:
             self._told.clear()
             self._saving_since.clear()
@@ -83,36 +83,36 @@ class ChangeDriver:
             self._told[node] = (boot, unsynced)
 
     def note_saving(self, node: NodeId, now: float, *, is_saving: bool) -> None:
-        """Note whether a target member has all its replicas, but not on its disk."""
+        """Note whether a target member has pulled all its replicas but is still saving them."""
         if is_saving:
             self._saving_since.setdefault(node, now)
         else:
             self._saving_since.pop(node, None)
 
     def waits_for_disks(self, now: float) -> tuple[NodeId, ...]:
-        """The reachable target members whose disks hold up the change."""
+        """Return the reachable target members whose disks are delaying the change."""
         slow = (node for node, since in self._saving_since.items() if now - since >= SAVING_S)
         return tuple(sorted(filter(self._is_there, slow)))
 
     def unsynced(self) -> dict[NodeId, int]:
-        """Partitions that each target member still has to pull, as reported in its current boot.
+        """Return how many partitions each target member still has to pull.
 
-        `NOT_REPORTED` stands for a member that has not reported.
+        The value is `NOT_REPORTED` for a member that has not reported in its current boot.
         """
         target = () if self._ring is None else self._ring.target
         return {each.id: 0 if each.is_void else self._left(each.id) for each in target}
 
     def _left(self, node: NodeId) -> int:
-        """The partitions that a node still has to pull in its current boot, or `NOT_REPORTED`."""
+        """Return how many partitions a node lacks in its current boot, or `NOT_REPORTED`."""
         boot, unsynced = self._told.get(node, (0, NOT_REPORTED))
         known = self._peers.get(node)
         return NOT_REPORTED if known is not None and boot < known.boot else unsynced
 
     def waits_for(self) -> tuple[NodeId, ...]:
-        """The unreachable nodes that have to come back before the change can finish.
+        """Return the unreachable nodes that must come back before the change can finish.
 
-        As long as any target member lacks replicas, all current members are needed, except removed
-        ones: replicas are pulled from each of their owners. A joining node is needed only while it
+        While any target member lacks replicas, all current members except removed ones are needed,
+        because a replica is pulled from each of its owners. A joining node is needed only while it
         lacks replicas itself.
         """
         ring, unsynced = self._ring, self.unsynced()
@@ -127,29 +127,30 @@ class ChangeDriver:
         return known is not None and known.away_since is None
 
     def _is_gone(self, node: NodeId, now: float) -> bool:
-        """Whether a node has been unreachable for `AWAY_S` during this ring change.
+        """Return whether a node has been unreachable for `AWAY_S` during this ring change.
 
-        One that was never reachable counts as unreachable since the change began.
+        A node that was never reachable counts as unreachable since the change began.
         """
         known = self._peers.get(node)
         since = self._began_at if known is None else known.away_since
         return since is not None and now - max(since, self._began_at) >= AWAY_S
 
     def driver(self, now: float) -> NodeId:
-        """The change driver; empty if no change is under way, or no member is reachable."""
+        """Return the change driver; empty if no change is in progress or no member is reachable."""
         ring = self._ring
         if ring is None or not ring.is_changing:
             return ""
         return self._deputy(ring) if self._is_gone(self.proposer, now) else self.proposer
 
     def _deputy(self, ring: RingSpec) -> NodeId:
-        """The reachable member with the lowest id, apart from removed ones; empty if none."""
-        # A member that is or becomes void may run, and be the only one that misses the driver.
+        """Return the reachable member with the lowest id, except removed ones; empty if none."""
+        # Void members are candidates too: one may be running, and be the only node that cannot
+        # reach the driver.
         holders = (each.id for each in ring.members if each.owner_id not in ring.removed)
         return min(filter(self._is_there, holders), default="")
 
     def next_ring(self, now: float) -> RingSpec | None:
-        """The ring that ends the change, if it is time for this node to propose it; else None."""
+        """Return the ring that ends the change if this node should propose it now, else None."""
         ring = self._ring
         if ring is None or not ring.is_changing:
             return None
@@ -160,7 +161,7 @@ class ChangeDriver:
         return ending if driver == self._own or now - self._due_since >= AWAY_S else None
 
     def _ending(self, ring: RingSpec, now: float) -> RingSpec | None:
-        """The ring that cancels or finishes the change; None while the change has to go on."""
+        """Return the ring that cancels or finishes the change; None if the change must continue."""
         watched = {each.id for each in ring.target if not each.is_void}
         is_about_absence = any(each.is_void or each.id in ring.void for each in ring.target)
         if not is_about_absence:  # watch only joining nodes

@@ -1,7 +1,8 @@
-"""Proves that a founder has bootstrapped a cluster that already existed.
+"""Detects that a founder has bootstrapped a cluster that already existed.
 
 Invariant: a founder forwards the records of its dropped replicas only if the cluster is proven to
-be older than its current boot. Otherwise it may just have been away, and they may be deleted keys.
+be older than its current boot. Otherwise the founder may merely have been disconnected, and
+forwarding its records could resurrect deleted keys.
 
 Example: n1 founds a cluster in boot 7, and n2 and n3 join. During a network partition, n1 restarts
 empty in boot 9, computes the same first ring and accepts writes. When the partition heals, it
@@ -12,10 +13,11 @@ There are two proofs:
 
 1. The later ring names another boot of this founder.
 2. Too many members have *skipped* the same ring: they went from the ring before it to one after it.
-   Each ring is decided by a majority of the members of the ring before, while they work by that
-   ring. So if the others are no majority, the later ring was not decided in this cluster.
+   Each ring is decided by a majority of the previous ring's members while they use that previous
+   ring. If the remaining members are not a majority, the skipped ring was not decided in this
+   cluster.
 
-The second proof is for rings that name no boots, since 0.4.0 or an earlier release has saved them.
+The second proof covers rings saved by 0.4.0 or earlier, which do not record the founders' boots.
 """
 
 from collections.abc import Mapping
@@ -26,38 +28,38 @@ from cluster.core.values import BootId, NodeId, quorum
 
 
 class EarlierClusterProof:
-    """The evidence of a founder that has adopted a ring which may be of an earlier cluster.
+    """Collects evidence that the ring a founder has adopted belongs to an earlier cluster.
 
     Attributes:
-        members: the members of the ring that the founder has left, and of its target.
+        members: the current and target members of the founder's previous ring.
         is_complete: whether the earlier cluster is proven.
     """
 
     def __init__(self, left: RingView, founder: NodeId, boot: BootId) -> None:
-        """Begin without evidence.
+        """Start without evidence.
 
         Args:
             left: the last ring that is known to come from the founder's own bootstrap.
-            founder: its id.
-            boot: its present boot, in which it has bootstrapped.
+            founder: this node's id.
+            boot: this node's current boot, in which it bootstrapped the cluster.
         """
         self._founder: Final = founder
         self._boot: Final = boot
         self._next_epoch: Final = left.epoch + 1
         tables = (left.members, left.target) if left.is_changing else (left.members,)
         self._possible_voters: Final = [{member.id for member in table} for table in tables]
-        """The members of the next ring are one of these sets."""
+        """The possible member sets of the next ring: a change can be cancelled or finished."""
         self._skippers: Final[set[NodeId]] = set()
         self.members: Final = sorted(set().union(*self._possible_voters))
         self.is_complete = False
 
     def add(self, node: NodeId, founding: Mapping[NodeId, BootId], skipped_epoch: int) -> None:
-        """Weigh what a node has sent with a ring of the same lineage.
+        """Add the evidence that a node sent with a ring of the same lineage.
 
         Args:
             node: the sender, which may be the founder itself.
-            founding: the boots of the founders of its ring; empty: unknown.
-            skipped_epoch: the first ring that it has skipped as a founder; 0: none.
+            founding: the boot of each founder of the sender's ring; empty if unknown.
+            skipped_epoch: the first epoch that the sender skipped as a founder; 0 if none.
         """
         if skipped_epoch == self._next_epoch and node in self.members:
             self._skippers.add(node)

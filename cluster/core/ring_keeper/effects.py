@@ -1,4 +1,4 @@
-"""The output of the ring keeper's core. Its caller carries the effects out in their order."""
+"""Effects returned by the ring keeper's core. The caller must carry them out in order."""
 
 from collections.abc import Sequence
 from typing import Any, TypeAlias
@@ -14,13 +14,13 @@ from cluster.core.values import BootId, NodeId
 
 @attrs.frozen
 class RingNews:
-    """The ring of a node, as it tells its peers.
+    """A node's current ring, as sent to its peers.
 
     Attributes:
-        ring: the ring.
-        founding: the boots of its founders; empty: unknown.
-        driver: the node that has proposed the change under way; empty: unknown, or there is none.
-        skipped_epoch: the first ring that the sender has skipped as a founder.
+        ring: the sender's ring.
+        founding: the boot of each founder; empty if unknown.
+        driver: the node that proposed the change in progress; empty if unknown or there is none.
+        skipped_epoch: the first epoch that the sender skipped as a founder.
     """
 
     ring: RingSpec
@@ -36,9 +36,9 @@ class RingQuery:
 
 @attrs.frozen
 class SendToPeer:
-    """Send this to a peer at once, if it is reachable, in a frame that names `ring`.
+    """Send a message to a peer immediately, if it is reachable, with `ring` in the frame header.
 
-    So the peer gets a ring that was decided here ahead of the first request that is routed by it.
+    The peer thus receives a ring decided here before the first request that is routed by it.
     """
 
     node: NodeId
@@ -48,28 +48,28 @@ class SendToPeer:
 
 @attrs.frozen
 class SaveVote:
-    """Have this `RingConsensus.vote_row` saved, and then call `RingAgreement.on_saved`."""
+    """Save this `RingConsensus.vote_row`, then call `RingAgreement.on_saved`."""
 
     row: Sequence[Any]
 
 
 @attrs.frozen
 class PlaceRing:
-    """Compute the owners in a large ring in slices, and then call `RingMachine.on_placed`."""
+    """Compute the owners of a large ring in slices, then call `RingMachine.on_placed`."""
 
     ring: RingSpec
 
 
 @attrs.frozen
 class ReportRing:
-    """Tell the operator of a ring that this node has adopted."""
+    """Log a ring that this node has adopted."""
 
     view: RingView
 
 
 @attrs.frozen
 class PublishRing:
-    """Have all other parts of this node work by this ring; `RingChanged` explains the fields."""
+    """Publish this ring to the node's other actors. See `RingChanged` for the fields."""
 
     view: RingView
     founding: tuple[tuple[NodeId, BootId], ...]
@@ -79,14 +79,14 @@ class PublishRing:
 
 @attrs.frozen
 class ReleaseStrayWrites:
-    """Tell the replicator that this node has founded a cluster that existed already."""
+    """Tell the replicator that this node has bootstrapped a cluster that already existed."""
 
     ring: PublishRing
 
 
 @attrs.frozen
 class ReportConflict:
-    """Count a ring that contradicts that of this node, and tell the operator if that is new."""
+    """Count a ring that conflicts with this node's ring, and log the conflict if it is new."""
 
     node: NodeId
     text: str
@@ -102,7 +102,7 @@ class ReportInvalid:
 
 @attrs.frozen
 class AnswerChange:
-    """Answer the requester of the pending change. An empty `refused` means that it is decided."""
+    """Answer the pending change request. `refused` is the reason for failure; empty on success."""
 
     refused: str
     epoch: int

@@ -1,7 +1,7 @@
 """Decides how a starting node gets its first ring.
 
-A node that has a ring on its disk goes on with that, whatever its flags say: it would found a
-second cluster otherwise. Other nodes found a cluster or wait for its ring. `ring_tracker` knows
+A node with a saved ring uses it regardless of its flags, because it could otherwise found a second
+cluster. Any other node either founds a cluster or waits to receive a ring. `ring_tracker` detects
 when all founders have met.
 """
 
@@ -14,16 +14,16 @@ from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import BootId, NodeId
 
 NO_FOUNDERS: Final = 0
-"""The founders that a node expects if meeting other nodes never makes it found a cluster."""
+"""The expected number of founders for a node that never bootstraps by meeting other nodes."""
 
 STARTUP_WAIT_S: Final = 3.0
-"""How long other nodes have to send the latest ring to a starting node, if it knows no node to ask,
-or if those that it asks do not know it. It is two seconds more than their longest pause before they
-dial it again."""
+"""How long a starting node waits for others to send it the latest ring, if it has no node to ask or
+the nodes that it asks do not have that ring. It exceeds their usual reconnect backoff by at least 2
+s."""
 
 FIRST_STARTUP_WAIT_S: Final = 1.5
-"""How long other nodes have to send the latest ring to the first node of a cluster. Its clients
-wait for the ring meanwhile, and most give up after 2 s."""
+"""How long the first node of a cluster waits for others to send it the latest ring. Its clients are
+blocked meanwhile, and most time out after 2 s."""
 
 
 @attrs.frozen(kw_only=True)
@@ -31,9 +31,9 @@ class FoundingOptions:
     """The options of a node that decide whether it founds a cluster.
 
     Attributes:
-        bootstrap_expect: its `--bootstrap-expect`; None: that is not given.
-        has_seeds: whether it is told where to find other nodes.
-        has_fixed_port: whether it had the same port in earlier boots.
+        bootstrap_expect: the value of `--bootstrap-expect`; None if it is not set.
+        has_seeds: whether the node is configured with addresses of other nodes.
+        has_fixed_port: whether the node listens on the same port in every boot.
     """
 
     bootstrap_expect: int | None
@@ -58,11 +58,11 @@ class StartPlan:
     """How one boot of a node gets its first ring.
 
     Attributes:
-        founders: it founds a cluster once it has met so many members, itself included.
-        founds_after_wait: whether it founds a cluster of one if no node with a ring dials it in
-            time.
-        saved_ring: the ring of its last boot; None: unknown.
-        saved_founding: the boots of the founders of that ring; empty: unknown.
+        founders: how many members, including this node, must meet to found a cluster.
+        founds_after_wait: whether to found a one-node cluster if no node with a ring connects
+            within `wait_s`.
+        saved_ring: the latest ring on the node's disk, if any.
+        saved_founding: the boot of each founder of that ring; empty if unknown.
     """
 
     founders: int = NO_FOUNDERS
@@ -72,7 +72,7 @@ class StartPlan:
 
     @property
     def wait_s(self) -> float:
-        """How long other nodes have to send their ring."""
+        """How long to wait for other nodes to send their ring."""
         return FIRST_STARTUP_WAIT_S if self.founds_after_wait else STARTUP_WAIT_S
 
 
@@ -82,12 +82,12 @@ def plan_start(
     voted_ring: RingSpec | None = None,
     founding: Iterable[tuple[NodeId, BootId]] = (),
 ) -> StartPlan:
-    """Decide by the options of a node and by its disk. None stands for a ring that is not saved.
+    """Choose how a node gets its first ring, based on its options and saved state.
 
     Args:
-        options: of the node.
-        used_ring: the ring to which its saved records belong.
-        voted_ring: the ring on whose successor it has voted last.
+        options: the node's options.
+        used_ring: the ring to which its saved records belong, if any.
+        voted_ring: the ring on whose successor it last voted, if a vote is saved.
         founding: the saved boots of the founders.
     """
     saved = [ring for ring in (used_ring, voted_ring) if ring is not None]

@@ -1,12 +1,12 @@
 """Agrees with other nodes on the next ring.
 
-It joins `ring_consensus`, `change_driver` and `ring_propagation`: it asks for votes, votes itself,
-drives a ring change that is under way, and makes sure that every node learns the current ring.
+This module combines `ring_consensus`, `change_driver` and `ring_propagation`. It requests and casts
+votes, drives the ring change in progress, and ensures that every node learns the current ring.
 
-The members decide on each next ring by Paxos; `consensus` has this node's side of that. A
-*question* is a prepare or an accept. A restarted node first *reads* the votes of other members, to
-restore the vote that it has forgotten. It is *confirmed* once it knows that no earlier boot used a
-later ring. The *change driver* is the one node that proposes to finish or cancel a ring change.
+The members decide each ring by Paxos; `consensus` holds this node's Paxos state. A *question* is a
+prepare or an accept. A restarted node first *reads* the votes of other members to restore its own.
+It is *confirmed* once it knows that none of its earlier boots used a later ring. The *change
+driver* is the node that proposes to finish or cancel a ring change.
 """
 
 import random
@@ -43,20 +43,20 @@ from cluster.core.ring_keeper.ring_tracker import NO_EPOCH
 from cluster.core.values import BootId, NodeId
 
 DECIDE_S: Final = 10.0
-"""How long to try to get a decision."""
+"""Timeout for deciding a requested change."""
 
 ASK_AGAIN_S: Final = 0.5
 """Pause before resending to nodes that have not answered."""
 
 READY_S: Final = 2.0
-"""How long a ring that a majority has accepted waits for the other reachable members."""
+"""How long to wait for the remaining reachable members after a majority has accepted a ring."""
 
 PREEMPTED_FIRST_S: Final = 0.05
 PREEMPTED_MAX_S: Final = 1.0
-"""Longest pauses before a new ballot, while another node has a higher one."""
+"""Initial and maximum backoff before retrying a ballot that a higher one has preempted."""
 
 ANY_EPOCH: Final = 0
-"""A cancel with this epoch is for whichever change is under way."""
+"""In a cancel request, this epoch matches whichever change is in progress."""
 
 
 @attrs.frozen(kw_only=True)
@@ -64,9 +64,9 @@ class RingPeer:
     """A reachable peer.
 
     Attributes:
-        boot: its boot.
-        changes_ring: whether its release supports rings that change.
-        knows_void: whether it purges and recovers without the replicas of void members.
+        boot: the peer's boot id.
+        changes_ring: whether its release supports ring changes.
+        knows_void: whether its release can purge and recover without the replicas of void members.
     """
 
     boot: BootId
@@ -85,22 +85,22 @@ class PeerVote:
 
 @attrs.frozen
 class _PendingChange:
-    """A requested decision whose requester waits for the answer."""
+    """A requested change that has not been answered yet, and its deadline."""
 
     wanted: RingSpec
     until: float
 
 
 def _was_decided(ring: RingSpec) -> bool:
-    """Whether a ring comes from a decision; a bootstrapped one need not be spread."""
+    """Return whether a ring was decided by consensus. A bootstrapped ring needs no propagation."""
     return bool(ring.founded)
 
 
 class RingAgreement:
-    """The decisions of one node; see the module.
+    """One node's part in deciding and propagating rings.
 
     Attributes:
-        wake_at: when to call `tick`; None: the node waits for nothing.
+        wake_at: when to call `tick`; None if nothing is pending.
     """
 
     def __init__(
@@ -114,11 +114,11 @@ class RingAgreement:
         """Start without peers.
 
         Args:
-            consensus: the votes of this node.
-            now: returns the seconds of its monotonic clock.
-            rng: draws the pauses between ballots.
-            emit: takes the output.
-            adopt: called with a ring that was decided; has to call `enter`.
+            consensus: this node's Paxos state.
+            now: returns the monotonic time in seconds.
+            rng: randomizes the backoff between ballots.
+            emit: called with each effect.
+            adopt: called with each decided ring; must call `enter`.
         """
         self.consensus: Final = consensus
         self.change_driver: Final = ChangeDriver(consensus.own, consensus.boot)
@@ -130,9 +130,9 @@ class RingAgreement:
         self._adopt: Final = adopt
         self._peers: Final[dict[NodeId, RingPeer]] = {}
         self._disk_failure = ""
-        """Why the journal could not save, by its last report; empty: it could."""
+        """The error from the journal's last save; empty if it succeeded."""
         self._unanswered: dict[NodeId, PeerVote] = {}
-        """By node: its last question, while the answer waits for the disk."""
+        """Each node's last question whose answer must wait until the vote is saved."""
         self._vote_cast: Sequence[Any] | None = None
         """The row of the last `SaveVote`."""
         self._asked: OpenQuestion | None = None
@@ -140,19 +140,19 @@ class RingAgreement:
         self._pending_change: _PendingChange | None = None
         self._pauses: Final = RetryDelays(PREEMPTED_FIRST_S, PREEMPTED_MAX_S, rng)
         self._preempted_ballot = NO_BALLOT
-        """The last ballot of this node that a higher one has preempted."""
+        """This node's last ballot that was preempted by a higher one."""
         self._decided_at: float | None = None
-        """When a majority had accepted the next ring; None: it has not yet."""
+        """When a majority accepted the next ring; None until then."""
 
-    # ------------------------------------------------------------------ the ring in force
+    # ------------------------------------------------------------------ current ring
 
     def enter(self, ring: RingSpec, news: RingNews | None, *, founded: bool) -> None:
-        """Work by this ring from now on.
+        """Switch to a new ring.
 
         Args:
-            ring: the ring.
-            news: the same ring as a message to all peers; None if another node has sent it.
-            founded: whether this node took part in its bootstrap in this boot.
+            ring: the new ring.
+            news: the message that announces it to all peers; None if it came from another node.
+            founded: whether this node helped to bootstrap the cluster in its current boot.
         """
         self.propagation.enter(ring)
         self._decided_at = None
@@ -166,7 +166,7 @@ class RingAgreement:
     # ------------------------------------------------------------------ peers
 
     def on_peer_up(self, node: NodeId, peer: RingPeer, news: RingNews | None) -> None:
-        """Send this node's ring, if it has one, and open votes to a peer that is reachable now."""
+        """Send the current ring, if it was decided, and any open question to a new peer."""
         self._peers[node] = peer
         self.change_driver.up(node, peer.boot)
         self.consensus.note_boot(node, peer.boot)
@@ -188,7 +188,7 @@ class RingAgreement:
         nodes: Iterable[NodeId],
         message: RingNews | RingQuery | Question | Answer,
     ) -> None:
-        """Send to those of these nodes that are reachable and support such messages."""
+        """Send a message to each of `nodes` that is reachable and supports ring changes."""
         for node in nodes:
             peer = self._peers.get(node)
             if peer is not None and peer.changes_ring:
@@ -197,10 +197,10 @@ class RingAgreement:
     # ------------------------------------------------------------------ votes
 
     def on_vote(self, message: PeerVote) -> None:
-        """Vote, or count a vote.
+        """Answer a peer's question, or count its answer.
 
         Raises:
-            CoreError: the message makes no sense.
+            CoreError: the message is invalid.
         """
         consensus = self.consensus
         said = message.message
@@ -215,7 +215,7 @@ class RingAgreement:
         self._go_on()
 
     def save_vote(self) -> None:
-        """Have the vote of this node saved, if it has changed."""
+        """Emit `SaveVote` if this node has a journal and its vote has changed."""
         if not self.consensus.has_journal:
             return
         row = self.consensus.vote_row()
@@ -224,7 +224,7 @@ class RingAgreement:
             self._emit(SaveVote(row))
 
     def on_saved(self, row: Sequence[Any], failure: str) -> None:
-        """Take the saved vote, and why the disk fails, if it does. Answer what has waited."""
+        """Record the saved vote and any disk error, then answer the deferred questions."""
         self._disk_failure = failure
         self.consensus.note_saved(row)
         waiting = self._unanswered
@@ -239,7 +239,7 @@ class RingAgreement:
         self._go_on()
 
     def _go_on(self) -> None:
-        """Adopt the next ring if it is decided; else send the next question, if there is one."""
+        """Adopt the next ring if it is decided; otherwise send any new question."""
         consensus = self.consensus
         self._count_old_releases()
         self.save_vote()
@@ -253,19 +253,19 @@ class RingAgreement:
         self._plan_tick()
 
     def _count_old_releases(self) -> None:
-        """While this node reads votes, count an empty one for each peer that cannot be asked.
+        """While reading votes, count an empty vote for each peer that is too old to be asked.
 
-        Such a peer runs a release in which rings do not change, so it has accepted no other ring.
+        Its release does not support ring changes, so it cannot have accepted another ring.
         """
         for node, peer in self._peers.items():
             if not peer.changes_ring and not self.consensus.has_read:
                 self.consensus.note_old_release(node, peer.boot)
 
     def _may_adopt_decided(self) -> bool:
-        """Whether every reachable member has accepted the ring, or was waited for long enough.
+        """Return whether all reachable members have accepted the ring, or `READY_S` has passed.
 
-        The first call for a ring begins that wait. A member that accepts the ring can work by it
-        immediately. While only some owners do, requests wait.
+        The first call for a ring starts the wait. A member that has accepted the ring can switch to
+        it immediately, which matters because requests stall while only some owners have switched.
         """
         if self._decided_at is None:
             self._decided_at = self._now()
@@ -273,7 +273,7 @@ class RingAgreement:
         return unanswered.isdisjoint(self._peers) or self._now() >= self._decided_at + READY_S
 
     def _ask(self, only: NodeId | None = None) -> None:
-        """Send the open question to all nodes that have not answered it, or to `only` of them.
+        """Send the open question to all nodes that have not answered it, or just to `only`.
 
         An accept also goes to joining nodes. They have no vote, but learn the proposed ring early.
         """
@@ -292,9 +292,9 @@ class RingAgreement:
                 self._send(ring, [node], question)
 
     def _plan_tick(self) -> None:
-        """Plan `tick` while the node waits for anything; messages do not postpone it.
+        """Schedule `tick` if anything is pending. Incoming messages do not postpone it.
 
-        After each preempted ballot the pause is random, so that two proposers get out of step.
+        The backoff after a preempted ballot is random, so that two proposers stop colliding.
         """
         proposal = self.consensus.proposal
         is_preempted = self.consensus.is_preempted
@@ -305,7 +305,7 @@ class RingAgreement:
             self.wake_at = self._now() + ASK_AGAIN_S
 
     def _is_waiting(self) -> bool:
-        """Whether a question is open, the ring is changing, or a peer has not reported the ring."""
+        """Return whether a question is open, a change is in progress or a peer lacks the ring."""
         ring = self.consensus.ring
         return (
             self.consensus.question is not None
@@ -314,7 +314,7 @@ class RingAgreement:
         )
 
     def tick(self) -> None:
-        """Resend unanswered messages, and end the ring change if it is time."""
+        """Resend unanswered messages, and finish or cancel the ring change if that is due."""
         self.wake_at = None
         consensus = self.consensus
         if self._pending_change is not None and self._now() >= self._pending_change.until:
@@ -324,12 +324,12 @@ class RingAgreement:
         if consensus.question == self._asked:  # a new question is sent by `_go_on`, below
             self._ask()
         if consensus.ring is not None:
-            # Peers that have not reported the current ring are asked which one they have.
+            # Query the peers that have not reported the current ring.
             self._send(consensus.ring, self.propagation.lacking(self._peers), RingQuery())
         self._drive()
 
     def _give_up_change(self) -> None:
-        """Stop proposing the requested ring, and tell its requester that the time is over."""
+        """Stop proposing the requested ring, and report the timeout to the requester."""
         unsaved = ", ".join(self.consensus.unsaved_members())
         self.consensus.abandon()
         why = f"fewer than a majority of the members have answered within {DECIDE_S:g} s"
@@ -338,7 +338,7 @@ class RingAgreement:
         self._answer_change(refused=f"{why}; it may still be decided")
 
     def _drive(self) -> None:
-        """Finish or cancel the ring change, if this node is its change driver and it is time."""
+        """Propose to finish or cancel the ring change, if this node drives it and that is due."""
         consensus = self.consensus
         if consensus.confirmed and consensus.proposal is None:
             following = self.change_driver.next_ring(self._now())
@@ -367,7 +367,7 @@ class RingAgreement:
     ) -> None:
         """Propose to `begin` a change that was planned for this epoch.
 
-        Like the other two requests, it either raises `CoreError` or ends with one `AnswerChange`.
+        Each `request_*` method either raises `CoreError` or leads to exactly one `AnswerChange`.
         """
         ring = self._ring_to_change()
         if epoch != ring.epoch:
@@ -388,7 +388,7 @@ class RingAgreement:
         self._propose(cancel(ring))
 
     def request_return(self, wall_ms: int) -> None:
-        """Propose that this node, which is void, gets the place of its placeholder."""
+        """Propose that this void node replaces its placeholder in the ring."""
         ring = self._ring_to_change()
         self._check_majority(ring)
         self._propose(reinstate(ring, self._own, wall_ms))
@@ -404,7 +404,7 @@ class RingAgreement:
         self._go_on()
 
     def _ring_to_change(self) -> RingSpec:
-        """Return the current ring, if this node may take a request now."""
+        """Return the current ring; raise `ChangeRefusedError` if no request can be accepted now."""
         if self.consensus.ring is None:
             raise ChangeRefusedError("there is no ring yet")
         if not self.consensus.confirmed:
@@ -429,14 +429,14 @@ class RingAgreement:
             raise ChangeRefusedError(f"{share} can be reached, which is not a majority")
 
     def _check_releases(self, ring: RingSpec, target: Sequence[RingMember]) -> None:
-        """Refuse a change that the release of a reachable node cannot follow."""
+        """Refuse a change that a reachable node's release does not support."""
         nodes = sorted(self._peers.keys() & {each.id for each in (*ring.members, *target)})
         too_old = ", ".join(node for node in nodes if not self._peers[node].changes_ring)
         if too_old:
             raise ChangeRefusedError(
                 f"{too_old}: running a release that does not support ring changes"
             )
-        # A void member has been away for so long that the others go on without its replicas.
+        # Releases without void members would keep waiting for the absent member's replicas.
         too_old = ", ".join(node for node in nodes if not self._peers[node].knows_void)
         if too_old and any(each.is_void for each in target):
             raise ChangeRefusedError(
@@ -444,7 +444,7 @@ class RingAgreement:
             )
 
     def _answer_if_decided(self, ring: RingSpec) -> None:
-        """Tell the requester of a change the outcome, once a ring of its epoch is decided."""
+        """Answer the pending request once a ring with at least its epoch is decided."""
         change = self._pending_change
         if change is None or ring.epoch < change.wanted.epoch:
             return
@@ -454,6 +454,6 @@ class RingAgreement:
             self._answer_change(refused="another change was decided first: plan again")
 
     def _answer_change(self, *, refused: str) -> None:
-        """Answer the requester of the pending change; an empty `refused` means success."""
+        """Answer the pending change request. An empty `refused` means success."""
         self._pending_change = None
         self._emit(AnswerChange(refused, self.epoch))

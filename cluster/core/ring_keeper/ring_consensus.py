@@ -9,23 +9,24 @@ both n1 and n3. It finds the accepted ring at n1, adopts that vote, and proposes
 The successor is decided by Paxos (Lamport, "Paxos Made Simple", 2001), starting afresh with each
 ring. Only current members vote, so a joining node cannot block the cancellation of a change.
 
-A restarted node counts in no majority until it is *confirmed*:
+A restarted node counts in no majority until it has restored its vote. It becomes *confirmed* in
+three steps:
 
-1. With n members, it *reads* the votes of n - floor(n / 2) others that still know their own. Every
-   majority includes one of them.
+1. With n members, it *reads* the votes of n - floor(n / 2) other members that still remember
+   theirs. Every majority includes at least one of them.
 2. It adopts the highest promise and the most recently accepted ring as its own vote.
 3. An accepted ring may have been decided. The node proposes it until some ring is decided, and then
    starts again among the members of that ring. If no ring was accepted, the node is confirmed.
 
-The votes of a member's earlier boots no longer count as soon as its restart is known. Any node that
-reports its votes to a restarted node knows of the restart, and names it in all later answers. So a
-majority never rests on a vote that its member has forgotten.
+Votes from a member's earlier boots stop counting as soon as its restart is known. A node that
+reports its vote to a restarted node learns of the restart, and includes the new boot in all later
+answers. A majority therefore never relies on a vote that its member has forgotten.
 
-A member with a journal reports a vote, and counts its own, only once that is on its disk. So it
-knows its votes after a restart, and a majority that includes itself is enough to read from.
+A member with a journal reports or counts its own vote only after saving it. It therefore remembers
+its vote after a restart, and only needs to read from a majority that includes itself.
 
-This module reads no clock and sends nothing: `questions` lists the questions to send and their
-receivers, and the caller repeats them until none is left.
+This module reads no clock and sends nothing. `questions` lists what to send to whom, and the caller
+resends until that list is empty.
 """
 
 from collections.abc import Container, Iterable, Sequence
@@ -38,36 +39,36 @@ from cluster.core.ring.ring_spec import InvalidRingError, RingSpec
 from cluster.core.values import BootId, NodeId, quorum
 
 Ballot: TypeAlias = bytes
-"""A count and the boot of the proposer, 8 bytes big-endian each. Ordered as bytes."""
+"""A counter followed by the proposer's boot id, each 8 bytes big-endian. Compared as bytes."""
 
 NO_BALLOT: Final[Ballot] = b""
-"""Lower than all ballots. A prepare with it only reads votes."""
+"""Lower than any ballot. A prepare with this value only reads votes."""
 
 Question: TypeAlias = RingPrepare | RingAccept
 Answer: TypeAlias = RingPromise | RingAccepted
 
 _FIELD_BYTES: Final = 8
 _COUNT_MAX: Final = 1 << 62
-"""No proposer reaches this count; a ballot above it would leave no room for others."""
+"""Counters from this value up are rejected, so that a higher ballot always exists."""
 
 
 def is_majority(ring: RingSpec, nodes: Container[NodeId]) -> bool:
-    """Whether these nodes can decide on the next ring: only the current members count."""
+    """Return whether `nodes` include a majority of the ring's current members."""
     voters = sum(member.id in nodes for member in ring.members)
     return voters >= quorum(len(ring.members))
 
 
 def ballot_above(highest: Ballot, boot: BootId) -> Ballot:
-    """The ballot of this boot of a node that follows the highest one it has seen."""
+    """Return a ballot for this boot that is higher than `highest`."""
     count = int.from_bytes(highest[:_FIELD_BYTES], "big") + 1
     return count.to_bytes(_FIELD_BYTES, "big") + boot.to_bytes(_FIELD_BYTES, "big")
 
 
 def _checked(ballot: Ballot) -> Ballot:
-    """Return a ballot from another node if it is valid.
+    """Validate and return a ballot received from another node.
 
     Raises:
-        InvalidRingError: It is not.
+        InvalidRingError: The ballot has the wrong length, or its counter is too high.
     """
     if ballot and (
         len(ballot) != 2 * _FIELD_BYTES
@@ -79,7 +80,7 @@ def _checked(ballot: Ballot) -> Ballot:
 
 @attrs.frozen
 class Vote:
-    """The promise of a member, and the ring that it accepted, in the vote on the next ring."""
+    """A member's Paxos acceptor state for the next ring: its promise and the ring it accepted."""
 
     promised: Ballot = NO_BALLOT
     ballot: Ballot = NO_BALLOT
@@ -96,7 +97,7 @@ class Vote:
 
 
 def latest(votes: Iterable[Vote]) -> Vote:
-    """The highest promise of some votes, combined with the ring that was accepted last."""
+    """Merge votes into one with the highest promise and the most recently accepted ring."""
     found = list(votes)
     last = max(found, key=lambda vote: vote.ballot, default=Vote())
     return last.promise(max((vote.promised for vote in found), default=NO_BALLOT))
@@ -110,7 +111,7 @@ class _VoteInRing(NamedTuple):
 
 
 class OpenQuestion(NamedTuple):
-    """Tells the questions of one node apart."""
+    """Identifies the question that a node is currently asking."""
 
     epoch: int
     ballot: Ballot
@@ -118,7 +119,7 @@ class OpenQuestion(NamedTuple):
 
 
 def _read_row(row: Sequence[Any]) -> _VoteInRing:
-    """Read the result of `RingConsensus.vote_row`; further fields are ignored."""
+    """Parse the result of `RingConsensus.vote_row`, ignoring extra fields."""
     ring, promised, ballot, accepted, *_ = row
     vote = Vote(promised, ballot, RingSpec.from_wire(accepted) if accepted else None)
     return _VoteInRing(RingSpec.from_wire(ring), vote)
@@ -135,36 +136,36 @@ class ReportedVote:
 
 @attrs.define
 class RingProposal:
-    """An attempt to have a ring decided."""
+    """An attempt to get a ring decided under one ballot."""
 
     wanted: RingSpec
     ballot: Ballot
     ring: RingSpec | None = None
-    """The ring to accept, once a majority has promised. It may be one that another node
-    proposed."""
+    """The ring to send in accepts, set once a majority has promised. It may be another node's
+    proposal instead of `wanted`."""
     accepted: dict[NodeId, BootId] = attrs.field(factory=dict)
 
 
 class RingConsensus:
-    """The consensus on the next ring as one node sees it, and the vote of that node.
+    """One node's Paxos state for the next ring, as proposer and as acceptor.
 
-    It must live as long as the node: a vote that is forgotten may be cast twice.
+    It must survive actor restarts, because a node that forgets its vote could vote twice.
     """
 
     def __init__(self, own: NodeId, boot: BootId, saved: Sequence[Any] | None = None) -> None:
         """Start without a ring.
 
         Args:
-            own: id of this node.
-            boot: its boot.
-            saved: the `vote_row` on its disk; None if it has no journal.
+            own: this node's id.
+            boot: this node's boot id.
+            saved: the `vote_row` loaded from disk; None if the node has no journal.
 
         Raises:
-            InvalidRingError: No release saves such a vote.
+            InvalidRingError: The saved vote is malformed.
         """
         self.has_journal: Final = saved is not None
         self._found: Final = _read_row(saved) if saved else None
-        """The vote that was on the disk at the start, with its ring; None if there was none."""
+        """The vote loaded from disk at startup, with its ring; None if there was none."""
         self._saved = Vote()
         """The vote that is on the disk, or was read from other members."""
         self.own: Final = own
@@ -174,7 +175,7 @@ class RingConsensus:
         self.confirmed = False
         """Whether it is certain that no earlier boot of this node used a later ring."""
         self.has_read = False
-        """Whether this node has read its vote, or has none from earlier boots."""
+        """Whether this node has restored its vote, or has none from earlier boots to restore."""
         self.has_waited = False
         """Whether nodes that know a later ring have had time to send it."""
         self.vote = Vote()
@@ -186,12 +187,12 @@ class RingConsensus:
         """The highest ballot seen."""
 
     def enter(self, ring: RingSpec, *, founded: bool = False) -> None:
-        """Adopt a ring, and drop all votes about the successor of the earlier one.
+        """Adopt a ring, and discard all votes on the successor of the previous ring.
 
         Args:
-            ring: the current ring; ignored unless its epoch is higher than before.
-            founded: whether it was bootstrapped in this boot of this node, so that no earlier boot
-                used it.
+            ring: the new ring; ignored unless its epoch is higher than the current one.
+            founded: whether this node bootstrapped the cluster in its current boot, so that no
+                earlier boot can have voted in it.
         """
         if self.ring is not None and ring.epoch <= self.ring.epoch:
             return
@@ -212,37 +213,37 @@ class RingConsensus:
         self._go_on()
 
     def mark_restarted(self) -> None:
-        """Note that this node had an earlier boot after all.
+        """Note that an earlier boot of this node may have voted in this cluster after all.
 
-        It reads in the ring that it enters next.
+        The node reads votes again in the next ring that it enters.
         """
         self.confirmed = self.has_read = False
         self.proposal = None
 
-    # ------------------------------------------------------------------ the disk
+    # ------------------------------------------------------------------ saved votes
 
     @property
     def ring_found(self) -> RingSpec | None:
-        """The ring that the vote on the disk was about when this node started."""
+        """The ring that was loaded from disk with the saved vote, if any."""
         return None if self._found is None else self._found.ring
 
     @property
     def _saves_votes(self) -> bool:
-        """Whether the journal has all votes of this node from now on."""
+        """Whether this node's votes must be saved to the journal before they count."""
         return self.has_journal and (self.confirmed or self._found is not None)
 
     @property
     def _reported(self) -> Vote:
-        """The vote that may be counted."""
+        """The vote that this node may report and count."""
         return self._saved if self._saves_votes else self.vote
 
     @property
     def is_saving(self) -> bool:
-        """Whether a vote waits for the disk."""
+        """Whether the latest vote still has to be saved."""
         return self._reported != self.vote
 
     def vote_row(self) -> Sequence[Any]:
-        """Return the ring and this node's vote on the next one; empty if it may lack a vote."""
+        """Return the ring and this node's vote, for saving; empty if the vote may be incomplete."""
         known = self._found if self.ring is None else (self.ring, self.vote)
         if known is None or not self._saves_votes:
             return ()
@@ -251,7 +252,7 @@ class RingConsensus:
         return ring.as_wire(), vote.promised, vote.ballot, accepted
 
     def note_saved(self, row: Sequence[Any]) -> None:
-        """Note that a `vote_row` is on the disk."""
+        """Note that a `vote_row` has been saved."""
         if row and self.ring is not None:
             ring, vote = _read_row(row)
             if ring.digest == self.ring.digest:
@@ -259,7 +260,7 @@ class RingConsensus:
                 self._go_on()
 
     def unsaved_members(self) -> list[NodeId]:
-        """The members that have answered the proposal, and have not saved their promise yet."""
+        """Return the members that have answered the proposal but not saved their promise yet."""
         ballot = NO_BALLOT if self.proposal is None else self.proposal.ballot
         told = self.reported_votes.items()
         return sorted(node for node, each in told if each.votes and each.vote.promised < ballot)
@@ -274,18 +275,18 @@ class RingConsensus:
 
     @property
     def votes(self) -> bool:
-        """Whether this node takes part in decisions."""
+        """Whether this node is a member and has restored its vote, so that it may vote."""
         return self.has_read and self.own in self._members()
 
     def is_about(self, message: Question | Answer) -> bool:
-        """Whether a message is about the current ring of this node."""
+        """Return whether a message refers to this node's current ring."""
         return self.ring is not None and (message.epoch, message.digest) == (
             self.ring.epoch,
             self.ring.digest,
         )
 
     def note_boot(self, node: NodeId, boot: BootId) -> None:
-        """Note the boot of a member: votes of its earlier boots no longer count."""
+        """Record a member's boot, and discard the votes from its earlier boots."""
         is_known = node in self.boots and boot <= self.boots[node]
         if is_known or node not in self._everyone():
             return
@@ -298,11 +299,11 @@ class RingConsensus:
     # ------------------------------------------------------------------ answering
 
     def answer(self, sender: NodeId, boot: BootId, question: Question) -> Answer | None:
-        """Answer a question of another node with this node's vote.
+        """Answer another node's question with this node's vote.
 
         Returns:
-            None if the question is about another ring, or if it asks to accept a ring and this node
-            has no vote, or has yet to save it.
+            None if the question refers to another ring, or if it is an accept and this node may not
+            vote or has not saved its vote yet.
 
         Raises:
             InvalidRingError: The question is invalid.
@@ -343,7 +344,7 @@ class RingConsensus:
         return RingAccepted(ring.epoch, ring.digest, self.boot, ballot, against, boots)
 
     def _next_ring(self, wire: list[object]) -> RingSpec:
-        """Decode a proposed ring; raises `InvalidRingError` unless it follows the current one."""
+        """Decode a proposed ring; raise `InvalidRingError` unless it follows the current one."""
         ring = RingSpec.from_wire(wire)
         assert self.ring is not None, "a question is about a ring"
         if (ring.epoch, ring.lineage) != (self.ring.epoch + 1, self.ring.lineage):
@@ -355,7 +356,7 @@ class RingConsensus:
     # ------------------------------------------------------------------ asking
 
     def propose(self, wanted: RingSpec) -> None:
-        """Propose a ring as the next one; another one may be decided instead."""
+        """Propose `wanted` as the next ring. A different ring may be decided instead."""
         self.highest = ballot_above(self.highest, self.boot)
         self.proposal = RingProposal(wanted, self.highest)
         self._go_on()
@@ -367,7 +368,7 @@ class RingConsensus:
 
     @property
     def is_preempted(self) -> bool:
-        """Whether another node uses a higher ballot: then wait a little, and call `retry`."""
+        """Whether a higher ballot has been seen. If so, the caller backs off and calls `retry`."""
         return self.proposal is not None and self.highest > self.proposal.ballot
 
     def retry(self) -> None:
@@ -377,7 +378,7 @@ class RingConsensus:
 
     @property
     def decided(self) -> RingSpec | None:
-        """The next ring, once a majority has accepted it; None before."""
+        """The next ring once a majority has accepted it; None until then."""
         proposal = self.proposal
         if self.ring is None or proposal is None or not is_majority(self.ring, proposal.accepted):
             return None
@@ -394,7 +395,7 @@ class RingConsensus:
         return OpenQuestion(self.ring.epoch, self.proposal.ballot, is_accept)
 
     def questions(self) -> list[tuple[NodeId, Question]]:
-        """The nodes that have not answered yet, each with the question to send."""
+        """Return the nodes that have not answered yet, each with the question to send."""
         ring, proposal = self.ring, self.proposal
         if ring is None or self.question is None:
             return []
@@ -402,7 +403,7 @@ class RingConsensus:
         if proposal is None:
             question = RingPrepare(ring.epoch, ring.digest, NO_BALLOT)
             told, members = self.reported_votes, frozenset(self._members())
-            unanswered = [  # a member that had no vote may have read it by now
+            unanswered = [  # ask again: a member may have restored its vote by now
                 node
                 for node in self._everyone()
                 if node not in told or (node in members and not told[node].votes)
@@ -418,7 +419,7 @@ class RingConsensus:
         return [(node, question) for node in unanswered if node != self.own]
 
     def on_answer(self, sender: NodeId, answer: Answer) -> None:
-        """Handle an answer.
+        """Record a promise or the response to an accept, and advance the proposal.
 
         Raises:
             InvalidRingError: The answer is invalid.
@@ -426,7 +427,7 @@ class RingConsensus:
         if not self.is_about(answer):
             return
         if isinstance(answer, RingPromise) and answer.asker != self.boot:
-            return  # the sender does not know this boot, so its later answers would not name it
+            return  # meant for an earlier boot: the sender may not know about the restart
         for node, boot in (*answer.boots, (sender, answer.boot)):
             self.note_boot(node, boot)
         if answer.boot < self.boots.get(sender, answer.boot):
@@ -443,16 +444,16 @@ class RingConsensus:
         self._go_on()
 
     def note_old_release(self, node: NodeId, boot: BootId) -> None:
-        """Count a member whose release cannot change rings: it has accepted no other ring."""
+        """Count an empty vote for a member whose release does not support ring changes."""
         if self.ring is not None and not self.ring.founded:
             self.note_boot(node, boot)
             self.reported_votes[node] = ReportedVote(boot, votes=True, vote=Vote())
             self._go_on()
 
-    # ------------------------------------------------------------------ going on
+    # ------------------------------------------------------------------ making progress
 
     def _go_on(self) -> None:
-        """Advance as far as the answers allow: restore the own vote, then promise and accept."""
+        """Restore this node's vote, then promise and accept, as far as the answers allow."""
         if not self.has_read:
             self._read()
         proposal = self.proposal
@@ -474,7 +475,7 @@ class RingConsensus:
             proposal.accepted[self.own] = self.boot
 
     def _promises(self, proposal: RingProposal) -> dict[NodeId, Vote]:
-        """The votes of members that have promised the proposal's ballot, and nothing higher."""
+        """Return the votes of the members whose highest promise is the proposal's ballot."""
         return {
             node: told.vote
             for node, told in self.reported_votes.items()
@@ -482,13 +483,13 @@ class RingConsensus:
         }
 
     def _read(self) -> None:
-        """Adopt the votes that other nodes have reported, once there are enough.
+        """Restore this node's vote from the votes of other nodes, once enough have reported.
 
-        If too many members have forgotten their votes, all other nodes are asked as well, and the
-        remaining votes have to suffice. But all these nodes may have restarted, and have been told
-        an outdated ring. So the node first waits until a later ring would have reached it
-        (`has_waited`). It waits as long before it counts the vote on its own disk, which may be an
-        old copy that no other node has refused yet.
+        If too many members have forgotten their votes, the remaining votes must suffice, provided
+        that all other current and target members have answered. However, all of them may have
+        restarted and received an outdated ring, so the node first waits until a later ring would
+        have reached it (`has_waited`). The same wait applies before it counts its saved vote,
+        because the disk may be a stale copy that no other node has rejected yet.
         """
         if self.ring is None:
             return

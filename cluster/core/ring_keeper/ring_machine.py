@@ -1,11 +1,12 @@
-"""The core of the ring keeper: which ring a node works by, from its start on.
+"""The ring keeper's state machine: determines which ring a node uses, from startup onwards.
 
-It joins `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer
-(`chaos.explore`) both run it: they pass in an event, and then carry out `take_effects`.
+It combines `founding`, `ring_tracker` and `ring_agreement`. The ring keeper and the explorer
+(`chaos.explore`) both drive it by passing in an event and carrying out the result of
+`take_effects`.
 
-The first ring of a cluster is *bootstrapped* by its *founders*; all later ones are decided. To
-*place* a ring is to compute the owners of its partitions. A node is *confirmed* once it knows that
-no earlier boot of it used a later ring.
+A cluster's first ring is *bootstrapped* by its *founders*; all later rings are decided by
+consensus. To *place* a ring is to compute the owners of its partitions. A node is *confirmed* once
+it knows that none of its earlier boots used a later ring.
 """
 
 import random
@@ -35,10 +36,10 @@ from cluster.core.ring_keeper.ring_tracker import RingOutput, RingTracker
 from cluster.core.values import BootId, CoreError, NodeId
 
 AT_ONCE_MAX: Final = 2_000
-"""Members times partitions of a ring whose owners are computed in one go, in a few milliseconds."""
+"""Largest ring, in members times partitions, that is placed in one step of a few milliseconds."""
 
 PLACED_MAX: Final = 8
-"""Larger rings that are remembered to have been placed; `placement` keeps more tables than that."""
+"""How many large rings are remembered as placed. The `placement` cache holds more than this."""
 
 STARTUP_WAIT: Final = (
     f"this node has no --seed, and waits {FIRST_STARTUP_WAIT_S:g} s for former peers to connect; "
@@ -47,12 +48,12 @@ STARTUP_WAIT: Final = (
 
 
 class RingMachine:
-    """The ring of one node; see the module.
+    """Turns one node's ring events into effects.
 
     Attributes:
-        tracker: has the current ring.
-        agreement: takes requests for changes, reports of progress and of the disk, and ticks.
-        conflicts: by peer, how its ring contradicts that of this node.
+        tracker: holds the current ring.
+        agreement: handles change requests, progress reports, saved votes and ticks.
+        conflicts: a description of each peer's ring conflict.
     """
 
     def __init__(
@@ -66,17 +67,17 @@ class RingMachine:
         partitions: int,
         replication_factor: int,
     ) -> None:
-        """Begin without a ring.
+        """Start without a ring.
 
         Args:
-            own: this node; `start` tells its address.
-            plan: how it gets its first ring.
-            consensus: its votes. They outlive a crash of the ring keeper, which makes a new
-                machine.
-            now: returns the seconds of its monotonic clock.
-            rng: draws the pauses between ballots.
-            partitions: number of partitions of the ring.
-            replication_factor: owners of each partition.
+            own: this node; its address is passed to `start` later.
+            plan: how the node gets its first ring.
+            consensus: the node's Paxos state. Unlike this object, it survives a crash of the ring
+                keeper.
+            now: returns the monotonic time in seconds.
+            rng: randomizes the backoff between ballots.
+            partitions: number of partitions in the ring.
+            replication_factor: number of owners per partition.
         """
         self._own: Final = own.id
         self._now: Final = now
@@ -95,45 +96,45 @@ class RingMachine:
         self.agreement: Final = RingAgreement(consensus, now, rng, self._emit, self._adopt_decided)
         self.conflicts: Final[dict[NodeId, str]] = {}
         self._placing: Final[dict[int, dict[tuple[type, NodeId], PeerVote | RingNews]]] = {}
-        """By digest of a large ring whose owners are being computed: the messages that wait for
-        that, the last one of each type and sender."""
+        """Messages deferred until a large ring is placed, by ring digest. Only the last message of
+        each type from each sender is kept."""
         self._placed: Final[deque[int]] = deque(maxlen=PLACED_MAX)
-        """Digests of large rings whose owners are computed."""
+        """Digests of the large rings that have been placed."""
         self._has_waited = False
         """Whether other nodes have had time to send their ring."""
 
     def take_effects(self) -> list[RingEffect]:
-        """Return the output since the last call."""
+        """Return and clear the effects emitted since the last call."""
         effects = self._effects.copy()
         self._effects.clear()
         return effects
 
-    # ------------------------------------------------------------------ the start
+    # ------------------------------------------------------------------ startup
 
     def start(self, address: str) -> None:
-        """Begin with the saved ring, or found a cluster of one, if that is the plan.
+        """Adopt the saved ring or found a one-node cluster, if the plan says so.
 
-        It comes before all news of rings and members. `end_startup_wait` follows after
-        `StartPlan.wait_s`.
+        Call this before passing in any ring or member. After `StartPlan.wait_s`, call
+        `end_startup_wait`.
         """
         self.is_started = True
         self.tracker.note_own_address(address)
         if self.plan.saved_ring is not None:
-            # The ring from the disk comes before any other, so it does not wait to be placed.
-            # Mostly the replicator has computed its owners already.
+            # The saved ring must precede any other ring, so it is not deferred for placement. The
+            # replicator has usually computed its owners already.
             learned = self.tracker.learn(self._own, self.plan.saved_ring, self.plan.saved_founding)
             self._apply(learned, self._own)
         self._apply(self.tracker.start(), self._own)
 
     def end_startup_wait(self) -> None:
-        """Note that other nodes have had their time to send their ring."""
+        """Note that other nodes have had time to send their ring; found a cluster if planned."""
         self._has_waited = True
         if self.plan.founds_after_wait:
             self._apply(self.tracker.bootstrap_alone(), self._own)
         self.agreement.on_startup_wait_over()
 
     def why_no_ring(self) -> str:
-        """Return why there is no ring, as far as known; empty if there is one."""
+        """Return why there is no ring; empty if there is one or the reason is unknown."""
         if self._has_waited:
             return self.tracker.obstacle
         return STARTUP_WAIT if self.plan.founds_after_wait and self.tracker.view is None else ""
@@ -160,27 +161,27 @@ class RingMachine:
         known_there: Iterable[NodeId],
         known_here: Iterable[NodeId],
     ) -> None:
-        """Take a node's introduction, which may found the cluster; see `RingTracker.introduced`."""
+        """Handle a node's introduction, which may found the cluster (`RingTracker.introduced`)."""
         met = self.tracker.introduced(member, epoch, digest, boot, known_there, known_here)
         self._apply(met, member.id)
 
     def on_frame(self, sender: NodeId, epoch: int, digest: int) -> None:
-        """Compare the ring that a peer's frame has named with that of this node."""
+        """Compare the ring in the header of a peer's frame with this node's ring."""
         self._apply(self.tracker.compare_ring(sender, epoch, digest), sender)
         self.agreement.propagation.note_epoch(sender, epoch)
 
     def on_news(self, sender: NodeId, news: RingNews) -> None:
-        """Learn from the ring of a peer, or from that which this node used before a crash here."""
+        """Handle a peer's ring, or the ring that this node used before the ring keeper crashed."""
         self._learn(sender, news)
         if sender != self._own:
             self.agreement.propagation.note_epoch(sender, news.ring.epoch)
 
     def on_vote(self, vote: PeerVote) -> None:
-        """Vote, or count a vote; compare the sender's ring with this node's first.
+        """Compare the sender's ring with this node's, then answer or count its vote message.
 
-        If they differ, the sender is sent this node's ring, or is asked for its own. A node accepts
-        a ring only when it could work by it immediately: while only some owners do, no request
-        reaches its quorum.
+        If the rings differ, this node sends its ring or asks for the sender's. It accepts a
+        proposed ring only after placing it, so that it can switch immediately: requests cannot
+        reach a quorum while only some owners have switched.
         """
         said = vote.message
         self._apply(self.tracker.compare_ring(vote.sender, said.epoch, said.digest), vote.sender)
@@ -209,7 +210,7 @@ class RingMachine:
         return RingNews(view, self._founding, driver, self.tracker.skipped_epoch)
 
     def publication(self) -> PublishRing:
-        """Return the current ring for the other parts of this node."""
+        """Return the effect that publishes the current ring to this node's other actors."""
         tracker = self.tracker
         assert tracker.view is not None, "the caller knows that there is one"
         return PublishRing(
@@ -223,7 +224,7 @@ class RingMachine:
     # ------------------------------------------------------------------ large rings
 
     def _is_placed(self, ring: RingSpec) -> bool:
-        """Whether the owners in a ring are known, or can be computed in one go."""
+        """Return whether a ring has been placed, or is small enough to place in one step."""
         is_small = len(ring.everyone()) * ring.virtual_nodes <= AT_ONCE_MAX
         return is_small or ring.digest in self._placed
 
@@ -236,7 +237,7 @@ class RingMachine:
         self._placing[ring.digest][type(message), sender] = message
 
     def on_placed(self, digest: int) -> None:
-        """Remember that a ring is placed, and process the messages that waited for that."""
+        """Note that a ring has been placed, and process the messages deferred for it."""
         self._placed.append(digest)
         for (_, sender), message in self._placing.pop(digest, {}).items():
             if isinstance(message, PeerVote):
@@ -247,12 +248,12 @@ class RingMachine:
     # ------------------------------------------------------------------ adopting a ring
 
     def _adopt_decided(self, ring: RingSpec) -> None:
-        """Use a ring that was decided here. This node drives the change that it begins, if any."""
+        """Adopt a ring decided here. If it begins a change, this node becomes the driver."""
         if self.is_started:  # a decision may be left over from before a crash
             self._learn(self._own, RingNews(ring, driver=self._own))
 
     def _learn(self, sender: NodeId, news: RingNews) -> None:
-        """Use a ring if this node has none or an earlier one."""
+        """Pass a ring to the tracker, which adopts it if this node has none or an earlier one."""
         if self.tracker.would_adopt(sender, news.ring) and not self._is_placed(news.ring):
             self._keep_until_placed(news.ring, sender, news)
             return
@@ -264,7 +265,7 @@ class RingMachine:
             self._emit(ReleaseStrayWrites(self.publication()))
 
     def _tell_other_founders(self) -> None:
-        """Send the doubtful ring to the members of the one before it, as evidence for them."""
+        """Send the new ring to the previous ring's members, as evidence of an earlier cluster."""
         proof = self.tracker.earlier_cluster
         assert proof is not None, "a doubt begins the proof"
         for member in proof.members:
@@ -272,12 +273,12 @@ class RingMachine:
                 self.tell_ring(member)
 
     def _apply(self, output: RingOutput, source: NodeId, driver: NodeId = "") -> None:
-        """Act on the output of the tracker.
+        """Turn the tracker's output into effects.
 
         Args:
-            output: what the tracker has returned.
-            source: the peer whose message has led to the output, or else this node.
-            driver: the node that drives the change that a new ring begins; empty: unknown.
+            output: the tracker's result.
+            source: the peer whose message caused the output, or this node.
+            driver: the driver of the change that a new ring begins; empty if unknown.
         """
         if output.doubt:
             # If the cluster is older than this boot, an earlier boot may have voted in it.

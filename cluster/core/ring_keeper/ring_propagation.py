@@ -1,9 +1,9 @@
 """Tracks which nodes have the current ring after a change.
 
-The node that has a ring decided sends it to all reachable nodes. Each of them then reports on its
-replicas to all others (`replicator.recovery.announcements`), in frames that name the ring. A node
-asks those that have not named it for their ring until they have answered: a message may have been
-lost, and in an idle cluster no other message names the ring.
+The node that gets a ring decided sends it to all reachable nodes. Each of them then announces its
+replicas to all others (`replicator.recovery.announcements`), in frames whose header identifies the
+ring. A node keeps querying any peer that has not reported the ring, because a message may have been
+lost and an idle cluster sends no other message that would reveal this.
 """
 
 from collections.abc import Iterable
@@ -16,14 +16,14 @@ from cluster.core.values import NodeId
 
 
 class RingPropagation:
-    """The epochs that other nodes have reported. A bootstrapped ring need not be spread."""
+    """The epochs that other nodes have reported. A bootstrapped ring needs no propagation."""
 
     def __init__(self, own: NodeId) -> None:
         """Start without a ring."""
         self._own: Final = own
         self._ring: RingSpec | None = None
         self._heard: Final[dict[NodeId, int]] = {}
-        """For each reachable node, the epoch of the ring that it reported last."""
+        """The last epoch that each reachable node reported."""
 
     def enter(self, ring: RingSpec) -> None:
         """Adopt a ring."""
@@ -34,11 +34,11 @@ class RingPropagation:
         self._heard[node] = epoch
 
     def down(self, node: NodeId) -> None:
-        """Forget an unreachable node: it may come back without memory."""
+        """Forget the epoch of an unreachable node, which may restart without its ring."""
         self._heard.pop(node, None)
 
     def lacking(self, reachable: Iterable[NodeId]) -> list[NodeId]:
-        """The reachable nodes that have not reported the current ring."""
+        """Return the reachable nodes that have not reported the current ring."""
         ring = self._ring
         if ring is None or not ring.founded:
             return []
@@ -46,11 +46,11 @@ class RingPropagation:
 
     @property
     def may_end(self) -> bool:
-        """Whether this node may exit for good.
+        """Whether this node may exit without the risk of losing a ring decision.
 
-        A ring member may: the others wait for it, and when it comes back it reads the votes that it
-        has forgotten. But no node waits for one that has left the ring. So such a node must not
-        exit while it has a ring that no majority of the members has yet.
+        A ring member always may: the others wait for it, and it restores its vote when it returns.
+        Nobody waits for a node that has left the ring, so such a node must keep running until a
+        majority of the members have its ring.
         """
         ring = self._ring
         if ring is None or not ring.founded or ring.member(self._own) is not None:

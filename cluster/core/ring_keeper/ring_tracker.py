@@ -1,22 +1,21 @@
-"""The ring as one node knows it: none, or one view of it.
+"""Tracks a node's current ring: bootstrap, adoption of later rings, and conflicts.
 
-**Bootstrap.** A node that is told how many members to expect creates the first ring when it has met
-them all. Every such node sorts the same members into the same first view, without exchanging
-messages about it. All of them must know each other and no other node. The set of nodes that a node
-knows only grows, so no node is in two first rings, even if there are more nodes than expected.
-Otherwise a node adopts the view of a ring member. A node that is not told to expect members never
-bootstraps. The only exception is the first node of a cluster, after it has listened in vain for
-other nodes that know it (`bootstrap_alone`).
+**Bootstrap.** A node that expects a number of members creates the first ring once it has met them
+all. Every such node sorts the same members into the same view, so no vote is needed. The members
+must all know each other and no other node. Because the set of nodes that a node knows only grows,
+no node ends up in two first rings, even if there are more nodes than expected. All other nodes
+adopt the view of a ring member. A node that expects no members never bootstraps, except for the
+first node of a cluster if no former peer connects to it in time (`bootstrap_alone`).
 
-**Later rings.** A view is replaced only by a later ring from the same bootstrap: its epoch never
-decreases. A ring that was bootstrapped separately, of whatever epoch, is a conflict. It is reported
-and never merged, because neither side can tell which owners hold the acknowledged writes. But if
-the same node is in both rings, a cluster that already existed was bootstrapped again, perhaps
-because of a forgotten seed. Then the smaller ring has to **yield**: its nodes are not ready, so
-that clients stay with the others. Two rings without a common member ignore each other.
+**Later rings.** A view is replaced only by a later ring from the same bootstrap, so its epoch never
+decreases. A separately bootstrapped ring is a conflict, whatever its epoch. It is reported and
+never merged, because neither side can tell which owners hold the acknowledged writes. If the two
+rings share a member, an existing cluster was bootstrapped again, perhaps because a seed was
+omitted. The smaller ring then **yields**: its nodes report that they are not ready, so that clients
+stay with the larger one. Rings without a common member ignore each other.
 
-Nodes need not agree on a member's address: the one that the member itself reports replaces the one
-in the view.
+Nodes need not agree on a member's address: the address that the member reports overrides the one in
+the view.
 """
 
 from collections.abc import Iterable
@@ -38,17 +37,17 @@ NO_EPOCH = 0
 """The epoch of a node that has no ring."""
 
 OTHERS_MAX = 16
-"""Most conflicting rings that are remembered."""
+"""Maximum number of conflicting rings to remember."""
 
 
 def follows(ring: RingSpec, earlier: RingSpec) -> bool:
-    """Whether a ring came from another one by later decisions. Only then may it replace that."""
+    """Return whether `ring` descends from `earlier`, and may therefore replace it."""
     return ring.lineage == earlier.lineage and ring.epoch > earlier.epoch
 
 
 @attrs.frozen
 class RingOutput:
-    """Instructions of a `RingTracker` to `ring_machine`."""
+    """The actions that `RingTracker` asks `ring_machine` to take."""
 
     changed: RingView | None = None
     """Publish this view."""
@@ -70,9 +69,9 @@ class RingOutput:
 
 
 class RingTracker:
-    """The ring as far as one node knows it.
+    """One node's current ring, and what it knows about the rings of other nodes.
 
-    Invariant: the epoch of `view` never decreases, and all its rings come from one bootstrap.
+    Invariant: the epoch of `view` never decreases, and every view descends from the same bootstrap.
     """
 
     def __init__(
@@ -88,7 +87,7 @@ class RingTracker:
 
         Args:
             own: This node.
-            virtual_nodes: Partitions of the hash ring.
+            virtual_nodes: Number of partitions in the ring.
             replication_factor: Owners per partition.
             bootstrap_expect: Members to meet before the bootstrap, this node included. 1 creates a
                 cluster of one node; 0 never bootstraps.
@@ -103,20 +102,19 @@ class RingTracker:
         self._met: dict[NodeId, RingMember] = {own.id: own}
         self._has_ring: dict[NodeId, bool] = {own.id: False}
         self._known_to: dict[NodeId, frozenset[NodeId]] = {}
-        """For each node that was met, this one included: all nodes that it knows, by its last
-        report."""
+        """For this node and each node that it has met, the nodes that it last reported knowing."""
         self.view: RingView | None = None
         self._boots: dict[NodeId, BootId] = {own.id: boot}
         self._apart: dict[NodeId, int] = {}
         """For each node with a conflicting ring, the digest of that ring."""
         self._others: dict[int, RingSpec] = {}
-        """Conflicting rings by digest, as far as they were received."""
+        """The conflicting rings that have been received, by digest."""
         self.founding: dict[NodeId, BootId] = {}
-        """The boots of the members at the bootstrap; empty if unknown."""
+        """The boot of each founder at the bootstrap; empty if unknown."""
         self.skipped_epoch = NO_EPOCH
-        """The first ring that this node has skipped as a founder, if that made it doubt."""
+        """The first epoch that this founder skipped, if that suggested an earlier cluster."""
         self.earlier_cluster: EarlierClusterProof | None = None
-        """The evidence that the cluster is older than this founder; None: it has no such doubt."""
+        """Evidence that the cluster is older than this boot; None if that is not suspected."""
 
     @property
     def epoch(self) -> int:
@@ -158,23 +156,23 @@ class RingTracker:
 
     @property
     def known(self) -> list[NodeId]:
-        """The nodes that were met, this one included, sorted."""
+        """The sorted ids of the nodes met so far, including this one."""
         return sorted(self._met)
 
     @property
     def met(self) -> int:
-        """Number of nodes that were met, this one included."""
+        """Number of nodes met so far, including this one."""
         return len(self._met)
 
     @property
     def awaited_count(self) -> int:
-        """Members still to be met before this node bootstraps a ring; 0 if it will not."""
+        """How many more members this node must meet to bootstrap a ring; 0 if it will not."""
         if self.view is not None:
             return 0
         return max(0, self._bootstrap_expect - len(self._met))
 
     def note_own_address(self, address: str) -> None:
-        """Note where other nodes dial this one; call it before the node has a ring."""
+        """Set the address at which peers reach this node. Call this before it has a ring."""
         self._met[self._own.id] = self._own = attrs.evolve(self._own, address=address)
 
     def start(self) -> RingOutput:
@@ -189,7 +187,7 @@ class RingTracker:
 
     @property
     def obstacle(self) -> str:
-        """Why no node bootstraps a ring, and what to do; empty if this node sees no reason."""
+        """Why no ring can be bootstrapped and how to fix that; empty if no reason is known."""
         known = frozenset(self._met).union(*self._known_to.values())
         expected = self._bootstrap_expect
         if self.view is not None or any(self._has_ring.values()) or len(known) <= max(expected, 1):
@@ -220,11 +218,11 @@ class RingTracker:
             epoch: The epoch of its ring, or `NO_EPOCH`.
             digest: The digest of its ring, or 0.
             boot: Its boot id.
-            known_there: All nodes that it knows, by its own report.
-            known_here: All nodes that this one knows, not only those that it has met.
+            known_there: All nodes that it knows, according to its introduction.
+            known_here: All nodes that this node knows, including those that it has not met.
         """
         if self.view is not None and self.view.member(member.id) is None:
-            # Nodes outside the ring are not noted: over time there may be any number of them.
+            # Do not record nodes outside the ring: their number could grow without bound.
             return self.compare_ring(member.id, epoch, digest)
         if member.id not in self._met and len(self._met) >= MEMBERS_MAX:
             return RingOutput(conflict=f"{member.id}: more than {MEMBERS_MAX} nodes met")
@@ -234,7 +232,7 @@ class RingTracker:
         for node, known in ((member.id, known_there), (self._own.id, known_here)):
             if known:
                 told, own = frozenset(known), self._known_to.get(self._own.id)
-                self._known_to[node] = own if own == told else told  # equal sets are kept once
+                self._known_to[node] = own if own == told else told  # share equal sets
         changed = self._bootstrap_if_complete() or self._readdressed()
         heard = self.compare_ring(member.id, epoch, digest)
         return attrs.evolve(
@@ -242,9 +240,9 @@ class RingTracker:
         )
 
     def compare_ring(self, sender: NodeId, epoch: int, digest: int) -> RingOutput:
-        """Compare the ring of another node, as named in its frames, with this node's ring.
+        """Compare the ring in another node's frame header with this node's ring.
 
-        A ring of another epoch may come from the same bootstrap: that is seen when it is received.
+        A different epoch alone is not a conflict: only the full ring reveals its lineage.
         """
         may_conflict = epoch == self.epoch or digest in self._others
         if self.view is not None and epoch != NO_EPOCH and digest != self.digest and may_conflict:
@@ -257,7 +255,7 @@ class RingTracker:
         return RingOutput(ask=epoch > self.epoch, tell=epoch < self.epoch)
 
     def would_adopt(self, sender: NodeId, ring: RingSpec) -> bool:
-        """Whether `learn` would adopt a ring; if not, its owners need not be computed."""
+        """Return whether `learn` would adopt a ring. If not, the ring need not be placed."""
         if self.view is None:
             return self._is_near(sender, ring) and not self._objection(sender, ring)
         return follows(ring, self.view)
@@ -274,9 +272,10 @@ class RingTracker:
         A node without a ring adopts one if the sender or the node itself is in it.
 
         Args:
-            sender: The node that sent the ring; this node itself if it had that ring before.
+            sender: The node that sent the ring, or this node for a ring that it decided or
+                restored.
             ring: The ring; its owners are computed only if it is adopted.
-            founding: The boots of its members at the bootstrap, as far as the sender knows.
+            founding: The boot of each founder; empty if the sender does not know them.
             skipped_epoch: The `skipped_epoch` of the sender.
 
         Raises:
@@ -296,7 +295,7 @@ class RingTracker:
     def _adopt_if_later(
         self, sender: NodeId, ring: RingSpec, founded: dict[NodeId, BootId]
     ) -> RingOutput:
-        """Adopt a first or later ring; `founded` has the boots of its founders, if known."""
+        """Adopt a first or later ring. `founded` holds its founders' boots, if known."""
         if self.view is None:
             if not self._is_near(sender, ring):
                 return RingOutput()
@@ -315,7 +314,7 @@ class RingTracker:
         return RingOutput(changed=self._readdressed(before) or self.view, doubt=doubt)
 
     def _begin_proof(self, ring: RingSpec) -> None:
-        """Begin to collect evidence, before this founder leaves its ring for a doubtful one."""
+        """Start collecting evidence before switching to a ring of a possibly earlier cluster."""
         assert self.view is not None, "a founder has a ring"
         if ring.epoch > self.view.epoch + 1:
             self.skipped_epoch = self.view.epoch + 1
@@ -324,10 +323,10 @@ class RingTracker:
         self.earlier_cluster.add(own, {}, self.skipped_epoch)
 
     def _may_be_of_earlier_boot(self, ring: RingSpec, founding: dict[NodeId, BootId]) -> bool:
-        """Whether a later ring may come from a bootstrap by an earlier boot of this founder.
+        """Return whether a later ring may descend from a bootstrap by an earlier boot of this node.
 
-        A sender lacks the founding if 0.4.0 or an earlier release has written its disk. Then there
-        is a doubt if this founder has skipped a ring.
+        `founding` is empty if the sender's disk was written by 0.4.0 or earlier. In that case, the
+        only sign is that this founder would skip an epoch.
         """
         assert self.view is not None, "a founder has a ring"
         if founding:
@@ -335,10 +334,10 @@ class RingTracker:
         return ring.epoch > self.view.epoch + 1
 
     def _compare(self, sender: NodeId, ring: RingSpec) -> RingOutput:
-        """Keep this node's ring, and remember a conflicting one, so as not to ask for it again.
+        """Handle a ring that is not adopted. Remember it if it conflicts, to avoid asking again.
 
-        Another ring of the same epoch can come from the same bootstrap, too: if most members lost
-        their memory at the same time, and decided again.
+        Even one bootstrap can lead to two rings with the same epoch, if most members lost their
+        state at the same time and decided again.
         """
         view = self.view
         assert view is not None, "there is one to keep"
@@ -350,16 +349,16 @@ class RingTracker:
         return self.compare_ring(sender, ring.epoch, ring.digest)
 
     def _is_near(self, sender: NodeId, ring: RingSpec) -> bool:
-        """Whether to consider a ring as the first one of this node.
+        """Return whether a ring is a candidate for this node's first ring.
 
-        The ring must name the sender or this node, or be from this node itself. Rings from other
-        senders can be ignored, since the ring's members send them, too.
+        It must contain the sender or this node, or come from this node itself. Rings from other
+        senders can be ignored, because the ring's members send them too.
         """
         own = self._own.id
         return sender == own or any(ring.member(each) is not None for each in (sender, own))
 
     def _objection(self, sender: NodeId, ring: RingSpec) -> str:
-        """Why a ring must not become the first one of this node; empty if it may."""
+        """Return why a ring cannot become this node's first ring; empty if it can."""
         theirs = (ring.virtual_nodes, ring.replication_factor)
         ours = (self._virtual_nodes, self._replication_factor)
         if theirs != ours:
@@ -370,10 +369,10 @@ class RingTracker:
         return ""
 
     def _bootstrap_if_complete(self) -> RingView | None:
-        """Bootstrap a ring of all members met, once they are as many as expected.
+        """Bootstrap a ring from the members met so far, once their number is as expected.
 
-        None if it is too early, or if this node has a ring already. None as well if another node
-        has a ring, since this node will adopt that one.
+        Returns None if it is too early or this node already has a ring. Also returns None if
+        another node has a ring, because this node will adopt that one.
         """
         if (
             self.view is not None
@@ -385,15 +384,15 @@ class RingTracker:
         return self._begin(tuple(self._met.values()))
 
     def _begin(self, members: tuple[RingMember, ...]) -> RingView:
-        """Create the first ring, with these members."""
+        """Create the first ring from these members."""
         self.view = RingView(FIRST_EPOCH, members, self._virtual_nodes, self._replication_factor)
         self.founding = {member.id: self._boots[member.id] for member in members}
         return self.view
 
     def _readdressed(self, before: RingView | None = None) -> RingView | None:
-        """Put the addresses that members have reported into the view; None if it stays the same.
+        """Update the view with the addresses that members reported; return None if unchanged.
 
-        Addresses that the view lacks are taken from the view `before` it.
+        Addresses that are still unknown are taken from the previous view, `before`.
         """
         if self.view is None:
             return None
@@ -413,11 +412,11 @@ class RingTracker:
     def _differs(self, member: RingMember) -> str | None:
         """Describe how a node's configuration differs from the ring, which takes precedence.
 
-        None if it does not differ, or once the ring has changed: from then on weights are changed
-        with the ring, and a difference is intended.
+        Returns None if there is no difference, or once the ring has changed: weights are then
+        managed through ring changes, so a difference is intended.
         """
         view = self.view
-        if view is None or view.founded:  # only later rings name the ring they were founded as
+        if view is None or view.founded:  # `founded` is set only on rings after the first
             return None
         known = view.member(member.id)
         if known is None or (known.weight, known.zone) == (member.weight, member.zone):

@@ -1,1 +1,1 @@
-"""The failure detector: the actor that probes members. Its rules are in `core.failure_detector`."""
+"""The failure detector: the actor that probes members. Its logic is in `core.failure_detector`."""

@@ -1,9 +1,9 @@
-"""The failure detector: probes members by the links that `peers` keeps, and reports their state.
+"""The failure detector: probes members over the links of `peers`, and reports their state.
 
-A shell around `core.failure_detector.detector`. Its messages travel on the same links as data, in
-their urgent lane, so its verdict on a member holds for the path that requests take. It is never
-restarted: its refutation count is part of this node's identity in this boot, so if it crashes, the
-node exits.
+This actor wraps `core.failure_detector.detector`. Its messages use the urgent lane of the links
+that carry data, so its verdicts apply to the path that requests take. It is never restarted,
+because its refutation count is part of the node's identity in this boot. If it crashes, the node
+exits.
 """
 
 from collections.abc import Sequence
@@ -38,10 +38,10 @@ from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
 
 BUGGIFIED_LOSS_RATE: Final = 0.1
-"""Part of the messages of other detectors that is lost when buggify loses some."""
+"""Fraction of incoming SWIM messages to drop when buggify simulates message loss."""
 
 BUGGIFIED_LATE_S: Final = 0.15
-"""How late a node wakes up when buggify lets it seem ill."""
+"""Timer delay when buggify simulates a slow node."""
 
 _DEGRADED: Final = "most peers answer this node late: clients are told to prefer other nodes"
 _NOT_DEGRADED: Final = "peers answer this node in time again"
@@ -74,27 +74,26 @@ _Context: TypeAlias = Context[FailureDetectorMessage]
 
 
 class FailureDetector(Behaviour[FailureDetectorMessage]):
-    """The actor that probes members, and reports their state; see the module."""
+    """The actor that probes members and reports their state."""
 
     def __init__(self, node: NodeContext, settings: SwimSettings) -> None:
-        """Start without members. It passes clock readings of other nodes to the node's clock."""
         self._node: Final = node
         self._settings: Final = settings
         self._metrics: Final = DetectorMetrics(node.registry, node.environment.now)
         self._swim: Swim
-        """Made in `started`, since it needs the actor's clock and random numbers."""
+        """Created in `started`, because it needs the actor's clock and random number generator."""
         self._links: Final[dict[NodeId, Ref[Outgoing]]] = {}
-        """The links to members. It cannot follow `PeerUp`, which rests on its own verdicts."""
+        """The link to each member. Not taken from `PeerUp`, which this actor's verdicts cause."""
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Wake(), self._late_s)
         self._wake_at: float | None = None
-        """When the core has work next, by its last output."""
+        """The `wake_at` of the core's last output."""
         self._verdicts: Final[dict[NodeId, MemberChange]] = {}
         self._heard_in: Final[dict[NodeId, int]] = {}
-        """By member: the last boot from which a message has arrived."""
+        """Each member's last boot from which a message has arrived."""
         self._is_degraded = False
         self._distant = frozenset[NodeId]()
-        """What the front door was last told."""
+        """The values last sent to the front door."""
         self._leaving: Final[list[Reply[None]]] = []
 
     async def started(self, ctx: _Context) -> None:
@@ -145,7 +144,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         """Set the timer for the next probe or deadline."""
         self._timer.set(ctx, self._wake_at)
 
-    # ------------------------------------------------------------------ mail
+    # ------------------------------------------------------------------ incoming messages
 
     def _on_heard(self, ctx: _Context, heard: SwimHeard) -> None:
         """Pass the messages of another detector to the core."""
@@ -155,7 +154,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
             if self._node.environment.buggify("detector_loses_messages", BUGGIFIED_LOSS_RATE):
                 continue
             if isinstance(message, Ack):
-                # Each ping and its ack also measure how far the two clocks are apart.
+                # Each ping and its ack also measure the clock offset between the two nodes.
                 self._node.environment.answered(heard.sender, message.seq, message.wall_ms)
             output = self._swim.on_message(heard.sender, heard.boot, message, now, wall_ms)
             self._carry_out(ctx, output)
@@ -182,7 +181,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         del self._links[node]
         self._carry_out(ctx, self._swim.unlinked(node, ctx.now()))
 
-    # ------------------------------------------------------------------ what the core says
+    # ------------------------------------------------------------------ output
 
     def _carry_out(self, ctx: _Context, output: SwimOutput) -> None:
         """Send the core's messages, report its verdicts, and answer `Leave` once it has left."""
@@ -215,7 +214,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
                 link.hand_over(Outgoing(self._ring.header, messages, urgent=True, heartbeat=True))
 
     def _with_clock(self, node: NodeId, message: SwimMessage) -> SwimMessage:
-        """Add this machine's clock to an ack, and note when a ping leaves, to compare clocks."""
+        """Timestamp an ack, or record when a ping is sent, to measure the clock offset."""
         if isinstance(message, Ack):
             return attrs.evolve(message, wall_ms=self._node.environment.machine_ms())
         if isinstance(message, Ping):
@@ -230,14 +229,15 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._node.refs.front_door.tell_control(news)
 
     def _report_verdict(self, ctx: _Context, verdict: MemberChange) -> None:
-        """Tell `peers` the new state of a member, and write it into metrics, log and trace."""
+        """Send a member's new state to `peers`, and record it in the metrics, log and trace."""
         node = verdict.node_id
         state = verdict.observed_state
         before = self._verdicts.get(node)
         self._verdicts[node] = verdict
         self._node.refs.peers.tell_control(_as_message(verdict))
         self._metrics.changed(state)
-        # A boot that was refused in the handshake restarts itself, and cannot announce that.
+        # Count a crash only if the previous boot sent messages: a boot that is rejected in the
+        # handshake restarts itself without being able to announce that.
         if (
             before is not None
             and self._heard_in.get(node) == before.boot
@@ -253,7 +253,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
 
 
 def _has_crashed(before: MemberChange, after: MemberChange) -> bool:
-    """Whether a member has a new boot, and has not announced the end of the last one."""
+    """Return whether a member has restarted without announcing that it was leaving."""
     return after.boot != before.boot and before.observed_state is not ObservedState.LEFT
 
 

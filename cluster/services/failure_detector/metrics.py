@@ -12,7 +12,8 @@ from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, QUEUED_PROBE
 
 ROUND_TRIPS_MIN: Final = 3
 ROUND_TRIPS_MAX: Final = 8
-"""Number of probes of which the shortest counts. The first ones wait for new connections."""
+"""Minimum and maximum number of probes from which the shortest round trip is reported. The first
+probes are slow because they wait for connection setup."""
 
 _COUNTERS: Final = {
     "probes_answered": ("heartbeat_successes", "Successful probes."),
@@ -48,7 +49,7 @@ _COUNTERS: Final = {
 
 
 class RecentGauge:
-    """Shows how many events of one kind each member has had lately. Only these have a series."""
+    """A gauge of recent events per member. A member gets its series with its first event."""
 
     def __init__(
         self, family: MetricFamily[Gauge], window_s: float, now: Callable[[], float]
@@ -116,14 +117,14 @@ class DetectorMetrics:
             self._queued_probes.add(node)
 
     def forget(self, node: str) -> None:
-        """Drop the figures of a member that was removed."""
+        """Drop the measurements of a member that was removed."""
         for gauge in (self.crashes, self._late_probes, self._queued_probes):
             gauge.events.forget(node)
         self._round_trips_s.pop(node, None)
         self._round_trip.series.pop((node,), None)
 
     def follow(self, swim: Swim) -> None:
-        """Publish the figures of this core from now on."""
+        """Register the metrics that read from this core."""
         members = swim.members
         registry = self._registry
         registry.follow(swim.counters, _COUNTERS)
@@ -143,7 +144,7 @@ class DetectorMetrics:
             seen.follow(partial(_count, members, state), state.value)
 
     def changed(self, state: ObservedState) -> None:
-        """Count a change of state; `peers` counts whether members are reachable."""
+        """Count a change to suspect, dead or left. `peers` counts the other transitions."""
         if state not in (ObservedState.ALIVE, ObservedState.UNREACHABLE):
             self._transitions.labels(state.value).value += 1
 

@@ -1,1 +1,1 @@
-"""The hint queue: the actor that keeps and replays hints. Its rules are in `core.hint_queue`."""
+"""The hint queue: the actor that keeps and replays hints. Its logic is in `core.hint_queue`."""

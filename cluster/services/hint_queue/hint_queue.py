@@ -1,10 +1,10 @@
 """The hint queue: keeps hints about writes that peers missed, and replays them later.
 
-A shell around `core.hint_queue.handoff`. The replicator reports missed writes, and also delivers
-the hints (`Deliver`). `peers` reports which peers are reachable, and the ring keeper reports the
-owners. Partitions whose hints it could not keep are marked for comparison (`MarkDirty`). After a
-crash it marks all partitions for which it had hints; it knows them from the ledger, which outlives
-an incarnation.
+This actor wraps `core.hint_queue.handoff`. The replicator reports missed writes and delivers the
+hints (`Deliver`). `peers` reports which peers are reachable, and the ring keeper publishes the
+ring. If a hint exceeds a limit or is rejected, its partition is marked for anti-entropy
+(`MarkDirty`). After a crash, the actor marks every partition for each peer that had hints. It finds
+those peers in the ledger, which survives the crash.
 """
 
 from typing import Final, TypeAlias, assert_never
@@ -33,11 +33,11 @@ from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
 
 SLICE_KEYS: Final = 250
-"""Hints queued in one step; the rest waits for its turn."""
+"""Maximum number of hints to queue in one step. The rest goes back into the mailbox."""
 
 BUGGIFIED_LATE_S: Final = 0.5
 BUGGIFIED_WINDOW: Final = 2
-"""How late hints are replayed, and how few at once, when buggify chooses so."""
+"""The replay delay and batch size that buggify can impose."""
 
 
 @attrs.frozen
@@ -46,7 +46,7 @@ class _Tick:
 
 
 def weigh(message: object) -> int:
-    """Return how many bytes a message holds while it waits for the hint queue."""
+    """Return the size of a message's keys and records, for the mailbox's memory limit."""
     if not isinstance(message, Missed):
         return 0
     return sum(map(len, message.keys)) + sum(map(len, message.records))
@@ -57,7 +57,7 @@ _Context: TypeAlias = Context[HintQueueMessage]
 
 
 class HintQueue(Behaviour[HintQueueMessage]):
-    """The actor that keeps hints for peers, and replays them; see the module."""
+    """The actor that keeps hints for peers and replays them."""
 
     def __init__(
         self,
@@ -70,10 +70,9 @@ class HintQueue(Behaviour[HintQueueMessage]):
         """Start without hints.
 
         Args:
-            node: the node whose queue it is.
-            ledger: the partitions for which an earlier incarnation held hints; it outlives this
-                one, too.
-            partitions: number of partitions of the ring.
+            node: this node.
+            ledger: hint counts that survive restarts of this actor.
+            partitions: number of partitions in the ring.
             limits: how many hints are kept, and for how long.
         """
         small = node.environment.buggify("hint_queue_small_batches")
@@ -87,7 +86,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._decisions: Final = DecisionSums(node.trace)
         self._told: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
-        """Callers of `WaitDrained`, each with the peer that it waits for; None: all."""
+        """Pending `WaitDrained` requests, each with the peer that it waits for (None for all)."""
         self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Tick(), self._late_s)
@@ -100,7 +99,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self.settled(ctx)
 
     def receive(self, ctx: _Context, message: HintQueueMessage) -> None:
-        """Pass a message to the core; its output leaves in `settled`."""
+        """Pass a message to the core. `settled` carries out the resulting actions."""
         match message:
             case Missed():
                 self._on_missed(ctx, message)
@@ -131,7 +130,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 assert_never(message)
 
     def settled(self, ctx: _Context) -> None:
-        """Do the work that is due, send the output of the last batch of mail, and set the timer."""
+        """Run the work that is due, carry out the core's output and set the timer."""
         self._hints.tick(ctx.now())
         output = self._hints.take_output()
         self._send_hints(ctx, output)
@@ -143,15 +142,15 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._timer.set(ctx, self._hints.wake_at)
 
     async def stopping(self, ctx: _Context) -> None:
-        """Record the last replays, which are a part of a clean shutdown."""
+        """Flush the pending decisions, so that replays during a clean shutdown are traced."""
         self._decisions.flush(ctx)
 
-    # ------------------------------------------------------------------ mail
+    # ------------------------------------------------------------------ incoming messages
 
     def _on_missed(self, ctx: _Context, missed: Missed) -> None:
-        """Queue a slice of the hints.
+        """Queue up to `SLICE_KEYS` hints.
 
-        The rest goes to the end of the mailbox or, if that is full, is left to comparison.
+        The rest goes to the end of the mailbox, or is left to anti-entropy if the mailbox is full.
         """
         keys = missed.keys
         records = missed.records
@@ -167,7 +166,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._hints.refuse(rest.node_id, rest.keys)
 
     def _on_delivered(self, ctx: _Context, end: Delivered) -> None:
-        """Tell the core how the delivery of a batch of hints has ended, and emit its span."""
+        """Pass the outcome of a delivery to the core, and emit its span."""
         failure = NOT_REFUSED if end.ok else end.code
         now = ctx.now()
         node = self._hints.on_delivered(
@@ -185,20 +184,20 @@ class HintQueue(Behaviour[HintQueueMessage]):
         return HintStatus(hints.count, hints.size_bytes, age_s, targets)
 
     def _on_wait(self, ctx: _Context, message: WaitDrained) -> None:
-        """Answer once the hints for a peer are delivered; forget callers that gave up."""
+        """Answer once a peer has no hints left. Also discard callers that have stopped waiting."""
         if self._hints.is_drained(message.node_id):
             ctx.answer(message, None)
             return
         self._waiting = [(node, reply) for node, reply in self._waiting if reply.open]
         self._waiting.append((message.node_id, ctx.answer_later(message)))
 
-    # ------------------------------------------------------------------ what follows
+    # ------------------------------------------------------------------ output
 
     def _send_hints(self, ctx: _Context, output: HintOutput) -> None:
-        """Have the replicator deliver the hints that are due, and pass others on to keepers.
+        """Ask the replicator to deliver the due hints, and hand others over to their owners.
 
-        Hints are replayed from the local replica. For keys of which this node has none, their other
-        owners are asked to keep the hints.
+        Hints are replayed from the local replica, so the owners must keep the hints for keys that
+        this node does not own.
         """
         for each in output.deliveries:
             delivery = Deliver(
@@ -206,7 +205,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 token=each.token,
                 node_id=each.node,
                 keys=each.keys,
-                records=None,  # the replicator sends those that it has by then
+                records=None,  # the replicator reads the current records
                 origin=Origin.HINT,
                 timeout_s=DELIVERY_S,
                 ring=each.ring,
@@ -219,7 +218,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._peers.send(keeper, Outgoing(self._ring.header, [missed], urgent=True))
 
     def _tell_held(self) -> None:
-        """Publish for which peers hints wait, if that has changed."""
+        """Tell anti-entropy which peers have pending hints, if that has changed."""
         held = HintsHeld(frozenset(self._ledger.buckets))
         if held == self._told:
             return
@@ -229,7 +228,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
             refs.anti_entropy.tell_control(held)
 
     def _record(self, ctx: _Context, output: HintOutput) -> None:
-        """Write what has happened into log, metrics and trace."""
+        """Record the output's counts in the log, metrics and trace."""
         for reason in output.counts.dropped:
             text = f"hints are dropped ({reason}): see `hints_dropped`"
             self._node.log("warning", f"{text}; comparisons of replicas will repair the difference")
@@ -248,7 +247,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
             add(ctx, what, node, count)
 
     def _tell_marks(self, output: HintOutput) -> None:
-        """Have anti-entropy compare the partitions whose hints were not kept."""
+        """Ask anti-entropy to compare the partitions whose hints were dropped."""
         anti_entropy = self._node.refs.anti_entropy
         if anti_entropy is not None:
             for node, partitions in output.marks.items():

@@ -1,4 +1,4 @@
-"""Metrics of the hint queue: hints held, their age, and how many were replayed or dropped."""
+"""Hint queue metrics: hints held, their age, and how many were replayed or dropped."""
 
 from collections.abc import Callable
 from functools import partial
@@ -25,11 +25,11 @@ _BY_LABEL: Final = {
         "reason",
     ),
 }
-"""Metric, help text and label for each field of `HintCounts` that counts by a label."""
+"""The metric name, help text and label for each labelled count in `HintCounts`."""
 
 
 class HintMetrics:
-    """Adds up counts from the core's outputs; gauges read the queue of the current incarnation."""
+    """Accumulates the core's counts, and registers gauges that read the current hint store."""
 
     def __init__(self, registry: Registry, hints: HintedHandoff, now: Callable[[], float]) -> None:
         self._hints: Final = hints
@@ -61,5 +61,5 @@ class HintMetrics:
             for label, count in getattr(counts, field).items():
                 family.labels(label).value += count
         self._marked.value += counts.marked
-        for node in counts.queued:  # a peer gets its gauge with its first hint
+        for node in counts.queued:  # register a peer's gauge once it has hints
             self._held.follow(partial(self._hints.count_of, node), node)

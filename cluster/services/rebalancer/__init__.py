@@ -1,1 +1,1 @@
-"""The rebalancer: the actor that pulls missing replicas. Its rules are in `core.rebalancer`."""
+"""The rebalancer: the actor that pulls missing replicas. Its logic is in `core.rebalancer`."""

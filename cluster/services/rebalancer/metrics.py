@@ -1,4 +1,4 @@
-"""Metrics of the rebalancer: what it has pulled, how long that took, and the time left."""
+"""Rebalancer metrics: the data pulled, how long that took, and the estimated time left."""
 
 from collections.abc import Callable
 from typing import Final

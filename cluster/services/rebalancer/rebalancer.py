@@ -1,13 +1,13 @@
-"""The rebalancer: pulls the replicas that this node should have and lacks.
+"""The rebalancer: pulls the replicas that this node is missing.
 
-These are replicas that it lost in a restart, and replicas for the target of a ring change. A shell
-around `core.rebalancer`: it requests pages from other owners and passes each page to the
-replicator. It continues when the page is merged, so that client requests are processed between two
-pages. It reports completely pulled partitions to the replicator, which decides whether they vote.
-All its state is known to the replicator: after a crash it asks again which partitions to pull.
+These are replicas lost in a restart, and replicas that a ring change assigns to this node. This
+actor wraps `core.rebalancer`: it requests pages from other owners and passes each to the
+replicator. It waits for each merge before asking that source again, so that client requests run
+between pages. It reports fully pulled partitions to the replicator, which decides whether they may
+vote. After a crash, it asks the replicator again which partitions to pull.
 
-*Moves* are the partitions that are pulled for a ring change. The *roots* are the digests of the
-local replicas: with them, a source can leave out what is equal here already.
+*Moves* are the partitions pulled for a ring change. *Roots* are the digests of the local replicas,
+which let a source skip data that this node already has.
 """
 
 from collections.abc import Sequence
@@ -43,17 +43,16 @@ from cluster.services.rebalancer.metrics import RebalancerMetrics
 from cluster.services.timer import Timer
 
 BUGGIFIED_PAGE_BYTES: Final = 64
-"""Size of a page when buggify makes pages as short as possible."""
+"""The page size when buggify forces very short pages."""
 
 JUDGED_AT_ONCE: Final = 128
-"""Partitions that the replicator judges in one step, which takes it some 4 ms."""
+"""Maximum number of partitions for the replicator to judge in one step, which takes about 4 ms."""
 
 NAMED_MAX: Final = 5
-"""Most partitions that a log line lists."""
+"""Maximum number of partitions listed in a log line."""
 
 TELL_LOSS: Final = ExponentialBackoff(5.0, 300.0)
-"""How long possible losses are collected for one log line, while replicas are still being
-pulled."""
+"""How long to collect possible data losses into one log line while pulls are in progress."""
 
 
 @attrs.frozen
@@ -61,11 +60,11 @@ class RebalancerOptions:
     """The rebalancer's options.
 
     Attributes:
-        page_bytes: most bytes of a page.
-        value_max: the option `--value-max`.
-        sources_max: how many owners are sent requests at once.
-        bytes_per_s: most bytes per second to pull for the target ring, while client requests come
-            first. 0: only client requests limit it; None: nothing does.
+        page_bytes: maximum size of a page.
+        value_max: the value of `--value-max`.
+        sources_max: maximum number of owners to ask concurrently.
+        bytes_per_s: rate limit for the pulls of a ring change, which also yield to clients. With 0,
+            they only yield to clients; with None, they are not throttled at all.
         moves: whether to pull partitions for the target ring.
     """
 
@@ -83,7 +82,7 @@ class _Wake:
 
 @attrs.frozen
 class _TellLoss:
-    """Possible losses were collected for long enough: log them."""
+    """Time to log the possible data losses collected so far."""
 
 
 RebalancerMessage: TypeAlias = ToRebalancer | _Wake | _TellLoss | SumsDue
@@ -91,10 +90,9 @@ _Context: TypeAlias = Context[RebalancerMessage]
 
 
 class Rebalancer(Behaviour[RebalancerMessage]):
-    """The actor that pulls the replicas that this node lacks; see the module."""
+    """The actor that pulls the replicas that this node is missing."""
 
     def __init__(self, node: NodeContext, options: RebalancerOptions) -> None:
-        """Start without partitions to pull."""
         is_short = node.environment.buggify("rebalancer_short_pages")
         self._node: Final = node
         self._pulls_moves: Final = options.moves
@@ -108,19 +106,18 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             has_journal=node.refs.journal is not None,
         )
         self._attempt = 0
-        """Rises when the replicator has discarded replicas, so that earlier pulls no longer
-        count."""
+        """Increases when the replicator discards replicas, which invalidates earlier pulls."""
         self._peers: Final = FollowedPeers(node.trace)
         self._ring: Final = FollowedRing()
-        """It comes from the replicator, together with the partitions to pull."""
+        """Set from `PullPartitions`, so that it always matches the partitions to pull."""
         self._timer: Final = Timer(_Wake())
         self._loss_timer: Final = Timer(_TellLoss())
         self._merging: dict[int, str] = {}
         """The source of each page that the replicator is merging, by token."""
         self._lost: list[int] = []
-        """Partitions with a possible loss of records that is not logged yet."""
+        """Partitions with a possible data loss that has not been logged yet."""
         self._losses_told = 0
-        """How many log lines there were about losses since replicas were last complete."""
+        """Number of log lines about losses since all replicas were last complete."""
         self._unmerged_lines: Final = LogThrottle()
         self._decisions: Final = DecisionSums(node.trace)
         self._total = 0
@@ -176,13 +173,13 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._timer.set(ctx, self._pulls.wake_at)
 
     async def stopping(self, ctx: _Context) -> None:
-        """Record the last decisions."""
+        """Flush the pending decisions to the trace."""
         self._decisions.flush(ctx)
 
-    # ------------------------------------------------------------------ what is to be pulled
+    # ------------------------------------------------------------------ partitions to pull
 
     def _on_pull_these(self, ctx: _Context, message: PullPartitions) -> None:
-        """Pull exactly these partitions from now on."""
+        """Replace the set of partitions to pull."""
         view = message.view
         was_idle = not self._pulls.unpulled_count
         is_new_attempt = message.attempt != self._attempt
@@ -207,7 +204,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._total = self._pulls.unpulled_count
             self._began_at = ctx.now()
             record_decision(self._node.trace, ctx, "begins to pull partitions", amount=self._total)
-        self._submit_for_verdict(ctx, without_sources)  # no other owner has anything to pull
+        self._submit_for_verdict(ctx, without_sources)  # there is no owner to pull these from
 
     def _warn_of_refused_moves(self, ctx: _Context, count: int) -> None:
         text = (
@@ -220,33 +217,33 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     def _submit_for_verdict(self, ctx: _Context, pulled: Sequence[Pulled]) -> None:
         """Report pulled partitions to the replicator, which answers with `PartitionsJudged`."""
         for start in range(0, len(pulled), JUDGED_AT_ONCE):
-            # On the control lane: if a report were lost, its partitions would stay recovering.
+            # Use the control lane: a lost report would leave its partitions recovering.
             some = tuple(pulled[start : start + JUDGED_AT_ONCE])
             message = PartitionsPulled(ctx.ref, some, self._ring.header.epoch, self._attempt)
             self._node.refs.replicator.tell_control(message)
 
     def _on_judged(self, ctx: _Context, message: PartitionsJudged) -> None:
-        """Take the replicator's verdict on pulled partitions.
+        """Handle the replicator's verdict on pulled partitions.
 
-        They are complete (`whole`), perhaps with `lost` writes; or are judged again later
-        (`put_off`); or have to be pulled again from sources that have restarted (`boots`).
+        A partition is complete (`whole`), possibly with `lost` writes; or must be reported again
+        later (`put_off`); or must be pulled again from sources that have restarted (`boots`).
         """
         self._pulls.stop_pulling(message.whole)
         self._pulls.put_off(message.put_off, ctx.now())
         for node, boot in message.boots:
             self._pulls.learn_boot(node, boot)
-        if message.lost and not self._lost:  # the first losses for the next line of the log
+        if message.lost and not self._lost:  # the first losses since the last log line
             self._loss_timer.restart(ctx, TELL_LOSS.pause_s(self._losses_told))
         self._lost += message.lost
         if self._pulls.unpulled_count:
             return
         self._log_losses(ctx)
         self._losses_told = 0
-        if message.whole:  # this verdict has completed the last ones
+        if message.whole:  # this verdict completed the last partitions
             self._report_complete(ctx)
 
     def _report_complete(self, ctx: _Context) -> None:
-        """Write into metrics, log, trace and spans that this node has all its replicas."""
+        """Record in the metrics, log, trace and spans that this node has all its replicas."""
         took_s = ctx.now() - self._began_at
         self._metrics.seconds.observe(took_s)
         keys = self._pulls.counters.keys
@@ -258,7 +255,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._node.spans.work("Rebalance", self._began_at, ctx.now(), attributes)
 
     def _log_losses(self, ctx: _Context) -> None:
-        """Log possible losses together: more than a thousand partitions may follow one another."""
+        """Log possible losses in one line, since over a thousand partitions may be affected."""
         lost = self._lost
         self._lost = []
         if not lost:
@@ -271,11 +268,11 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             f"possible loss of data in {len(lost)} partitions ({some}): too many of their "
             "owners restarted at the same time; this node has merged what the others had left"
         )
-        # The story has these partitions from the replicator, at the time of its verdict.
+        # No decision is traced here: the replicator recorded one with its verdict.
         self._node.announce(ctx, "error", text, kind="loss")
 
     def _left_s(self) -> float:
-        """Estimate the seconds left, at each reading: they grow while no page arrives."""
+        """Estimate the seconds left. Computed on demand, so the estimate grows if pulls stall."""
         left = self._pulls.unpulled_count
         done = self._total - left
         took_s = self._node.environment.now() - self._began_at
@@ -284,7 +281,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
     # ------------------------------------------------------------------ pages
 
     def _send_request(self, source: str, request: TransferRead) -> None:
-        """Send a request for a page by the link to its source, or through the source's relay."""
+        """Send a page request to its source, directly or through the source's relay."""
         header = self._ring.header
         relay = self._pulls.relay_of(source)
         if relay is None:
@@ -303,7 +300,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
             self._peers.send(relay, Outgoing(header, [read]))
 
     def _on_heard(self, ctx: _Context, message: TransferHeard) -> None:
-        """Take the answer of a source, and have the replicator merge its page, if it has one."""
+        """Handle a source's reply, and ask the replicator to merge its page if it is valid."""
         page = self._pulls.on_reply(message.sender, message.reply, ctx.now())
         if page is None:
             return

@@ -1,1 +1,1 @@
-"""The ring keeper: the actor that owns the ring. Its rules are in `core.ring_keeper`."""
+"""The ring keeper: the actor that owns the ring. Its logic is in `core.ring_keeper`."""

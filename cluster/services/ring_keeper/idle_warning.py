@@ -1,6 +1,6 @@
-"""Warns when this node is no member of the ring, and gives the command that lets it join.
+"""Warns when this node is not a ring member, and suggests the command that adds it.
 
-Such a node is ready and serves requests, so a user may believe that it keeps replicas, too.
+Such a node is ready and serves requests, so a user may wrongly assume that it stores replicas.
 """
 
 import shlex
@@ -14,22 +14,22 @@ from cluster.services.node_context import NodeContext
 
 @attrs.frozen
 class CommandAccess:
-    """What the `hypercache` command needs to be accepted by this node."""
+    """The credentials and settings that the `hypercache` command needs to connect to this node."""
 
     tls_ca: str = ""
-    """The value for its `--tls-ca`; empty: the node has no TLS."""
+    """The value for `--tls-ca`; empty if the node does not use TLS."""
     needs_certificate: bool = False
     needs_identity: bool = False
     needs_transport: bool = False
 
 
 class IdleWarning:
-    """Logs the warning once each time that this node finds itself outside the ring.
+    """Logs a warning once each time this node finds that it is outside the ring.
 
     Args:
         node: this node.
-        access: for the command in the warning.
-        joins: whether the node asks to join by itself, which it does once in a boot.
+        access: what the suggested command needs to connect.
+        joins: whether the node requests to join automatically, which it does once per boot.
     """
 
     def __init__(self, node: NodeContext, access: CommandAccess, *, joins: bool) -> None:
@@ -42,9 +42,9 @@ class IdleWarning:
         """Warn if this ring leaves the node without keys.
 
         Args:
-            view: the ring that the node uses now.
-            address: where clients reach the node.
-            is_confirmed: whether the ring is known to be no outdated one from the disk.
+            view: the node's current ring.
+            address: the address at which clients reach the node.
+            is_confirmed: False while the ring may still be outdated after a restart.
         """
         own = self._node.node_id
         if is_confirmed and any(each.id == own for each in view.members):
@@ -68,7 +68,7 @@ class IdleWarning:
         return "; ".join(parts)
 
     def _credentials(self) -> str:
-        """Return the part of the warning that names what only the user can add to the command."""
+        """Return the part of the warning that lists the settings the user must supply."""
         needed = []
         if self._access.needs_identity:
             needed.append("a token of scope admin in HYPERCACHE_TOKEN")
@@ -79,7 +79,7 @@ class IdleWarning:
         return f" with {', and '.join(needed)}" if needed else ""
 
     def _command(self, address: str) -> str:
-        # With --wait it also works while another node joins.
+        # With --wait, the command also works while another node is joining.
         words = ["hypercache", "plan", "join", self._node.node_id, "--commit", "--wait"]
         words += ["--target", address]
         if self._access.tls_ca:

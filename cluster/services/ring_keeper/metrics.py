@@ -1,4 +1,4 @@
-"""Metrics of the ring keeper: its ring's epoch and members, and rings that it refused."""
+"""Ring keeper metrics: the ring's epoch and members, and rejected rings."""
 
 from collections.abc import Callable
 from typing import Final
@@ -7,7 +7,7 @@ from cluster.core.telemetry.metrics import Registry
 
 
 class RingKeeperMetrics:
-    """Has the counters of the ring keeper; the gauges read its state through the callables."""
+    """Holds the ring keeper's counters, and registers gauges that read its state via callbacks."""
 
     def __init__(
         self,

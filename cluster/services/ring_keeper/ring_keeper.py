@@ -1,9 +1,8 @@
 """The ring keeper: owns the ring state and publishes immutable views of it.
 
-A shell around `core.ring_keeper.ring_machine`, which has the rules and explains the terms. It
-passes in the members that introduce themselves, the frames that name another ring, and the rings
-and votes of peers. It publishes each new view to all actors that route by it, and tells the
-operator.
+This actor wraps `core.ring_keeper.ring_machine`, which contains the logic and defines the terms. It
+passes in member introductions, frame headers that identify a different ring, and the rings and
+votes of peers. It publishes each new view to all actors that route by it, and logs it.
 """
 
 from typing import Any, Final, TypeAlias, assert_never
@@ -66,12 +65,12 @@ from cluster.services.timer import Timer
 from cluster.wire.client_messages import RingRequest, RingState
 
 WAITING_S: Final = 10.0
-"""How often to check whether there is a ring."""
+"""Interval between warnings while the node has no ring or is not confirmed."""
 
 
 @attrs.frozen
 class _StartupWaitOver:
-    """Other nodes have had their time to send their ring."""
+    """Other nodes have had time to send their ring."""
 
 
 @attrs.frozen
@@ -81,7 +80,7 @@ class AskAgain:
 
 @attrs.frozen
 class _Placed:
-    """The owners in the ring with this digest are computed."""
+    """The owners of the ring with this digest have been computed."""
 
     digest: int
 
@@ -96,7 +95,7 @@ _Context: TypeAlias = Context[RingKeeperMessage]
 
 
 class RingKeeper(Behaviour[RingKeeperMessage]):
-    """The actor that owns the ring, and publishes views of it; see the module."""
+    """The actor that owns the ring and publishes views of it."""
 
     def __init__(self, node: NodeContext, core: RingMachine, idle_warning: IdleWarning) -> None:
         self._node: Final = node
@@ -113,17 +112,17 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             void_count=lambda: len(self._void),
         )
         self._address = ""
-        """Where others dial this node; empty until its port is bound."""
+        """The address at which peers reach this node; empty until its port is bound."""
         self._peers: Final = FollowedPeers(node.trace)
         self._waiting_timer: Final = Timer(_StillWaiting())
         self._startup_timer: Final = Timer(_StartupWaitOver())
         self._timer: Final = Timer(AskAgain())
         self._last_read: tuple[Any, RingSpec] | None = None
-        """The last ring that was heard, as sent and as read: each peer that connects sends it."""
+        """The last ring received, in wire and parsed form. Every connecting peer sends it again."""
         self._void = frozenset[str]()
-        """The void members in the ring that was published last."""
+        """The void members of the last ring that was reported."""
         self._confirmed = False
-        """The value of `confirmed` that was published last."""
+        """The last published value of `confirmed`."""
         self._change_reply: Reply[ChangeAnswer] | None = None
         self._end_waiters: Final[list[Reply[None]]] = []
 
@@ -154,7 +153,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
                 self._timer.fired()
                 self._agreement.tick()
             case _ if not core.is_started:
-                pass  # This node has no address yet. `_on_bound` asks for all news again.
+                pass  # No address yet. `_on_bound` requests the dropped state again.
             case MemberMet():
                 self._on_met(message)
             case FrameObserved():
@@ -180,16 +179,16 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._carry_out_effects(ctx)
 
     def settled(self, ctx: _Context) -> None:  # noqa: ARG002 - the signature of `Behaviour`
-        """Publish the ring again if the mail has confirmed it, and answer `WaitRingHeard`."""
+        """Republish the ring if `confirmed` has changed, and answer `WaitRingHeard`."""
         if self._tracker.view is not None and self._core.consensus.confirmed != self._confirmed:
             self._publish(self._core.publication())
         while self._end_waiters and self._agreement.propagation.may_end:
             self._end_waiters.pop().send(None)
 
-    # ------------------------------------------------------------------ the start
+    # ------------------------------------------------------------------ startup
 
     def _ask_sources(self, ctx: _Context) -> None:
-        """Ask for the address, the ring in use, the peers, and what the disk has saved."""
+        """Request the address, the ring in use, the peers and the saved state."""
         refs = self._node.refs
         refs.front_door.tell_control(Republish(ctx.ref))
         refs.replicator.tell_control(Republish(ctx.ref))
@@ -198,7 +197,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             refs.journal.tell_control(Republish(ctx.ref))
 
     def _on_bound(self, ctx: _Context, address: str) -> None:
-        """Start the core, the first time that the address of this node is told."""
+        """Start the core when the node's address first becomes known."""
         if self._core.is_started:
             return
         self._address = address
@@ -206,13 +205,13 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._carry_out_effects(ctx)
         self._waiting_timer.restart(ctx, WAITING_S)
         self._startup_timer.restart(ctx, self._core.plan.wait_s)
-        # Until now, `receive` has dropped all news of rings and members: ask again.
+        # `receive` has dropped all messages about rings and members so far, so ask again.
         self._ask_sources(ctx)
 
     def _log_waiting(self, ctx: _Context) -> None:
-        """Log why there is no ring or no confirmation yet.
+        """Log why the node still has no ring or is not confirmed.
 
-        The missing founders have no addresses that could be named, so the log names the known ones.
+        The missing founders are unknown, so the warning lists the known ones instead.
         """
         consensus, tracker = self._core.consensus, self._tracker
         if consensus.confirmed:
@@ -235,7 +234,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             self._node.log("warning", tracker.obstacle)
         self._waiting_timer.restart(ctx, WAITING_S)
 
-    # ------------------------------------------------------------------ questions
+    # ------------------------------------------------------------------ requests
 
     def _republish(self, to: Ref[RingChanged]) -> None:
         if self._tracker.view is not None:
@@ -259,7 +258,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         )
 
     def _on_request(self, ctx: _Context, request: ChangeRing | CancelChange | ReturnToRing) -> None:
-        """Have the requested ring proposed, or answer why not."""
+        """Propose the requested change, or reply with the reason for refusing it."""
         agreement = self._agreement
         try:
             match request:
@@ -278,7 +277,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         else:
             self._change_reply = ctx.answer_later(request)
 
-    # ------------------------------------------------------------------ what peers say
+    # ------------------------------------------------------------------ peer messages
 
     def _on_peer_up(self, up: PeerUp) -> None:
         self._peers.add(up)
@@ -291,7 +290,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         )
 
     def _on_ring(self, message: RingHeard) -> None:
-        """Learn from a ring that a peer has sent, or the local replicator after a crash here."""
+        """Handle a ring from a peer, or from the local replicator after this actor has crashed."""
         try:
             ring = self._read_ring(message.view)
         except CoreError as error:
@@ -301,7 +300,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._core.on_news(message.sender, news)
 
     def _read_ring(self, wire: list[Any]) -> RingSpec:
-        """Parse a ring, unless it is the same as the last one.
+        """Parse a ring, reusing the last result if the input is the same.
 
         Raises:
             CoreError: the ring is invalid.
@@ -335,7 +334,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             known_here=message.known_here,
         )
 
-    # ------------------------------------------------------------------ what the core says
+    # ------------------------------------------------------------------ effects
 
     def _carry_out_effects(self, ctx: _Context) -> None:
         for effect in self._core.take_effects():
@@ -373,12 +372,12 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._peers.send(send.node, Outgoing(header_of(send.ring), [message], urgent=True))
 
     async def _place(self, ctx: _Context, ring: RingSpec) -> None:
-        """Compute the owners in a ring, in slices; `placement` caches the result."""
+        """Compute a ring's owners in slices; `placement` caches the result."""
         await run_in_slices(RingView.making(ring))
         ctx.ref.tell_control(_Placed(ring.digest))
 
     def _publish(self, ring: PublishRing) -> None:
-        """Tell the other actors of this node the ring, and whether the node is confirmed."""
+        """Send the ring and its `confirmed` flag to this node's other actors."""
         changed = _ring_changed(ring)
         self._confirmed = changed.confirmed
         self._idle_warning.follow(ring.view, self._address, is_confirmed=changed.confirmed)
@@ -396,7 +395,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             if subscriber is not None:
                 subscriber.tell_control(changed)
 
-    # ------------------------------------------------------------------ what the operator is told
+    # ------------------------------------------------------------------ logs and traces
 
     def _report_conflict(self, ctx: _Context, conflict: ReportConflict) -> None:
         self._metrics.conflicts.value += 1
@@ -413,11 +412,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         text = self._describe(view)
         self._node.announce(ctx, "info", text, *_decisions_of(view), kind="ring", subject="")
         self._report_void(ctx, view)
-        if self._tracker.is_founder:  # a node that comes later may expect the size that it grows to
+        if self._tracker.is_founder:  # a later node may expect the size of the grown cluster
             self._warn_of_other_size(view)
 
     def _describe(self, view: RingView) -> str:
-        """Return the line of the log for a new ring."""
+        """Return the log line for a new ring."""
         members = ", ".join(member.id for member in view.members)
         text = f"ring of epoch {view.epoch}, digest {view.digest:016x}: {members}"
         if view.is_changing:
@@ -431,8 +430,8 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         return text
 
     def _warn_of_other_size(self, view: RingView) -> None:
-        """Warn if a bootstrapped ring has another number of members than this node expects."""
-        is_bootstrapped = not view.founded  # only a decided ring names the ring that it came from
+        """Warn if the size of a bootstrapped ring differs from `--bootstrap-expect`."""
+        is_bootstrapped = not view.founded  # `founded` is set only on rings after the first
         if is_bootstrapped and self._expected not in (NO_FOUNDERS, len(view.members)):
             self._node.log(
                 "warning",
@@ -468,7 +467,7 @@ def _for_wire(message: RingNews | RingQuery) -> RingState | RingRequest:
 
 
 def _decisions_of(view: RingView) -> list[Decision]:
-    """Return the story's lines for a new ring; of a change, they name the members that differ."""
+    """Return the `story` entries for a new ring. For a change, they list the affected members."""
     adopts = f"adopts ring {view.epoch}"
     members = [each.id for each in view.members]
     if not view.is_changing:
