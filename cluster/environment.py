@@ -1,9 +1,9 @@
-"""The only access to clocks, randomness and the network, for a process or a simulated node.
+"""Access to clocks, randomness and the network, for both real and simulated nodes.
 
-Code that needs time, random numbers or a connection is given an `Environment`. So the same code
-runs in production and, under a virtual clock and from one seed, in simulation. No other module
-reads a clock or entropy. Random numbers come in named streams, each a function of seed and name, so
-that one more draw in one place changes no other stream.
+Code that needs the time, random numbers or a connection receives an `Environment` instead of asking
+the system. The same code therefore runs in production and in deterministic simulation, with a
+virtual clock and a single seed. Random numbers come from named streams, each derived from the seed
+and its name, so an extra draw from one stream does not affect the others.
 """
 
 import hashlib
@@ -27,21 +27,21 @@ __all__ = ["random_stream"]
 _SEED_BYTES: Final = 8
 
 BUGGIFY_RATE: Final = 0.25
-"""Probability that an enabled site misbehaves, unless the site sets its own."""
+"""Default probability that an enabled buggify site fires."""
 
 
 class Clock(Protocol):
-    """A clock in seconds; `actors.testing.VirtualClock` is one."""
+    """A monotonic clock, such as `actors.testing.VirtualClock`."""
 
     def current_time(self) -> float:
-        """The time, from an arbitrary start; it never goes back."""
+        """Return the seconds since an arbitrary starting point."""
 
 
 class HostProcessor(Clock, Protocol):
-    """The processor of a simulated host; `cluster.net.simulation.processor` has it."""
+    """The CPU of a simulated host, implemented in `cluster.net.simulation.processor`."""
 
     async def wait_until_idle(self) -> None:
-        """Wait until it has nothing else to do."""
+        """Wait until the CPU has no other work."""
 
 
 class Environment(Protocol):
@@ -53,44 +53,44 @@ class Environment(Protocol):
 
     @property
     def is_buggified(self) -> bool:
-        """Whether `buggify` can ever be true; code that runs for every frame checks this first."""
+        """Whether `buggify` can return True. Hot paths check this first to avoid the call."""
 
     @property
     def checks_invariants(self) -> bool:
-        """Whether to assert invariants whose check costs too much for a real node."""
+        """Whether to check invariants that are too expensive to check in production."""
 
     def now(self) -> float:
-        """Return seconds on a clock that never goes back; all deadlines use it."""
+        """Return the monotonic time in seconds. All deadlines use this clock."""
 
     def wall_ms(self) -> int:
         """Return the wall clock in milliseconds since the epoch; it may jump."""
 
     async def wait_until_idle(self) -> None:
-        """Wait until the node has nothing else to do: no task can run, and nothing has arrived."""
+        """Wait until the node is idle: no task is runnable and no input is pending."""
 
     def random(self, name: str) -> random.Random:
-        """Return a new generator of a named stream; the same name repeats the same stream."""
+        """Return a new generator for a named stream. The same name yields the same sequence."""
 
     def entropy(self, size: int) -> bytes:
-        """Return unpredictable bytes, for secrets and proofs of them."""
+        """Return unpredictable bytes, for secrets and authentication."""
 
     def buggify(self, site: str, rate: float = BUGGIFY_RATE) -> bool:
-        """Whether to misbehave at this place, in a way that the protocol allows.
+        """Whether the code at `site` should do something unusual that the protocol allows.
 
         Always False in production; in simulation, see `BuggifySites`.
         """
 
 
 class BuggifySites:
-    """Unusual but legal behaviour in simulation ("buggify"), which drives it into rare states.
+    """Injects unusual but legal behaviour ("buggify") to drive a simulation into rare states.
 
-    A site is a place in the product, named by a text, that may do something unusual which the
-    protocol allows: close a connection, refuse for overload, resend at once. The sites of a run are
-    chosen when it begins; each of them then misbehaves at random, from a random stream of its own.
-    One object serves all nodes of a simulation, so it must be used in one thread only.
+    A site is a named place in the product code that can, for example, close a connection, report
+    overload or resend immediately. The enabled sites are chosen at the start of a run, and each
+    fires according to its own random stream. All nodes of a simulation share one instance, which is
+    not thread-safe.
 
     Attributes:
-        fired: how often each site has misbehaved.
+        fired: how many times each site has fired.
     """
 
     def __init__(self, seed: int, sites: Iterable[str]) -> None:
@@ -98,7 +98,7 @@ class BuggifySites:
         self._streams = {site: random_stream(seed, f"mischief/{site}") for site in sites}
 
     def happens(self, site: str, rate: float) -> bool:
-        """Whether the site misbehaves this time."""
+        """Whether the site fires this time."""
         stream = self._streams.get(site)
         if stream is None or stream.random() >= rate:
             return False
@@ -106,11 +106,11 @@ class BuggifySites:
         return True
 
     def stop(self) -> None:
-        """Stop all misbehaviour from now on."""
+        """Disable all sites."""
         self._streams = {}
 
     def stop_site(self, site: str) -> None:
-        """Let one site behave from now on."""
+        """Disable one site."""
         self._streams.pop(site, None)
 
 
@@ -121,7 +121,7 @@ class _Seeded:
         seed: seed of all random streams.
         transport: the network.
         skew_ms: added to the wall clock; may be changed at any time.
-        on_call: takes every call of a client that has ended, in place of reports to nodes.
+        on_call: if set, receives every completed client call, which is then not reported to nodes.
     """
 
     checks_invariants = False
@@ -141,28 +141,28 @@ class _Seeded:
         self._buggify_sites: Final = buggify_sites
 
     def random(self, name: str) -> random.Random:
-        """Return a new generator of the stream `name`."""
+        """Return a new generator for the stream `name`."""
         return random_stream(self.seed, name)
 
     def buggify(self, site: str, rate: float = BUGGIFY_RATE) -> bool:
-        """Whether this site misbehaves now; never without `BuggifySites`."""
+        """Whether the site fires this time. Always False without `BuggifySites`."""
         return self._buggify_sites is not None and self._buggify_sites.happens(site, rate)
 
 
 class MachineClock(trio.abc.Clock):
-    """The clock of a node's trio run: the machine's own clock, without any Python code around it.
+    """A trio clock that calls the system's monotonic clock directly, with no Python wrapper.
 
-    A node reads the time some 15 times for each request.
+    The overhead matters because a node reads the time about 15 times per request.
     """
 
     current_time = staticmethod(
         time.perf_counter
         if not IS_UNIX or isinstance(time.perf_counter, BuiltinFunctionType)
-        else partial(time.clock_gettime, time.CLOCK_MONOTONIC)  # a test has frozen the other one
+        else partial(time.clock_gettime, time.CLOCK_MONOTONIC)  # a test has patched perf_counter
     )
 
     def start_clock(self) -> None:
-        """Do nothing: the machine's clock already runs."""
+        """Do nothing: the system clock is already running."""
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
         """Return the seconds until a deadline."""
@@ -170,7 +170,7 @@ class MachineClock(trio.abc.Clock):
 
 
 def _wall_clock() -> Callable[[], int]:
-    """Return the machine's wall clock in nanoseconds, on Unix even if tests freeze or move it."""
+    """Return a nanosecond wall clock. On Unix, it bypasses freezegun and time-machine."""
     machine = sys.modules.get("time_machine")
     if not IS_UNIX or (machine is None and "freezegun" not in sys.modules):
         return time.time_ns
@@ -181,10 +181,10 @@ def _wall_clock() -> Callable[[], int]:
 
 
 class RealEnvironment(_Seeded):
-    """The machine's clocks, and random numbers from the operating system unless a seed is given.
+    """The production environment: system clocks, and a random seed unless one is given.
 
     Args:
-        seed: seed of all random streams; None: a new one.
+        seed: seed of all random streams, or None to get one from the operating system.
         transport: the network.
         now: the clock of the trio run.
     """
@@ -201,22 +201,21 @@ class RealEnvironment(_Seeded):
         self._wall_ns: Final = _wall_clock()
 
     entropy = staticmethod(os.urandom)
-    """It comes from the operating system even if a seed is given: numbers from a seed can be
-    guessed."""
+    """Never derived from the seed, which would make secrets predictable."""
 
     def wall_ms(self) -> int:
         """Return the machine's wall clock, plus skew."""
         return self._wall_ns() // 1_000_000 + self.skew_ms
 
     async def wait_until_idle(self) -> None:
-        """Wait until no task can run, and no connection has received anything."""
+        """Wait until no task is runnable and no connection has pending input."""
         await _idle_waiter()()
 
 
 @cache
 def _idle_waiter() -> Callable[[], Awaitable[None]]:
-    """Import trio's function that waits for an idle loop. Only busy nodes need it."""
-    # `trio.testing` loads pytest if it can, which would stop the node for 0.2 s.
+    """Import `wait_all_tasks_blocked` lazily, since only busy nodes need it."""
+    # `trio.testing` imports pytest if it is installed, which would stall the node for 0.2 s.
     sys.modules.setdefault("pytest", None)  # type: ignore[arg-type]  # None makes an import fail
     try:
         from trio.testing import wait_all_tasks_blocked  # noqa: PLC0415 - see above
@@ -227,7 +226,7 @@ def _idle_waiter() -> Callable[[], Awaitable[None]]:
 
 
 class SimulatedEnvironment(_Seeded):
-    """A virtual clock and a seed; each simulated node has its own, with its own clock error."""
+    """The environment of one simulated node: virtual time, seeded randomness and clock skew."""
 
     def __init__(
         self,
@@ -250,7 +249,7 @@ class SimulatedEnvironment(_Seeded):
         self.entropy: Final = self.random("entropy").randbytes
 
     def with_new_seed(self) -> "SimulatedEnvironment":
-        """Return an environment on the same host, whose random streams are others at each call."""
+        """Return an environment for the same host, with a different seed on each call."""
         seed = int.from_bytes(self.entropy(_SEED_BYTES), "big")
         host = self.transport, self._clock, self._wall_start_ms, self.skew_ms
         return SimulatedEnvironment(
@@ -266,7 +265,7 @@ class SimulatedEnvironment(_Seeded):
         return self._wall_start_ms + int(self.now() * 1000) + self.skew_ms
 
     async def wait_until_idle(self) -> None:
-        """Wait for the host's processor. Without one, work takes no time: let other tasks run."""
+        """Wait for the host's CPU. Without one, work takes no time, so just yield."""
         if self._processor is None:
             await trio.lowlevel.checkpoint()
         else:

@@ -1,11 +1,11 @@
 """`python -m cluster.node`: runs one node in the foreground.
 
-Arguments become a `Config`, logging goes to standard error, and `serve` runs a `Node` of `assembly`
-with websockets, signals, and the `listening` and `ready` lines. This module defines no classes,
-because `python -m` loads it under another name than an import would.
+`main` parses the arguments into a `Config` and logs to standard error. `serve` then runs an
+`assembly.node.Node`, handles signals, and prints the `listening` and `ready` lines. This module
+defines no classes, because `python -m` loads it as `__main__` and an import would duplicate them.
 
-Exit codes: 0 after a clean shutdown, 1 if the node failed to start or while it ran, 2 for a bad
-option, 3 after a shutdown in which the disk did not take the last changes.
+Exit codes: 0 after a clean shutdown, 1 if the node failed at startup or later, 2 for an invalid
+option, and 3 if the last changes could not be saved to disk during shutdown.
 """
 
 import gc
@@ -13,11 +13,11 @@ import os
 import signal
 
 if __name__ == "__main__":
-    # Imports take a second. Nothing has started yet that needs a shutdown; and the first process of
-    # a container gets only signals for which it has a handler.
+    # The imports take about a second, and PID 1 in a container ignores signals that have no
+    # handler. Nothing needs a clean shutdown yet, so exit immediately.
     for _number in (signal.SIGINT, signal.SIGTERM):
         signal.signal(_number, lambda *_: os._exit(0))
-    gc.disable()  # imports create no garbage; searching for it takes a seventh of that second
+    gc.disable()  # imports create no garbage, and collections would take a seventh of their time
 
 import contextlib
 import errno
@@ -73,18 +73,18 @@ def main(arguments: Sequence[str] | None = None) -> int:
             config = _configure(sys.argv[1:] if arguments is None else arguments)
             return trio.run(serve, config, clock=MachineClock())
         except ConfigError as error:
-            print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - there is no log yet
+            print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - logging is not set up
             return EXIT_USAGE
-        except Exception as error:  # noqa: BLE001 - the last frame of the process logs it and exits
+        except Exception as error:  # noqa: BLE001 - top-level handler: log the error and exit
             _log_failure(error, config)
             return EXIT_FAILED
 
 
 def _configure(arguments: Sequence[str]) -> Config:
-    """Read the options, set up the log, and warn of doubtful settings.
+    """Load the configuration, set up logging, and warn about questionable settings.
 
     Raises:
-        ConfigError: one line that names the option.
+        ConfigError: an option is invalid. The one-line message names it.
     """
     files: list[str] = []
     limit = SystemMemory().container
@@ -109,7 +109,7 @@ def _configure(arguments: Sequence[str]) -> Config:
 async def serve(config: Config) -> int:
     """Run one node in this process until a signal stops it. Returns the exit code."""
     threading.Thread(target=use_huge_pages, name="huge pages", daemon=True).start()
-    # Signals still end the process immediately here, since looking up a name may take long.
+    # Until `receive_signals`, a signal ends the process immediately, even in a slow DNS lookup.
     memory = SystemMemory()
     budget = make_budget(has_transport=config.transport is not None)
     boots = await Boots.open(config, budget, memory.for_node(config.memory_max_in))
@@ -125,7 +125,7 @@ async def serve(config: Config) -> int:
 async def _as_process(
     boots: Boots, signals: AsyncIterator[int], memory: SystemMemory, node: Node
 ) -> AsyncIterator[trio.Nursery]:
-    """Give one boot the signals, the output and the garbage collector of this process."""
+    """Run the process-wide tasks for one boot: signals, monitoring and garbage collection."""
 
     async def stop() -> None:
         await notify(STOPPING)
@@ -151,7 +151,7 @@ async def _as_process(
 
 
 def _misfit(config: Config, limit: SystemLimit) -> str:
-    """Return a warning if the options do not suit the container's limit; empty: they do."""
+    """Return a warning if `--memory-max` does not suit the system's limit, or an empty string."""
     applied = attrs.evolve(config, memory_max_bytes=config.memory_max_in(limit.size_bytes))
     return applied.misfit(limit.name, limit.size_bytes, is_machine=limit.name == MACHINE)
 
@@ -172,9 +172,9 @@ async def _stop_if_drained(node: Node, stop: Callable[[], Awaitable[None]]) -> N
 
 
 async def _announce(node: Node, first: bool) -> None:
-    """Print on standard output that the node listens, and later that it is ready.
+    """Print the `listening` line (on the first boot only) and the `ready` line.
 
-    The program that started this process reads these lines. A service manager is told, too.
+    Launchers parse these lines. The service manager, if any, is also notified of readiness.
     """
     name = node.config.node_id
     await node.bound.wait()
@@ -183,13 +183,13 @@ async def _announce(node: Node, first: bool) -> None:
         resp = "".join(f" {kind}={address}" for kind, address in node.resp_addresses.items())
         print(f"listening node={name} ws={node.address} http={http}{resp}", flush=True)  # noqa: T201
     await node.serving.wait()
-    leave_alone()  # now, while no client waits
+    leave_alone()  # pause for a full collection now, before clients arrive
     print(f"ready node={name}", flush=True)  # noqa: T201
     await notify(READY)
 
 
 def _log_failure(error: Exception, config: Config | None) -> None:
-    """Log one line for an error that a person can mend, and a traceback for any other."""
+    """Log one line for errors that an operator can fix, and a traceback for anything else."""
     leaves = list(leaves_of(error))
     if not all(isinstance(each, OSError | ClusterError) for each in leaves):
         logger.opt(exception=error).critical("the node failed")
@@ -204,7 +204,7 @@ def _log_failure(error: Exception, config: Config | None) -> None:
 
 
 def _is_port_taken(error: BaseException | None) -> bool:
-    """Whether an error, or one of its causes, says that a port is taken."""
+    """Whether the error or one of its causes is `EADDRINUSE`."""
     while error is not None:
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             return True

@@ -1,7 +1,7 @@
-"""A complete node: its supervision tree, how its actors find each other, and how it stops.
+"""Assembles a node: its supervision tree, the wiring between its actors, and its shutdown.
 
-`node.Node` is a complete node in any environment, real or simulated; `cluster.node` runs one in a
-real process. `membership_actors`, `replicator_actor`, `repair_actors` and `gateway_actors` each
-make the actors of one part of the tree, and set the limits of their mailboxes; `wiring` has what
-all of them need. These modules only connect the actors and decide nothing else.
+`node.Node` runs in any environment, real or simulated. `boots` adds the ports and files of a real
+machine, and `cluster.node` the process. The `*_actor` and `*_actors` modules each build one part of
+the tree and set its mailbox limits, using the shared objects in `wiring`. Protocol logic belongs in
+`cluster.core`, not here.
 """

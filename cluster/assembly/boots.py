@@ -1,7 +1,7 @@
-"""A node on a real machine: its ports, files and directory, and one boot after the other.
+"""Runs a node on a real machine: opens its ports and files, and restarts it when necessary.
 
-Nothing here changes the process: signals, logging and the garbage collector belong to the caller,
-which is the program `cluster.node`, or a thread of `cluster.local`.
+This module leaves process-wide state alone. Signals, logging and garbage collection are up to the
+caller, which is either `cluster.node` or a `cluster.local` thread.
 """
 
 import contextlib
@@ -50,26 +50,26 @@ from cluster.redis.port.parsing import check_parser
 from cluster.redis.port.port import Handle, RespStream, SocketPort, open_resp
 from cluster.services.journal.files import Directory
 from cluster.services.journal.loading import LoadedJournal, load_journal, set_journal_aside
-from cluster.wire.formats import rows  # noqa: F401 - loaded now, so that no request has to wait for it
+from cluster.wire.formats import rows  # noqa: F401 - preloaded so that no request waits for the import
 from cluster.wire.formats.limits import offered
 
 BOOTS_MAX: Final = 4
-"""Boots that one process tries until no peer knows a later one."""
+"""Maximum number of boots that a process tries while peers know a higher boot id."""
 
 Attend: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio.Nursery]]
-"""Opens the nursery in which one boot runs, beside the caller's tasks; they end with the boot."""
+"""Opens the nursery for one boot. The caller's own tasks in it are cancelled when the boot ends."""
 
 
 @attrs.frozen
 class ProgramFaults:
-    """The faults that a program gives one of its nodes and its clients; see `FaultyTransport`."""
+    """Faults injected into an embedded node and its clients; see `FaultyTransport`."""
 
     dialled: set[FaultyConnection] | None = None
     table: FaultTable = attrs.field(factory=FaultTable)
 
 
 class _FaultyPort(SocketPort):
-    """A port for clients of Redis whose connections have the faults of a node's table."""
+    """A Redis port that applies the node's fault table to its connections."""
 
     def __init__(
         self, listeners: list[socket.socket], me: str, table: FaultTable, rng: random.Random
@@ -88,7 +88,7 @@ class _FaultyPort(SocketPort):
 
 
 class Boots:
-    """What a node keeps from one boot to the next. Made by `open`; `close` it at the end."""
+    """The resources that outlive a single boot. Create it with `open`, and `close` it when done."""
 
     def __init__(
         self, config: Config, budget: ConnectionBudget, machine: MachineMemory | None = None
@@ -122,10 +122,10 @@ class Boots:
     async def open(
         cls, config: Config, budget: ConnectionBudget, machine: MachineMemory | None = None
     ) -> Self:
-        """Read the node's files, lock its directory, and open its ports for HTTP and Redis.
+        """Read the node's files, lock its data directory, and open its HTTP and Redis ports.
 
         Raises:
-            ConfigError: a file or the directory cannot be used, or an extra is missing.
+            ConfigError: a file or the directory is unusable, or an optional dependency is missing.
             OSError: a port cannot be opened; `strerror` is a message for users.
         """
         boots = cls(config, budget, machine)
@@ -141,30 +141,30 @@ class Boots:
         return boots
 
     def close(self) -> None:
-        """Close the ports, and unlock the directory."""
+        """Close the ports and unlock the data directory."""
         self._opened.close()
 
     def forked(self, in_trio: bool) -> None:  # noqa: ARG002 - see `Inherited`
-        """Leave ports and directory to the parent process, whose next node may need them."""
+        """Close a forked child's copies of the ports and lock, so the parent can reuse them."""
         self.close()
 
     @property
     def is_first(self) -> bool:
-        """Whether no boot has ended yet."""
+        """Whether this is still the first boot."""
         return not self._above
 
     def reload(self) -> bool:
-        """Read identities and certificates again. Returns False if there are no such files."""
+        """Reload the identity and certificate files. Returns False if there are none."""
         self._identities.authority.ask_again()
         return self._files.reload()
 
     async def run(self, attend: Attend) -> Node:
-        """Run the node until it is stopped. Returns its last boot.
+        """Run the node until it is stopped, and return the `Node` of its last boot.
 
-        Peers may know a later boot of this node, because its wall clock was ahead in its last boot.
-        Then it starts again, with a boot id that is later still. But if it has already served, it
-        fails: the records that it held are lost, and whatever supervises it should notice. A node
-        that was fenced, or whose journal is rolled back, always starts again, with its journal.
+        If the wall clock was ahead in an earlier run, peers may know a higher boot id for this
+        node. The node then restarts with an id above that one. If it was already serving, it fails
+        instead, because its records are lost and its supervisor should notice. A node that was
+        fenced, or whose journal was rolled back, always restarts and keeps its journal.
 
         Raises:
             NodeFailed: see `Node.run`.
@@ -181,7 +181,7 @@ class Boots:
                 self._above = above = node.outdated_by
                 self._is_rolled_back = node.is_rolled_back
                 boots_left = await _prepare_restart(config, node, failure, boots_left)
-                above_ms = above >> COUNTER_BITS  # 0 if it has failed for another reason
+                above_ms = above >> COUNTER_BITS  # 0 if the boot failed for another reason
                 if not (boots_left and 0 < above_ms < WALL_MS_MAX):
                     raise failure
                 logger.info("the node is restarting with a boot id above {:016x}", above)
@@ -223,7 +223,7 @@ class Boots:
         return _FaultyPort(self._resp[kind], self._config.node_id, self.faults.table, rng)
 
     async def _run_boot(self, node: Node, attend: Attend) -> NodeFailed | None:
-        """Run one boot from start to end. Returns the error with which it failed."""
+        """Run one boot to completion. Returns its error if it failed."""
         failure = None
         async with attend(node) as nursery:
             nursery.start_soon(self._files.run, partial(node.happened, "file"))
@@ -238,7 +238,7 @@ class Boots:
 
 
 async def shut_down(node: Node) -> None:
-    """Stop a node cleanly, however far it has started."""
+    """Stop a node cleanly, even if it is still starting."""
     if node.bound.is_set():
         await node.stop()
     else:  # no client or peer is connected yet
@@ -246,7 +246,7 @@ async def shut_down(node: Node) -> None:
 
 
 def leaves_of(error: BaseException) -> Iterator[BaseException]:
-    """Yield the errors in nested groups; an error that is no group stands for itself."""
+    """Yield the leaves of a nested exception group, or the error itself if it is not a group."""
     if isinstance(error, BaseExceptionGroup):
         for each in error.exceptions:
             yield from leaves_of(each)
@@ -255,7 +255,7 @@ def leaves_of(error: BaseException) -> Iterator[BaseException]:
 
 
 async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boots_left: int) -> int:
-    """Set an outdated journal aside after a failed boot. Returns how many boots may follow."""
+    """Quarantine an outdated journal after a failed boot. Returns the number of boots left."""
     if node.has_old_journal and node.journal is not None:
         await _set_aside(config, node.journal)
     if node.is_fenced or node.is_rolled_back:
@@ -265,7 +265,7 @@ async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boot
 
 
 async def _load(config: Config, directory: Directory) -> LoadedJournal:
-    """Read what this node has on its disk, and log how much that is."""
+    """Load the journal, and log the number of records."""
     began = trio.current_time()
     try:
         journal = await load_journal(
@@ -290,7 +290,7 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
 
 
 def _warn_of_excess(config: Config, found: FoundJournal) -> None:
-    """Log it if the journal has more records than fit into `--memory-max`."""
+    """Warn if the journal held more records than fit in `--memory-max`."""
     assert found.replay is not None, "records were loaded"
     assert found.records is not None, "the replicator has yet to take them"
     if (limit := found.replay.limit) is not None and limit.evicted:
@@ -311,7 +311,7 @@ def _warn_of_excess(config: Config, found: FoundJournal) -> None:
 
 
 async def _set_aside(config: Config, journal: LoadedJournal) -> None:
-    """Start without records from now on: a peer has found the journal outdated."""
+    """Quarantine a journal that a peer reported as outdated, so the next boot starts empty."""
     try:
         await set_journal_aside(journal)
     except OSError as error:
@@ -335,7 +335,7 @@ def _check_compression(config: Config) -> None:
 
 
 def _certificates(config: Config) -> Certificates | None:
-    """Return the certificates that encrypt this node's connections; None: they are plain."""
+    """Load the node's TLS certificates. Returns None if TLS is off."""
     if config.tls_cert is None:
         return None
     files = TlsFiles(cert=config.tls_cert, key=config.tls_key or "", ca=config.tls_ca or "")
@@ -348,15 +348,15 @@ def _certificates(config: Config) -> Certificates | None:
 
 
 def _read_certificates(certificates: Certificates) -> Callable[[], None]:
-    """Read the files of certificates again; see `Certificates.read`."""
+    """Reload the certificate files; see `Certificates.read`."""
     put_in_force = certificates.read()
     _warn_of_exposure(certificates.files)
     return put_in_force
 
 
 def _warn_of_exposure(files: TlsFiles) -> None:
-    """Warn if other users of this machine can read the private key, or change one of the files."""
-    # Without `--tls-key`, the private key is in the file of the certificate.
+    """Warn if other local users can read the private key or modify any of the TLS files."""
+    # Without `--tls-key`, the certificate file contains the private key.
     for option, path, is_secret in (
         ("--tls-key" if files.key else "--tls-cert", files.key or files.cert, True),
         ("--tls-cert", files.cert if files.key else "", False),
@@ -370,7 +370,7 @@ def _environment(
     config: Config, budget: ConnectionBudget, certificates: Certificates | None = None,
     given: ProgramFaults | None = None, plugins: NodePlugins | None = None,
 ) -> tuple[RealEnvironment, NodeFaults | None]:  # fmt: skip
-    """Return the environment of this machine; with `--chaos`, also the control over its faults."""
+    """Return the node's real environment and, with `--chaos`, its fault injection controls."""
     limits = ConnectionLimits(
         frame_bytes_max=config.frame_max_bytes, connections_max=budget.clients + budget.peers
     )
@@ -410,7 +410,7 @@ def _environment(
 
 
 async def _watch_steps(node: Node) -> None:
-    """Watch the steps of the event loop once the node serves; long ones before do not matter."""
+    """Time the event loop's steps once the node is serving. Slow startup steps do not matter."""
     await node.serving.wait()
     with steps_watched(node.registry):
         await trio.sleep_forever()

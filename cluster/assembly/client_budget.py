@@ -1,4 +1,4 @@
-"""Chooses the size of the budget for clients, by a node's options and the memory of its process."""
+"""Sizes the memory budget for clients from the node's options and the available memory."""
 
 from collections.abc import Callable
 from math import inf
@@ -15,18 +15,18 @@ from cluster.core.storage.memory.sizing import (
 from cluster.gateway.access.buffer_limit import BUDGET_BYTES_MAX
 
 MEASURED_S: Final = 0.1
-"""How long a measurement of the free memory is used."""
+"""Minimum interval between measurements of free memory."""
 
 
 class ClientBudget:
-    """The bytes that a node may keep for its clients.
+    """How much memory a node may use on behalf of its clients.
 
     Args:
-        config: of the node.
-        machine: the memory of its process; None: it shares a process, or is simulated.
-        now: its clock.
-        held_bytes: returns what its records take.
-        kept_bytes: returns what it keeps for clients.
+        config: the node's configuration.
+        machine: the process's memory, or None if the node shares a process or is simulated.
+        now: the node's monotonic clock.
+        held_bytes: returns the memory used by records.
+        kept_bytes: returns the memory currently used for clients.
     """
 
     def __init__(
@@ -46,9 +46,9 @@ class ClientBudget:
         self._measure_at = -inf
 
     def size_bytes(self) -> int:
-        """Return the present size: that of the option, or else what the records leave free.
+        """Return the current budget: `--client-memory-max`, or else what the records leave free.
 
-        A node with a process of its own and no memory limit also measures the free memory.
+        If the node has its own process and no `--memory-max`, measured free memory also caps it.
         """
         config, machine = self._config, self._machine
         if config.client_memory_max_bytes:
@@ -66,7 +66,7 @@ class ClientBudget:
         return min(self._left_of(machine.planned_bytes()), self._spared_bytes)
 
     def reserve_bytes(self) -> int:
-        """Return by how much workers may let a full ordered database grow now."""
+        """Return how many bytes workers may currently add to an ordered database that is full."""
         config, machine = self._config, self._machine
         memory_max = config.memory_max_bytes if machine is None else machine.memory_max()
         return left_for_workers(memory_max, self._held_bytes()) or config.value_max_bytes

@@ -1,4 +1,4 @@
-"""Finds ports for a node whose own ones are taken, as those of a second node on a machine are."""
+"""Suggests free ports when a node's ports are in use, typically by another node on the machine."""
 
 from typing import Final
 
@@ -8,13 +8,13 @@ from cluster.net.tcp.bind import is_taken
 from cluster.parsing.values import PORT_MAX, port_of
 
 TRIED_MAX: Final = 100
-"""Most ports above a taken one that are tried. If all are taken, port 0 is advised."""
+"""How many ports above a taken one to try before suggesting port 0."""
 
 
 def flags_for_taken_ports(config: Config) -> str:
     """Return flags with a free port for each taken one, such as `--http 127.0.0.1:8947`.
 
-    The node's own ports must be closed. The text is empty if none is taken.
+    Returns an empty string if no port is taken. The node must have closed its own ports first.
     """
     reserved = {port_of(address) for address in config.ports.values()}
     flags = []

@@ -1,4 +1,4 @@
-"""The gateway's actors of a node, and the optional ones that use its control topics."""
+"""Builds the actors that serve clients and operators, and those that automate ring changes."""
 
 import socket
 from collections.abc import Awaitable, Callable, Mapping, Sequence
@@ -56,27 +56,27 @@ from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
 TOPICS: Final = MailboxSpec(capacity=16_384)
 REQUEST_VALUES: Final = 256
-"""The limit of a Redis request has room for at least so many values of the largest size."""
+"""The Redis request size limit always allows at least this many values of maximum size."""
 
 C = TypeVar("C", HttpDataClient, OwnDriver)
 
 
 @attrs.frozen(kw_only=True)
 class GatewayParts:
-    """The arguments of the gateway actors, besides the wiring of their node.
+    """What the gateway actors need in addition to the node's `Wiring`.
 
     Attributes:
-        control: returns the object that answers questions about the node.
-        standby: returns a new such object; see `Standby`.
-        replica_reader: returns the reader of the local records.
-        bind: returns the address to listen at, `host:port`.
-        on_bound: called with the address once the node listens.
-        http_listeners: the sockets on which HTTP is served; none: HTTP is off.
-        resp_ports: accept clients of Redis; none: they are not served.
-        faults: breaks the node on purpose; None: it is not broken.
-        budget: limits how many connections are open.
-        certificates: encrypt connections; None: connections are plain.
-        client_environment: returns the environment of a new client within this node.
+        control: returns the node's `ControlApi`.
+        standby: creates a fallback `ControlApi`; see `Standby`.
+        replica_reader: returns the reader for local replicas.
+        bind: returns the listen address as `host:port`.
+        on_bound: called with the bound address once the node is listening.
+        http_listeners: listening sockets for HTTP; empty if HTTP is off.
+        resp_ports: the Redis ports, if any.
+        faults: fault injection controls, or None if fault injection is disabled.
+        budget: connection limits.
+        certificates: TLS certificates, or None if TLS is off.
+        client_environment: creates the environment for a new internal client.
     """
 
     control: Callable[[], ControlApi]
@@ -93,9 +93,9 @@ class GatewayParts:
 
 
 def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None) -> SupervisorSpec:
-    """Return the specification of the gateway actors that this node has.
+    """Return the supervisor spec for the gateway actors that are enabled.
 
-    `saved` has the known boots from its journal; it is None without a disk.
+    `saved` holds the peers' boots as loaded from the journal, or None without a journal.
     """
     boots = KnownBoots()
     if saved is not None:
@@ -139,8 +139,8 @@ def _lag_injector(wiring: Wiring, faults: NodeFaults | None) -> LagInjector:
 
 def _absence_tender(wiring: Wiring) -> AbsenceTender:
     config = wiring.config
-    # Without comparisons nothing is purged, with or without an absent member.
-    # Without a failure detector a void member could not tell a dead owner from a broken link.
+    # Without anti-entropy, nothing is purged anyway, so excluding an absent member gains nothing.
+    # Without a failure detector, a void member could not tell a dead owner from a broken link.
     may_void_members = not config.no_anti_entropy and config.membership != "static"
     marker_bytes_max = config.tombstone_max_bytes if may_void_members else inf
     watch = AbsenceWatch(
@@ -204,16 +204,16 @@ def _resp(wiring: Wiring, gateway: GatewayParts, channels: Channels) -> RedisAct
     local = LocalRequests(
         replicator,
         environment.now,
-        int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats at a restart
+        int.from_bytes(environment.entropy(SESSION_ID_BITS // 8)),  # `rng` repeats after a restart
         config.request_timeout_s,
         wiring.node.refs.front_door,
         node_id=config.node_id,
         own=LocalReads(gateway.replica_reader(), wiring.registry, environment.wall_ms),
         registry=wiring.registry,
     )
-    # A read at ONE that the own replica cannot answer goes through `client`, and has to see earlier
-    # writes. That client's session knows only writes at ONE, since this node coordinates the others
-    # itself. With any other level of writes, such a read therefore needs a quorum.
+    # A read at ONE that the local replica cannot answer goes through `client`, and must see earlier
+    # writes. That client's session only tracks writes at ONE, because this node coordinates all
+    # others directly. With any other write level, such a read needs a quorum.
     reads_own = config.read_consistency is Level.ONE
     needs_quorum = reads_own and config.write_consistency is not Level.ONE
     store = RecordStore(

@@ -1,4 +1,4 @@
-"""The actors that know the other nodes: ring keeper, peers with their links, failure detector."""
+"""Builds the membership actors: ring keeper, peers and their links, and failure detector."""
 
 from collections.abc import Awaitable, Callable
 from pathlib import Path
@@ -30,7 +30,7 @@ from cluster.services.ring_keeper.ring_keeper import RingKeeper
 from cluster.wire.codec import Codec
 
 DETECTOR_MESSAGES: Final = 1024
-"""Messages of other failure detectors that may wait; more are lost, as on a bad network."""
+"""Capacity of the failure detector's mailbox. Excess messages are dropped, like lost packets."""
 
 
 def members_spec(
@@ -41,16 +41,15 @@ def members_spec(
     source: SeedSource | None,
     own_address: Callable[[], Awaitable[str]],
 ) -> SupervisorSpec:
-    """Return the specification of the actors that maintain the ring and the list of peers.
+    """Return the supervisor spec for the actors that maintain the ring and the list of peers.
 
     Args:
-        wiring: the wiring of the node.
-        journal: has the ring and the vote that were loaded; None: the node has no disk.
-        on_outdated: called with a later boot of this node that a peer knows, and the reason why the
-            peer refuses this one.
-        look_up: finds the machines behind a name; None: each name is one machine, as in simulation.
-        source: names further seeds; None: the node has no seed source.
-        own_address: waits until the node listens, and returns the address that others dial.
+        wiring: the node's shared dependencies.
+        journal: holds the saved ring and vote; None if the node has no journal.
+        on_outdated: called with `Reject.known_boot` and the reason when a peer rejects this boot.
+        look_up: resolves a host name to addresses. If None, as in simulation, names are used as is.
+        source: the `--seed-source` plug-in, if any.
+        own_address: waits until the node is listening, then returns its advertised address.
     """
     cluster_ids = () if journal is None else _saved_cluster_ids(wiring, journal)
     consensus = RingConsensus(
@@ -58,12 +57,12 @@ def members_spec(
     )
     plan = _start_plan(wiring.config, consensus, journal)
     if plan.saved_ring is not None and "failure_detector" not in wiring.absent:
-        # Before the first client, so that the node knows that its clock has to be compared.
+        # Do this before any client connects, so the node knows that it must compare clocks first.
         wiring.environment.set_members(each.id for each in plan.saved_ring.members)
     names = [seed for seed in wiring.config.seeds if is_name(seed)]
     finders = []
     if look_up is not None and names:
-        look = look_up  # the type checker knows here that it is not None
+        look = look_up  # keeps the narrowed type inside the lambda
         finders.append(ChildSpec("seed_names", lambda: SeedResolver(wiring.node, names, look)))
     if source is not None:
 
@@ -82,7 +81,7 @@ def members_spec(
 
 
 def detector_spec(wiring: Wiring) -> ChildSpec:
-    """Return the specification of the failure detector; static membership has none."""
+    """Return the failure detector's spec. It is not used with static membership."""
     return ChildSpec(
         "failure_detector",
         lambda: _detector(wiring),
@@ -91,10 +90,10 @@ def detector_spec(wiring: Wiring) -> ChildSpec:
 
 
 def _place(config: Config) -> NodePlace:
-    """Return the address and seeds by which a node notices that its disk has moved.
+    """Return the address and seeds that a node compares to detect that its disk has moved.
 
-    The seeds are left out if they could lead to other machines from another host, as names, local
-    addresses and plug-ins can.
+    The seeds are omitted if they could lead to different machines from a different host, which is
+    the case with host names, loopback addresses and plug-ins.
     """
     address = advertised(config.advertise, config.bind)
     is_relative = any(map(is_local, config.seeds)) and not is_local(address)
@@ -104,7 +103,7 @@ def _place(config: Config) -> NodePlace:
 
 
 def _saved_cluster_ids(wiring: Wiring, journal: FoundJournal) -> ClusterIds:
-    """Return the cluster ids from the disk; a node that has moved forgets them, and logs that."""
+    """Return the saved cluster ids. A node that has moved discards them."""
     config = wiring.config
     has_moved = journal.start_at(config.node_id, _place(config))
     ring = journal.ring
@@ -141,7 +140,7 @@ def _ring_keeper(wiring: Wiring, plan: StartPlan, consensus: RingConsensus) -> R
 
 
 def _command_access(config: Config) -> CommandAccess:
-    """Return what a command needs to reach this node, from any working directory."""
+    """Return what a CLI command needs to reach this node from any working directory."""
     tls_ca = ""
     if config.tls_cert is not None:
         tls_ca = str(Path(config.tls_ca).absolute()) if config.tls_ca else "system"

@@ -1,8 +1,8 @@
-"""A complete node: how it starts, its state while it runs, and how it stops.
+"""A complete node: its supervision tree, startup and shutdown.
 
-The groups of its supervision tree restart their actors one by one. The root restarts nothing: a
-group that gives up ends the node. So does the first crash of the replicator, because the state on
-which all guarantees depend is lost with it.
+Each group in the tree restarts a crashed actor individually. The root supervisor restarts nothing,
+so a group that exceeds its restart limit stops the node. So does any crash of the replicator, which
+is a direct child of the root: all guarantees depend on the state that is lost with it.
 """
 
 import math
@@ -75,7 +75,7 @@ M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
-"""The Redis port itself gives its connections less time."""
+"""Longer than the Redis port's own timeout for draining its connections."""
 PART_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0
@@ -83,13 +83,13 @@ RING_TIMEOUT_S: Final = 3.0
 
 TRACE_PREFIX_BITS: Final = 24
 TRACE_RECORDS: Final = 5_000
-"""Size of the flight recorder: 1.4 MB, or half a second of a busy node."""
+"""Capacity of the flight recorder: about 1.4 MB, or half a second on a busy node."""
 
 
 class Node:
-    """One node in one environment. Runs once; `bound` and `serving` show how far it has started.
+    """One boot of a node. It can only run once; `bound` and `serving` signal startup progress.
 
-    When `drained` is set, the node was asked to exit: the caller of `run` then has to call `stop`.
+    `drained` is set when the node is asked to exit. The caller of `run` must then call `stop`.
     """
 
     def __init__(
@@ -113,24 +113,24 @@ class Node:
         """Build the node without starting it.
 
         Args:
-            config: all options.
+            config: the node's configuration.
             environment: clocks, randomness and network.
-            http_listeners: the sockets on which HTTP is served; none: HTTP is off.
-            resp_ports: accept clients of Redis; None: they are not served.
-            threads: whether threads may write files and look up names; never under virtual time.
-            above: a boot of this node that others know; the new boot id will be later.
-            faults: breaks the node on purpose while it runs; None: it is not broken.
-            identities: the known identities; None: those that the options name.
-            budget: how many connections may be open.
-            emit_span: takes the spans of traced requests; None: tracing is off.
-            certificates: encrypt HTTP; the environment's network gets them separately.
-            journal: what this node has on its disk; None: it keeps its records in memory only.
-            machine: the memory of its process; None: it shares a process, or is simulated.
-            plugins: None: those that the options name. The environment's network gets the
-                transport separately.
+            http_listeners: listening sockets for HTTP; empty if HTTP is off.
+            resp_ports: the Redis ports, if any.
+            threads: whether to use threads for file writes and DNS. Never under virtual time.
+            above: a boot id that peers know for this node. The new id will be higher.
+            faults: fault injection controls, or None to disable fault injection.
+            identities: the known identities. By default, they are loaded according to `config`.
+            budget: connection limits.
+            emit_span: receives the spans of traced requests, or None to disable spans.
+            certificates: TLS certificates for HTTP and Redis. The transport gets them separately.
+            journal: the journal loaded from disk, or None to keep records in memory only.
+            machine: the process's memory, or None if the node shares a process or is simulated.
+            plugins: by default, they are created from `config`. The caller must also install the
+                transport plug-in in `environment`.
 
         Raises:
-            ConfigError: the options do not fit the journal, or the identities are invalid.
+            ConfigError: the configuration conflicts with the journal, or an identity is invalid.
         """
         found = None if journal is None else journal.found
         if found is not None and found.records is not None:
@@ -171,15 +171,15 @@ class Node:
         self.config: Final = config
         self.environment: Final = environment
         self.wall_ms: Final = self._wiring.environment.wall_ms
-        """Returns the node's wall time: that of most members, if its own clock is off."""
+        """Returns the node's wall time, which follows the majority if the local clock is wrong."""
         self.registry: Final = self._wiring.registry
         self.events: Final = self._wiring.events
         self.outdated_by: BootId = 0
-        """The next boot id must exceed this, since a peer refuses this boot; 0: none does."""
+        """If a peer has rejected this boot, the id that the next boot must exceed; otherwise 0."""
         self.has_old_journal = False
-        """Whether the loaded journal could resurrect purged keys. It must be set aside."""
+        """Whether the loaded journal could resurrect purged keys and must be quarantined."""
         self.is_rolled_back = False
-        """Whether the next boot has to begin with `FoundJournal.note_rolled_back`."""
+        """Whether the journal was rolled back; see `FoundJournal.note_rolled_back`."""
         self._outdated = ""
         self._told_to_stop = False
         self._faults: Final = faults
@@ -244,11 +244,11 @@ class Node:
         )
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Start everything and serve until `stop`. It counts as started once every port is bound.
+        """Start the actors and serve until `stop`. Signals `task_status` once all ports are bound.
 
         Raises:
-            NodeFailed: a part could not start (its port is taken), or failed for good; the trace
-                file cannot be made; a peer knows a later boot of this node (`outdated_by`).
+            NodeFailed: an actor could not start (its port may be taken) or failed permanently, the
+                trace file could not be created, or a peer rejected this boot (`outdated_by`).
         """
         config, trace = self.config, self.system.trace
         try:
@@ -274,18 +274,18 @@ class Node:
 
     @property
     def is_fenced(self) -> bool:
-        """Whether it has ended because peers voided this boot. It restarts with its journal."""
+        """Whether the node stopped because peers fenced this boot. It restarts with its journal."""
         return is_fence(self.outdated_by)
 
     @property
     def ledger(self) -> JournalLedger | None:
-        """The replicator's account of the disk; None without one."""
+        """The replicator's record of what is saved on disk, or None without a journal."""
         answers = self._replicator.flush_answers
         return None if answers is None else answers.ledger
 
     @property
     def unsaved(self) -> str:
-        """Why the disk lacks changes of a node that has ended; empty if it has all, or is none."""
+        """After shutdown, an error message if some changes were not saved; otherwise empty."""
         if self.journal is None or self.ledger is None or self.ledger.unsaved.is_empty:
             return ""
         saved = self.journal.upkeep.saved
@@ -297,18 +297,19 @@ class Node:
         )
 
     def happened(self, kind: str, text: str) -> None:
-        """Record an event about this node."""
+        """Add an entry about this node to the event log."""
         self._wiring.happened(kind, self.config.node_id, text)
 
     async def stop(self) -> None:
-        """Shut down cleanly, so that clients and other nodes are not disturbed.
+        """Shut down gracefully, without disrupting clients or peers.
 
-        The Redis port comes first, since its last commands need all other actors: it stops reading,
-        answers what it has read, and closes its connections. Then, in this order: refuse new
-        requests, finish pending ones, close the connections of other clients, replay hints to
-        peers, make sure that other nodes know if this one has left the ring, announce the exit, and
-        stop the tree. Each step has a timeout, after which the next one begins. Time in which the
-        process stalls does not count. Further calls return at once.
+        The Redis port drains first, because its remaining commands need all the other actors. The
+        node then rejects new requests, finishes pending ones, disconnects the other clients, and
+        delivers its hints. If it has left the ring, it waits until its peers know. Finally it
+        announces its departure and stops the actors.
+
+        A step that times out is abandoned. Time during which the process is stalled does not count,
+        except while delivering hints. Repeated calls return immediately.
         """
         if self._told_to_stop:
             return
@@ -329,7 +330,7 @@ class Node:
         self.system.stop()
 
     async def _hand_over_hints(self, hint_queue: Ref[ToHintQueue]) -> None:
-        """Wait until the reachable peers have their hints; the others cannot get any now."""
+        """Wait briefly for hints to be delivered to reachable peers. Other hints are lost."""
         with trio.move_on_after(HINTS_TIMEOUT_S):
             try:
                 hints = await hint_queue.ask(GetHints())
@@ -344,25 +345,25 @@ class Node:
                     await self._asked(hint_queue, WaitDrained(each.id), HINTS_TIMEOUT_S)
 
     async def _asked(self, asked: Ref[M], request: Askable[M, None], timeout_s: float) -> bool:
-        """Ask an actor for one step of the shutdown. Returns whether it was completed."""
+        """Ask an actor to perform one shutdown step. Returns whether it completed in time."""
         try:
             why = f"no answer from {asked.path} within {timeout_s:g} s"
             async with move_on_after_running(timeout_s):
                 await asked.ask(request, timeout_s=math.inf)
                 return True
-        except AskError as error:  # the node may be ending by itself
+        except AskError as error:  # the node may already be stopping
             why = str(error)
         self._log.warning("stopping anyway: {}", why)
         return False
 
     def _tree(self) -> SupervisorSpec:
-        """Return the tree. Its children start in this order, and stop in reverse."""
+        """Return the supervision tree. Children start in this order and stop in reverse."""
         wiring, journal = self._wiring, self.journal
         found = None if journal is None else journal.found
         uses_dns = self._threads and self._plugins.transport is None
         look_up = addresses_of if uses_dns else None
         source = self._plugins.seed_source
-        on_failure = partial(self._on_outdated, 0)  # ends the node without a restart
+        on_failure = partial(self._on_outdated, 0)  # stops the node without a restart
         gateway = GatewayParts(
             control=lambda: self.control,
             standby=self._make_standby,
@@ -389,12 +390,12 @@ class Node:
             intensity=0,
         )
 
-    # ------------------------------------------------------------------ what the tree tells
+    # ------------------------------------------------------------------ callbacks from actors
 
     def _inherit(self) -> FlushAnswers:
-        """Hand the ended replicator's ledger to the journal, for its last flush.
+        """Give the stopped replicator's ledger to the journal for the final flush.
 
-        This is a call and no message, since a replicator that has crashed sends none.
+        This is a direct call because a crashed replicator cannot send a message.
         """
         assert self._replicator.flush_answers is not None, "only the journal asks"
         assert self._replicator_cell.current is None, "it ends before the journal"
@@ -408,7 +409,7 @@ class Node:
         return advertised(self.config.advertise, self.address)
 
     def _client_environment(self) -> Environment:
-        """Return the environment of a client within this node, with the node's TLS and faults."""
+        """Return the environment for an internal client, with the node's TLS and faults."""
         if isinstance(self.environment, SimulatedEnvironment):
             return self.environment.with_new_seed()
         own = self._certificates
@@ -431,12 +432,12 @@ class Node:
         self.bound.set()
 
     def _on_outdated(self, known: BootId, reason: str) -> None:
-        """Exit, since peers no longer count answers of this boot; they may accept a later one.
+        """Stop this boot, usually because peers have rejected it. They may accept a later one.
 
         Args:
-            known: see `Reject.known_boot`. 0: no restart would help, since another node has this
-                one's id or the journal has failed.
-            reason: the message for users.
+            known: see `Reject.known_boot`. 0 if a restart would not help, because another node has
+                the same id or the journal has failed.
+            reason: the error message for the operator.
         """
         if known:
             self.outdated_by = max(known, self.boot, self.outdated_by)
@@ -446,10 +447,10 @@ class Node:
         self.system.stop()
 
     def _on_fenced(self, peer: str, known: BootId) -> None:
-        """Start again above a fence, or above a later boot that peers know at second hand.
+        """Restart above a fence, or above a higher boot id that peers have learned indirectly.
 
-        They accept its connections then, but count none of its answers. A node that has served
-        stays: that boot is more likely one of another node with its id.
+        In the second case, peers accept this node's connections but ignore its replies. A node that
+        is already serving keeps running, since that boot is probably another node with its id.
         """
         if is_fence(known):
             self._on_outdated(
@@ -462,7 +463,7 @@ class Node:
     def _on_crash(self, report: CrashReport) -> None:
         at_the_door = report.path == self._wiring.node.refs.front_door.path
         if at_the_door and isinstance(report.error, OSError) and not self.bound.is_set():
-            return  # a port that is taken is no crash; `NodeFailed` reports it in one line
+            return  # a bind error needs no traceback; `NodeFailed` reports it in one line
         lines = last_lines(report, self.system.trace)
         log = self._log.bind(operation=report.message_type) if report.message_type else self._log
         log.opt(exception=report.error).error(
@@ -475,7 +476,7 @@ class Node:
 
 
 def _why(error: StartFailed | RestartLimit) -> str:
-    """Return a cause that a person can mend, or the innermost failed group and its error."""
+    """Describe a failure: the OS error at startup, or the innermost failed group and its cause."""
     while isinstance(error.__cause__, RestartLimit):
         error = error.__cause__
     cause = error.__cause__

@@ -1,4 +1,4 @@
-"""The actor of the ordered databases, and the parts of the gateway that it borrows."""
+"""Builds the actor for ordered databases, with its script runner and internal client."""
 
 from collections.abc import Callable, Sequence
 from functools import partial
@@ -27,11 +27,11 @@ from cluster.services.messages.peers import GetMembers
 from cluster.services.node_context import NodeContext
 
 MESSAGES_MAX: Final = 16_384
-"""Transactions, and parts of messages of peers, that may wait in its mailbox."""
+"""Capacity of the actor's mailbox, which holds transactions and parts of peer messages."""
 
 
 def lua_refusals(wiring: Wiring) -> Callable[[], None]:
-    """Return a function that counts and logs a script which this node cannot run."""
+    """Return a callback that counts and logs scripts rejected because Lua is not installed."""
     refused = wiring.registry.counter(
         "hypercache_dist_scripts_without_lua_total",
         "Scripts rejected because the `lua` extra is missing.",
@@ -46,7 +46,7 @@ def lua_refusals(wiring: Wiring) -> Callable[[], None]:
 
 
 def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
-    """Return the function with which a leader runs scripts."""
+    """Return the function that a leader uses to run Lua scripts."""
     script_limits = ScriptLimits(
         steps=limits.steps_max,
         steps_cause=ErrorCause.ORDERED_STEPS_MAX,
@@ -81,7 +81,7 @@ def _script_runner(wiring: Wiring, limits: OrderedLimits) -> ScriptRunner:
 def ordered_spec(
     wiring: Wiring, bind: Callable[[], str], client_environment: Callable[[], Environment]
 ) -> ChildSpec:
-    """Return its specification, given what a client within this node needs."""
+    """Return the spec of the `ordered` actor. The callbacks configure its internal client."""
     config = wiring.config
     limits = OrderedLimits(
         value_max=config.value_max_bytes,
@@ -91,7 +91,7 @@ def ordered_spec(
     )
 
     async def list_keys(node: NodeContext, prefix: bytes) -> list[bytes]:
-        """List keys by a client that is connected only meanwhile, since sweeps are rare."""
+        """List the keys with a prefix. Sweeps are rare, so each uses a temporary client."""
         timeout_s = limits.timeout_s
         client = OwnDriver(bind, timeout_s, node.token, environment=client_environment)
         keyspace = StoredKeys(

@@ -1,4 +1,4 @@
-"""The actors that keep replicas equal: rebalancer, anti-entropy, hint queue."""
+"""Builds the actors that keep replicas in sync: rebalancer, anti-entropy and hint queue."""
 
 from typing import Final
 
@@ -13,15 +13,14 @@ from cluster.services.rebalancer.rebalancer import Rebalancer, RebalancerOptions
 
 HINT_MISSES: Final = 4096
 HINT_MISSES_BYTES: Final = 32 << 20
-"""Missed writes that may wait for the hint queue; of more, the partitions are left to
-comparison."""
+"""Limits of the hint queue's mailbox. Missed writes that do not fit are left to anti-entropy."""
 
 
 def repair_spec(wiring: Wiring) -> SupervisorSpec:
-    """Return the specification of those of these actors that are switched on."""
+    """Return the supervisor spec for the repair actors that are enabled."""
     config = wiring.config
     specs = [ChildSpec("rebalancer", lambda: _rebalancer(wiring))]
-    # Before the hint queue, so that it stops last: hints that cannot be kept become marks for it.
+    # Anti-entropy must outlive the hint queue, which sends it `MarkDirty` for dropped hints.
     if not config.no_anti_entropy:
         specs.append(ChildSpec("anti_entropy", lambda: _anti_entropy(wiring)))
     if not config.no_hints:

@@ -1,4 +1,4 @@
-"""The replicator, which owns the records, and the journal, which keeps them on a disk."""
+"""Builds the replicator, which owns the records, and the journal, which saves them to disk."""
 
 from collections.abc import Callable
 from typing import Final
@@ -23,18 +23,18 @@ from cluster.services.replicator.replicator import Replicator, weigh
 
 REPLICATOR_BATCHES: Final = 4096
 REPLICATOR_BYTES: Final = 64 << 20
-"""Frames that may wait for the replicator; more are answered `OVERLOADED`."""
+"""Limits of the replicator's mailbox. Requests that do not fit are rejected with `OVERLOADED`."""
 
 LAST_SAVE_S: Final = 10.0
-"""How long a clean shutdown waits until the last changes are on the disk. All actors together get
-no more time to stop."""
+"""How long a clean shutdown waits for the final flush. This equals the actor system's timeout for
+stopping all actors, so a higher value would have no effect."""
 
 ROUND_BYTES: Final = 1 << 20
-"""Most bytes of one round, so that small requests do not wait behind a huge frame."""
+"""Maximum size of one round, so that small requests do not queue behind a huge frame."""
 
 REPLY_BYTES: Final = USUAL_FRAME_BYTES // 2
-"""Most bytes of a reply to a node, which may still have the usual frame limit while that is
-raised node by node."""
+"""Maximum size of a reply to a peer. While `--frame-max` is being raised node by node, the peer may
+still have the default limit."""
 
 
 def journal_spec(
@@ -43,9 +43,9 @@ def journal_spec(
     on_failure: Callable[[str], None],
     inherit: Callable[[], FlushAnswers],
 ) -> SupervisorSpec:
-    """Return the specification of the journal. It starts before the replicator and ends after.
+    """Return the journal's spec. The journal starts before the replicator and stops after it.
 
-    For the two functions, see `JournalOptions`.
+    `JournalOptions` describes the two callbacks.
     """
     found, upkeep, config = journal.found, journal.upkeep, wiring.config
     options = JournalOptions(
@@ -68,7 +68,7 @@ def journal_spec(
 
 
 def replicator_spec(built: Callable[[], Replicator]) -> ChildSpec:
-    """Return the specification of the replicator, which is built once for a boot."""
+    """Return the replicator's spec. The replicator is built once per boot and never restarted."""
     return ChildSpec(
         "replicator",
         built,
@@ -82,7 +82,7 @@ def replicator_spec(built: Callable[[], Replicator]) -> ChildSpec:
 
 
 def empty_table(config: Config, found: FoundJournal | None) -> RecordTable:
-    """Return the kind of table that the options and the disk of a node need."""
+    """Return an empty record table that suits the configuration and the loaded journal."""
     return make_table(
         config.virtual_nodes,
         config.memory_max_bytes,
@@ -98,7 +98,7 @@ def make_replicator(
     on_serving: Callable[[], None],
     on_fenced: Callable[[str, int], None],
 ) -> BuiltReplicator:
-    """Build the replicator, with the records that were found; see `ReplicatorOptions`."""
+    """Build the replicator with the records loaded from disk; see `ReplicatorOptions`."""
     config = wiring.config
     clock = HybridClock(config.clock_offset_max_ms)
     journal = None

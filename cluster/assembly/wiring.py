@@ -1,4 +1,4 @@
-"""The parts that all actors of a node share: options, environment, and refs to each other."""
+"""The objects that a node's actors share: configuration, environment, logging and actor refs."""
 
 from collections.abc import Callable, Mapping
 from functools import cached_property
@@ -39,7 +39,7 @@ from cluster.wire.handshake import LocalNode
 
 @attrs.frozen
 class NodePlugins:
-    """The objects of `--transport` and `--seed-source`, for all boots; None without that flag."""
+    """The `--transport` and `--seed-source` plug-ins, or None if unset. They outlive restarts."""
 
     transport: StreamTransport | None
     seed_source: SeedSource | None
@@ -47,7 +47,7 @@ class NodePlugins:
 
 
 def plugins_of(config: Config) -> NodePlugins:
-    """Make the plug-ins of a node. Raises `ConfigError`."""
+    """Instantiate the configured plug-ins. Raises `ConfigError` if that fails."""
     return NodePlugins(
         plugin_of(StreamTransport, "--transport", config.transport),
         plugin_of(SeedSource, "--seed-source", config.seed_source),
@@ -55,10 +55,10 @@ def plugins_of(config: Config) -> NodePlugins:
 
 
 class Wiring:
-    """Shared by all functions that make actors of one node.
+    """The shared dependencies from which a node's actors are built.
 
-    `find_actor` returns the ref of a name; it is first called when the tree is complete. The budget
-    for clients goes by the size of `table`.
+    `find_actor` looks up an actor by name, and is not called until the tree has been built. `table`
+    is only used to size the client memory budget.
     """
 
     def __init__(
@@ -126,7 +126,7 @@ class Wiring:
 
     @cached_property
     def node(self) -> NodeContext:
-        """The context that every actor is given."""
+        """The context passed to every actor."""
         return NodeContext(
             node_id=self.config.node_id,
             boot=self.boot,
@@ -145,27 +145,27 @@ class Wiring:
         )
 
     def budget_access(self) -> BudgetAccess:
-        """Return the functions by which ordered databases use the budget for clients."""
+        """Return the callbacks through which ordered databases use the client memory budget."""
         kept = self.access_control.kept
         return BudgetAccess(kept.budget, kept.note_ordered, self._budget.reserve_bytes)
 
     @property
     def absent(self) -> frozenset[str]:
-        """The names of optional actors that are switched off in this node."""
+        """The names of the optional actors that are disabled on this node."""
         config = self.config
         optional = {
             "failure_detector": config.membership != "swim",
             "anti_entropy": config.no_anti_entropy,
             "hint_queue": config.no_hints,
             "journal": not self._has_journal,
-            "history": not self.threads,  # people watch real nodes only
+            "history": not self.threads,  # simulated nodes keep no metric history
             "http": not self._has_http,
             "resp": not config.resp_addresses,
         }
         return frozenset(name for name, is_off in optional.items() if is_off)
 
     def local(self, bound: str) -> LocalNode:
-        """Return how this node describes itself in handshakes when it listens at this address."""
+        """Return this node's description for handshakes, given its bound address."""
         config = self.config
         return LocalNode(
             cluster=config.cluster_name,
@@ -185,15 +185,15 @@ class Wiring:
         )
 
     def happened(self, kind: str, subject: str, text: str) -> None:
-        """Record an event of the cluster."""
+        """Add an entry to the event log."""
         self.events.add(self.environment.wall_ms(), kind, subject, text)
 
     def _emit(self, span: EndedSpan) -> None:
-        """Pass a span to the exporter; an error in that library must not end an actor."""
+        """Pass a span to the exporter. An exporter error must not crash the calling actor."""
         assert self._emit_span is not None, "else there are no spans"
         try:
             self._emit_span(span)
-        except Exception as error:  # noqa: BLE001 - the code of others
+        except Exception as error:  # noqa: BLE001 - third-party code
             text = f"--otlp: spans are lost: {type(error).__name__}: {error}"
             if self.say("error", text, about="spans are lost"):
                 self.happened("spans", self.config.node_id, text)
@@ -201,19 +201,17 @@ class Wiring:
     def say(
         self, level: str, text: str, about: str = "", *, peer: str = "", depth: int = 1
     ) -> bool:
-        """Log a line; lines that repeat are counted instead, see `telemetry.log_throttle`.
+        """Log a message, throttling repeats; see `telemetry.log_throttle`.
 
         Args:
             level: `info`, `warning` or `error`.
-            text: the line.
-            about: identifies lines that count as the same though their texts differ; empty: the
-                text does.
-            peer: id or address of the other node that the line is about, for programs that read
-                logs.
-            depth: which caller is logged as the source; 1 is the direct one.
+            text: the message.
+            about: throttling key, for messages whose text varies. Defaults to the text.
+            peer: id or address of the peer concerned, added as a structured log field.
+            depth: the stack frame to report as the source; 1 is the direct caller.
 
         Returns:
-            Whether the line was logged; False: it was counted.
+            True if the message was logged, False if it was suppressed as a repeat.
         """
         suffix = self._lines.suffix(f"{level} {about or text}", self.environment.now())
         if suffix is not None:
@@ -222,14 +220,17 @@ class Wiring:
         return suffix is not None
 
     def say_held(self) -> None:
-        """Log the counts of repeated lines that have not come again; called every minute."""
+        """Log the suppressed counts of messages that have stopped repeating. Runs every minute."""
         for line, suffix in self._lines.held(self.environment.now()):
             level, _, text = line.partition(" ")
             self.log.log(level.upper(), "{}{}", text, suffix)
 
 
 def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortKind, str]:
-    """Return where clients reach the Redis ports: by the node's own name, if that leads there."""
+    """Return the addresses at which clients reach the Redis ports.
+
+    A port on a wildcard address, or on the same host as `--bind`, uses the advertised host.
+    """
     addresses = {}
     for kind, address in bound.items():
         named = config.resp_addresses.get(kind, address)
@@ -242,7 +243,7 @@ def resp_advertised(config: Config, bound: Mapping[PortKind, str]) -> dict[PortK
 
 
 def advertised(wanted: str, bound: str) -> str:
-    """Return the address that others dial: `wanted`, with the bound port in place of port 0."""
+    """Return the address to advertise: `wanted` with port 0 resolved, or `bound` if it is empty."""
     if not wanted:
         return bound
     host, port = parse_address(wanted)

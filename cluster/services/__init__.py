@@ -1,4 +1,4 @@
-"""The actors of a node, one for each subsystem: thin shells around `cluster.core`, which decides.
+"""A node's actors, one per subsystem. Each is a thin shell around its logic in `cluster.core`.
 
-Actors know each other only by refs and by the messages in `messages`.
+Actors communicate through refs, using the message types in `messages`.
 """

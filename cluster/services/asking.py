@@ -1,4 +1,4 @@
-"""Sends requests to the actors of this node, and turns their failures into errors for users."""
+"""Sends requests to local actors and translates failures into public error types."""
 
 from typing import Final, TypeVar
 
@@ -13,12 +13,12 @@ RETRY_AFTER_S: Final = 1.0
 
 
 async def ask(actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
-    """Send a request to an actor of this node.
+    """Send a request to a local actor and return its answer.
 
     Raises:
         Timeout: the actor did not answer in time.
         Overloaded: its mailbox is full.
-        InvalidValue: it refused the request.
+        InvalidValue: it rejected the request as invalid.
         InternalError: it failed or has stopped.
         ClusterError: it raised this error itself.
     """
@@ -32,7 +32,7 @@ async def ask(actor: Ref[M], request: Askable[M, R], timeout_s: float) -> R:
         if isinstance(error.error, CoreError):
             raise InvalidValue(str(error.error)) from error
         if isinstance(error.error, ClusterError):
-            raise error.error from error.error.__cause__  # `error` would be a circle of causes
+            raise error.error from error.error.__cause__  # `from error` would create a cycle
         raise InternalError(str(error)) from error
     except AskError as error:
         raise InternalError(str(error)) from error

@@ -1,4 +1,4 @@
-"""Runs long work of the core in slices, with pauses for everything else that a node does."""
+"""Runs long computations in slices, pausing between them so that the node stays responsive."""
 
 from typing import Final, TypeVar
 
@@ -10,12 +10,12 @@ from cluster.core.slices import Steps
 T = TypeVar("T")
 
 REST_FACTOR: Final = 4.0
-"""How long to rest after a step, as a multiple of the step's duration. All nodes compute the same
-ring at the same time, and clients must get most of their time."""
+"""The pause after each step, as a multiple of the step's duration. All nodes compute a new ring at
+the same time, so each must leave most of its CPU time to clients."""
 
 
 async def run_in_slices(steps: Steps[T]) -> T:
-    """Run all steps, and leave most of the time after each to other tasks."""
+    """Run the steps to completion, pausing after each one, and return their result."""
     while True:
         began_s = trio.current_time()
         try:

@@ -1,4 +1,4 @@
-"""Writes calls into traces; `docs/reference/traces.md` describes the records."""
+"""Writes client calls to traces, in the format described in `docs/reference/traces.md`."""
 
 from collections.abc import Iterable, Iterator
 from typing import Any, Final
@@ -15,7 +15,7 @@ _LINK_FIELDS: Final = {"attempt": "message_id", "note": "bytes"}
 
 
 def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str = "") -> None:
-    """Record a call at a node, and offer it to the list of slow requests."""
+    """Trace a call on this node, and submit it to the slow request log if it was slow or failed."""
     record_call(node.trace, actor, call, now)
     if call.took_s > SLOW_S or call.outcome != OK:
         slow = SlowRequest(
@@ -34,24 +34,24 @@ def note_call(node: NodeContext, actor: str, call: Call, now: float, client: str
 
 
 def record_call(trace: TraceLog, actor: str, call: Call, now: float) -> None:
-    """Record a call that has ended; `now` is the time on the caller's clock."""
+    """Trace a completed call. `now` is the current time on the caller's clock."""
     for at, kind, name, fields in _records(call):
         trace.add(kind, actor, name, chain=call.chain, ago=now - at, **fields)
 
 
 def trace_of_calls(client: str, calls: Iterable[Call], anchor_s: float) -> TraceLog:
-    """Return the trace of a client; `anchor_s` is the wall clock minus that of the calls."""
+    """Build a client's trace. `anchor_s` is the offset from the calls' clock to the wall clock."""
     rows = [(*row, call.chain) for call in calls for row in _records(call)]
     rows.sort(key=lambda row: row[0])
     at = 0.0
     trace = TraceLog(client, prefix=0, capacity=len(rows) + 1, clock=lambda: at, anchor_s=anchor_s)
-    for at, kind, name, fields, chain in rows:  # noqa: B007 - the clock reads it
+    for at, kind, name, fields, chain in rows:  # noqa: B007 - the `clock` lambda reads `at`
         trace.add(kind, client, name, chain=chain, **fields)
     return trace
 
 
 def _records(call: Call) -> Iterator[tuple[float, str, str, dict[str, Any]]]:
-    """Yield the time, kind, name and further fields of each trace record of a call."""
+    """Yield the time, kind, name and remaining fields of each trace record for a call."""
     if key := call.key[:KEY_BYTES_MAX].decode(errors="backslashreplace"):
         yield call.started, "note", "Key", {"outcome": key}
     for at, kind, name, node, request, took_s in call.kept_steps():

@@ -1,9 +1,9 @@
-"""Writes the decisions of subsystems into the trace.
+"""Writes the decisions that actors make to the trace.
 
 `hypercache story` and `python -m actors --story` show them.
 
-A decision is a phrase whose subject is the node, and which the names of peers complete:
-"keeps hints for" n3. Its amount counts what the phrase names.
+A decision is a verb phrase with the node as its subject and peers as its object: n1 "keeps hints
+for" n3. Its amount is the number of items involved, in this case hints.
 """
 
 from collections.abc import Iterable, Sequence
@@ -16,15 +16,15 @@ from actors.tracing import Kind, TraceLog
 from cluster.services.timer import Timer
 
 NO_PEER: Final = ""
-"""Stands in place of the peer in a decision that concerns none."""
+"""The peer argument for a decision that involves no peer."""
 
 SUM_S: Final = 1.0
-"""How long a frequent decision is summed up for one record."""
+"""The interval over which repeats of a decision are aggregated into one trace record."""
 
 
 @attrs.frozen
 class Decision:
-    """A phrase, the peers that complete it, and its amount; see the module."""
+    """A decision's phrase, peers and amount, as described in the module docstring."""
 
     what: str
     peers: Sequence[str] = ()
@@ -38,7 +38,7 @@ def record_decision(
     peers: Iterable[str] = (),
     amount: int = 0,
 ) -> None:
-    """Record a rare decision of an actor."""
+    """Trace an infrequent decision. Use `DecisionSums` for frequent ones."""
     trace.add(Kind.DECISION.value, actor.path, what, outcome=",".join(peers), bytes=amount)
 
 
@@ -49,26 +49,26 @@ class SumsDue:
 
 @attrs.define
 class _Sum:
-    """The repeats of a decision since its last record, and the time of the latest one."""
+    """A decision's total amount since it was last traced, and the time of its latest repeat."""
 
     amount: int = 0
     last_at: float = 0.0
 
 
 class DecisionSums:
-    """The frequent decisions of one actor, whose records must not grow with the load.
+    """Aggregates an actor's frequent decisions, so that trace volume does not grow with load.
 
-    A new decision is recorded at once. Its repeats become one record in `SUM_S`.
+    The first occurrence is traced immediately. Repeats are summed into one record per interval.
     """
 
     def __init__(self, trace: TraceLog) -> None:
         self._trace: Final = trace
         self._timer: Final = Timer(SumsDue())
         self._sums: Final[dict[tuple[str, str], _Sum]] = {}
-        """By phrase and peer. The timer runs while this is not empty."""
+        """Keyed by phrase and peer. The timer is set whenever this is non-empty."""
 
     def add(self, ctx: Context[SumsDue], what: str, peer: str, amount: int) -> None:
-        """Record or count a decision, unless its amount is 0."""
+        """Trace a new decision, or add a repeat to its sum. An amount of 0 is ignored."""
         if not amount:
             return
         if repeats := self._sums.get((what, peer)):
@@ -89,7 +89,7 @@ class DecisionSums:
             self._timer.restart(ctx, SUM_S)
 
     def flush(self, ctx: Context[Never]) -> None:
-        """Record the sums now, as when the work that they count has ended."""
+        """Trace the sums immediately, for example when the work that they count has finished."""
         for (what, peer), repeats in self._sums.items():
             if repeats.amount:
                 self._trace.add(

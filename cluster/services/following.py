@@ -1,4 +1,4 @@
-"""How an actor follows the reachable peers and the ring, which other actors own and publish."""
+"""An actor's local copies of the reachable peers and the ring, which other actors publish."""
 
 from typing import Final
 
@@ -16,10 +16,10 @@ from cluster.wire.client_messages import FrameHeader
 
 
 class FollowedPeers:
-    """The reachable peers, as the actor `peers` has announced them to one actor.
+    """One actor's view of the reachable peers, as announced by the `peers` actor.
 
     Attributes:
-        up: by node id, the announcement of each reachable peer, which has the link to it.
+        up: the latest `PeerUp` of each reachable peer, by node id. It includes the link.
     """
 
     def __init__(self, trace: TraceLog) -> None:
@@ -31,7 +31,7 @@ class FollowedPeers:
         refs.peers.tell_control(Republish(ctx.ref))
 
     def add(self, peer: PeerUp) -> None:
-        """Note a peer that has become reachable, or has a new link."""
+        """Add a peer that has become reachable, or update its link."""
         self.up[peer.node_id] = peer
 
     def remove(self, news: PeerDown | PeersReset) -> list[NodeId]:
@@ -42,7 +42,7 @@ class FollowedPeers:
         return lost
 
     def send(self, node: NodeId, outgoing: Outgoing) -> None:
-        """Hand messages to the link of a peer. They are lost if it is unreachable or congested."""
+        """Send messages to a peer, or drop them if it is unreachable or its link is congested."""
         peer = self.up.get(node)
         if peer is not None:
             if self._trace.hops:
@@ -51,18 +51,18 @@ class FollowedPeers:
 
 
 def header_of(view: RingSpec | None) -> FrameHeader:
-    """Return the header that names a ring, or none, and carries no reading of the clock."""
+    """Return a frame header that identifies the ring, if any, and has no clock reading."""
     if view is None:
         return FrameHeader(clock=0, epoch=0, digest=0)
     return FrameHeader(clock=0, epoch=view.epoch, digest=view.digest)
 
 
 class FollowedRing:
-    """The ring, as it was last announced to one actor.
+    """One actor's view of the ring, as last announced by the ring keeper.
 
     Attributes:
-        view: the ring; None before there is one.
-        header: names this ring in frames that carry no reading of the clock.
+        view: the ring, or None until the first announcement.
+        header: the header for frames that identify this ring but need no clock reading.
     """
 
     def __init__(self) -> None:
@@ -74,6 +74,6 @@ class FollowedRing:
         refs.ring_keeper.tell_control(Republish(ctx.ref))
 
     def use(self, view: RingView) -> None:
-        """Go by this ring from now on."""
+        """Switch to a new ring."""
         self.view = view
         self.header = header_of(view)

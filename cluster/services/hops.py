@@ -1,8 +1,8 @@
-"""Tells a full trace which work the messages of actors carry, for `python -m actors --handlers`.
+"""Traces which work each actor message carries, for `python -m actors --handlers`.
 
-Requests, rounds, deliveries and comparisons have ids already. A written record is known by its
-stamp, which hints and repairs keep. So a write leads to them on any node, and no frame has to carry
-another id.
+Hops are only recorded in unsampled traces. Requests, rounds, deliveries and comparisons already
+have ids. A write is identified by its stamp, which hints and repairs preserve, so it can be linked
+to them on any node without adding an id to frames.
 """
 
 from collections.abc import Iterable
@@ -33,36 +33,36 @@ HINT_REPLAY: Final = "hint replay"
 REPAIR: Final = "repair"
 
 NO_SUBJECT: Final = 0
-"""What leads to work that a node begins by itself."""
+"""The parent of work that the node starts on its own initiative."""
 
 _BACKGROUND: Final = (Origin.HINT, Origin.REPAIR)
 
 
 def write_ids(records: Iterable[bytes]) -> Iterable[int]:
-    """Return an id for each different stamp among these records or stamps."""
+    """Return one id per distinct stamp. Each item may be a whole record or just a stamp."""
     stamps = {record[:STAMP_BYTES]: None for record in records if record}
     return map(xxhash.xxh3_64_intdigest, stamps)
 
 
 def flush_id(trace: TraceLog, flush: int) -> int:
-    """Return the id of a flush of a node's journal."""
+    """Return the trace id of a journal flush."""
     return xxhash.xxh3_64_intdigest(f"{trace.node} {trace.boot_id} {flush}".encode())
 
 
 def _id_between_nodes(message: ToPeer) -> int:
-    """Return the id of the round or exchange of a message; 0 if it belongs to none."""
+    """Return a message's round id or exchange id, or 0 if it has neither."""
     return getattr(message, "round_id", 0) or getattr(message, "exchange_id", 0)
 
 
 def _refusal(kind: type, code: int) -> str:
-    """Return the name of an answer of this node, with the reason for which it refuses."""
+    """Return the trace label for a refusal: the reply type and its failure code."""
     return f"{kind.__name__} (refused: {FailureCode(code).name})"
 
 
 def read_from_client(
     hops: HopLog, session_id: int, requests: Iterable[Any], waited_s: float, took_s: float
 ) -> None:
-    """Record the requests that the reader of a client passes on with its next message."""
+    """Record the requests that a client connection's reader forwards in its next message."""
     for request in requests:
         chain = 0 if type(request) in UNANSWERED else chain_of(session_id, request.request_id)
         hops.read(chain, type(request).__name__, "", waited_s, took_s)
@@ -72,7 +72,7 @@ def read_from_client(
 
 
 def read_from_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer], took_s: float) -> None:
-    """Record what the reader of a peer passes on with its next message. It waits for no turn."""
+    """Record what a peer connection's reader forwards next. Peers never wait for a turn."""
     for message in messages:
         hops.read(_id_between_nodes(message), type(message).__name__, peer, 0.0, took_s)
 
@@ -80,7 +80,7 @@ def read_from_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer], took_s: 
 def carry_to_client(
     hops: HopLog, session_id: int, replies: Iterable[ClientReply | ReplicaReply]
 ) -> None:
-    """Record the replies that the next message takes to a session."""
+    """Record the replies that the next message carries to a client session."""
     for reply in replies:
         kind = type(reply)
         if isinstance(reply, ReplicaReply):
@@ -93,7 +93,7 @@ def carry_to_client(
 
 
 def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer]) -> None:
-    """Record what the next message takes to a link, and which writes it delivers late."""
+    """Record what the next message carries to a link, and tie hints and repairs to their writes."""
     for message in messages:
         kind = type(message)
         if subject := _id_between_nodes(message):
@@ -106,7 +106,7 @@ def carry_to_peer(hops: HopLog, peer: str, messages: Iterable[ToPeer]) -> None:
 
 
 def work_on_missed(hops: HopLog | None, actor: str, records: Iterable[bytes]) -> None:
-    """Record that an actor handles a report that an owner has missed these records."""
+    """Record that an actor is handling a report of writes that an owner missed."""
     if hops is None:
         return
     for write in write_ids(records):
@@ -114,12 +114,12 @@ def work_on_missed(hops: HopLog | None, actor: str, records: Iterable[bytes]) ->
 
 
 def name_of(delivery: Deliver) -> str:
-    """Return what a delivery is for."""
+    """Return a delivery's trace label: hint replay or repair."""
     return HINT_REPLAY if delivery.origin is Origin.HINT else REPAIR
 
 
 def begin_delivery(hops: HopLog, actor: str, delivery_id: int, delivery: Deliver) -> None:
-    """Record that an actor begins a delivery, on its own or as a part of a comparison."""
+    """Record the start of a delivery, which is either standalone or part of a repair session."""
     hops.work(delivery_id, f"{name_of(delivery)} for {delivery.node_id}", actor)
     if delivery.session_id:
         hops.lead(delivery_id, delivery.session_id)
@@ -129,7 +129,7 @@ def begin_delivery(hops: HopLog, actor: str, delivery_id: int, delivery: Deliver
 
 
 def lead_to_writes(hops: HopLog, done: PendingRequest) -> None:
-    """Record the stamps under which a coordinator has written the keys of a request."""
+    """Link a coordinated request to the stamps of the records that it wrote."""
     if done.stamp or done.restamped:
         for write in write_ids([done.stamp, *(done.restamped or {}).values()]):
             hops.lead(done.chain, write)

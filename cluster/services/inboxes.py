@@ -1,7 +1,7 @@
-"""What each actor of a node takes from the others, and the typed refs that lead to them.
+"""The messages that each actor accepts, and typed refs to the actors.
 
-mypy refuses a message that is not in the inbox of its receiver. It also refuses an actor that has
-no handler for a message of its inbox. An actor adds its own timers to the inbox in its own module.
+mypy rejects code that sends an actor a message outside its inbox, and any actor that does not
+handle its whole inbox. Each actor adds its private timer messages in its own module.
 """
 
 from collections.abc import Callable, Collection
@@ -167,7 +167,7 @@ ToReplicator: TypeAlias = (
     | ChangesSaved
     | VoteCast
     | RootsChanged
-    # From the ports, and for people who look in.
+    # From the client ports, management and shutdown.
     | SlowRequest
     | GetSlowRequests
     | GetRecord
@@ -275,7 +275,7 @@ ToFrontDoor: TypeAlias = (
     | GetClientAddresses
 )
 
-# The actors of the wings take more than the store sends them. Each wing has their whole inboxes.
+# Only the messages that the store sends. `cluster.redis` defines these actors' full inboxes.
 
 StoreToOrdered: TypeAlias = PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain
 StoreToRedisPort: TypeAlias = (
@@ -285,9 +285,9 @@ StoreToRedisPort: TypeAlias = (
 
 @attrs.frozen(kw_only=True)
 class NodeRefs:
-    """The actors of one node, by their names in its tree. None stands for one that is switched off.
+    """Refs to a node's actors, named as in the supervision tree. Disabled actors are None.
 
-    A ref is valid before its actor has started, and after it has ended.
+    A ref is valid even before its actor starts and after it stops.
     """
 
     ring_keeper: Ref[ToRingKeeper]
@@ -309,7 +309,7 @@ class NodeRefs:
 
     @classmethod
     def found_by(cls, find: Callable[[str], Ref[Any]], absent: Collection[str]) -> Self:
-        """Look up each actor once, except those that are switched off."""
+        """Look up every actor by name, except those in `absent`."""
         names = attrs.fields_dict(cls)
         refs: dict[str, Any] = {name: None if name in absent else find(name) for name in names}
         return cls(**refs)

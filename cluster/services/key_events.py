@@ -1,7 +1,8 @@
-"""Records in the trace file what happens to each key, for `python -m actors --key`.
+"""Traces what happens to each key, for `python -m actors --key`.
 
-A request is recorded twice under one trace id and name. Its reader knows the client, and the
-replicator knows the outcome and the stamp. Nothing here runs unless the node writes a trace file.
+Each request is recorded twice under the same trace id and name: by the connection's reader, which
+knows the client, and by the replicator, which knows the outcome and stamp. Nothing is recorded
+unless the node writes a trace file.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -46,7 +47,7 @@ class _Result(NamedTuple):
 
 
 def verb_of(request: Any) -> str:
-    """Return the operation of a client's message, which may be malformed; empty if it has none."""
+    """Return the operation name of a possibly malformed client message, or an empty string."""
     if type(request) is op.DirectWrite:
         is_delete = request.records and request.records[0].startswith(_TOMBSTONE, rec.FLAGS_AT)
         return DELETE if is_delete else SET
@@ -56,7 +57,7 @@ def verb_of(request: Any) -> str:
 
 
 def trace_arrival(log: KeyLog, session_id: int, requests: Iterable[Any], client: str) -> None:
-    """Record which client has sent requests. They have passed the permission check."""
+    """Record which client sent the requests. They have already passed the permission check."""
     for request in requests:
         if verb := verb_of(request):
             chain = op.chain_of(session_id, request.request_id)
@@ -67,7 +68,7 @@ def trace_direct(
     log: KeyLog, chain: int, request: op.DirectRead | op.DirectWrite,
     reply: op.ReplicaReply | None, wall_ms: int,
 ) -> None:  # fmt: skip
-    """Record how this replica has answered a request on the direct path."""
+    """Record this replica's reply to a request on the direct path."""
     if log.skips(chain):
         return
     outcomes = _outcomes(reply, len(request.keys))
@@ -94,7 +95,7 @@ def trace_changes(log: KeyLog, expiries: Mapping[bytes, int | None], wall_ms: in
 def trace_delivery(
     log: KeyLog, sender: str, write: op.ReplicaWrite, reply: NodeReply | None
 ) -> None:
-    """Record a hint or repair that a peer has sent. Coordinators record the writes of clients."""
+    """Record a hint, repair or write-back from a peer. Coordinators record client writes."""
     if event := _DELIVERIES.get(write.origin):
         outcomes = _outcomes(reply, len(write.keys))
         chain = write.chains[0] if len(write.chains) == 1 else 0
@@ -119,7 +120,7 @@ def trace_records(
     log: KeyLog, event: str, keys: Sequence[bytes], records: Iterable[bytes | None],
     outcomes: Iterable[str] = repeat(OK), *, chain: int = 0, by: str = "",
 ) -> None:  # fmt: skip
-    """Record an event with the outcome and stamp of each key. A stamp may replace a record."""
+    """Record an event with each key's outcome and stamp. `records` may contain bare stamps."""
     stamps = (_stamp(record or b"") for record in concatenated(records, repeat(None)))
     _add(log, event, keys, map(_Result, outcomes, stamps), chain=chain, by=by)
 
@@ -128,7 +129,7 @@ def _add(
     log: KeyLog, event: str, keys: Iterable[bytes], results: Iterable[_Result], *,
     chain: int = 0, by: str = "",
 ) -> None:  # fmt: skip
-    """Record an event. Keys with equal results share a record."""
+    """Record an event, skipping reserved keys. Keys with equal results share a trace record."""
     groups: dict[_Result, list[bytes]] = {}
     for key, result in zip(keys, results, strict=False):
         if not key.startswith(RESERVED_PREFIX):
@@ -146,7 +147,7 @@ def _stamp(record: bytes) -> bytes:
 
 
 def _outcomes(reply: NodeReply | None, key_count: int) -> list[str]:
-    """Return for each key how a replica has answered."""
+    """Return the replica's outcome for each key."""
     if reply is None or reply.refused:
         return ["expired" if reply is None else op.answer_name(reply)] * key_count
     newer = dict(reply.higher) if isinstance(reply, op.ReplicaWriteReply) else {}
@@ -172,7 +173,7 @@ def _found(record: bytes | None, wall_ms: int) -> _Result:
 
 
 def _written(stamp: bytes, expiry_ms: int | None, wall_ms: int, outcome: str = OK) -> _Result:
-    """Describe a write. A delete has None as its expiry."""
+    """Describe a write, or a delete if `expiry_ms` is None."""
     if expiry_ms is None:
         return _Result(outcome, stamp, KeyEffect.DELETED)
     if 0 < expiry_ms <= wall_ms:
@@ -201,5 +202,5 @@ def _result(done: PendingRequest, index: int, started_ms: int) -> _Result:
     expiry_ms = rec.expiry_after(started_ms, done.ttl_ms) if done.ttl_ms else rec.NO_EXPIRY
     if done.verb in _MAY_KEEP_EXPIRY and (record := done.records[index]):
         expiry_ms = rec.expiry_of(record)
-    is_delete = done.verb == DELETE or expiry_ms == rec.LONG_AGO_MS  # as Redis commands report it
+    is_delete = done.verb == DELETE or expiry_ms == rec.LONG_AGO_MS  # how Redis commands delete
     return _written(stamp, None if is_delete else expiry_ms, started_ms)

@@ -1,9 +1,9 @@
-"""Measures how late the event loop is, by the timers of the actors.
+"""Measures event loop lag from how late the actors' timers fire.
 
-A node with a lagging event loop answers late for reasons of its own, so read this figure next to
-every latency. There is no extra timer for it: waking up an idle process costs about 0.4 ms, and was
-the most that an idle node did. Of a pause, the timers show how much was left when the first of them
-was due. So they show every long pause, and a sample of the short ones.
+Lag delays every reply, so check this metric when investigating latency. There is no dedicated
+timer, because waking an idle process costs about 0.4 ms and would be most of an idle node's work. A
+timer only sees the part of a stall that follows its due time, so the metric captures every long
+stall but only a sample of the short ones.
 """
 
 from typing import Final
@@ -12,11 +12,11 @@ from actors import TraceLog
 from cluster.core.telemetry.metrics import Registry
 
 STALL_S: Final = 0.01
-"""Timers that are so late leave a note in the trace, which explains the slow calls of that time."""
+"""Lag of at least this much is noted in the trace, to explain slow calls at that time."""
 
 
 class LoopLag:
-    """Records how late timers fire; see the module."""
+    """Records timer delays in the metrics and the trace."""
 
     def __init__(self, registry: Registry, trace: TraceLog) -> None:
         self._trace: Final = trace

@@ -1,8 +1,8 @@
-"""The clocks of one node: its environment, with a wall clock that most members agree on.
+"""A node's environment, with a wall clock that is corrected by the majority of ring members.
 
-`core.membership.agreed_time` describes that clock and the reasons for it. Links and the failure
-detector pass in the clock readings of other members. All other code just reads `wall_ms`; code that
-makes stamps also calls `why_unsure`.
+`core.membership.agreed_time` explains the algorithm. Links and the failure detector supply other
+members' clock readings. All other code just reads `wall_ms`, except that code that creates stamps
+also checks `why_unsure`.
 """
 
 from collections.abc import Callable, Iterable
@@ -15,15 +15,15 @@ from cluster.environment import Environment
 
 WRONG_SHARE: Final = 0.5
 RIGHT_SHARE: Final = 0.4
-"""Parts of the allowed offset. Above the first, the machine's clock is reported as wrong; below the
-second, as right again. They differ, so that a clock near the limit is reported only once."""
+"""Fractions of the allowed offset. The local clock is reported as wrong above the first, and as
+correct again below the second. The gap prevents repeated reports for a clock near the limit."""
 
 SURE_AFTER_S: Final = 5.0
 """How long to wait for a majority before logging that two clocks differ."""
 
 
 class NodeClock:
-    """An `Environment` whose wall clock is right as long as the clocks of most members are."""
+    """An `Environment` whose wall clock is correct as long as most members' clocks are."""
 
     def __init__(
         self,
@@ -33,14 +33,14 @@ class NodeClock:
         registry: Registry,
         say: Callable[[str, str], object],
     ) -> None:
-        """Start without readings of other clocks.
+        """Start with no readings from other members.
 
         Args:
             environment: clocks, randomness and network of the machine.
             own: id of this node.
-            offset_max_ms: how far two clocks may differ.
-            registry: gets the gauge of the offset.
-            say: logs a line; takes its level and text.
+            offset_max_ms: the maximum allowed difference between two clocks.
+            registry: where to register the clock offset gauge.
+            say: logs a message, given its level and text.
         """
         self.transport: Final = environment.transport
         self.is_buggified: Final = environment.is_buggified
@@ -51,8 +51,7 @@ class NodeClock:
         self.entropy: Final = environment.entropy
         self.buggify: Final = environment.buggify
         self.machine_ms: Final = environment.wall_ms
-        """The wall clock of the machine, right or wrong: the reading that other members are
-        sent."""
+        """The machine's uncorrected wall clock, which is what other members are sent."""
         self._time: Final = AgreedTime(own, offset_max_ms, environment.now, environment.wall_ms)
         self.wall_ms: Final = self._time.wall_ms
         self.asked: Final = self._time.asked
@@ -68,7 +67,7 @@ class NodeClock:
             "node switches to the majority's time.",
         ).follow(lambda: self._time.ahead_ms() / 1000)
 
-    # ------------------------------------------------------------------ what others tell
+    # ------------------------------------------------------------------ input from other actors
 
     def set_members(self, members: Iterable[NodeId]) -> None:
         """Set the members of the ring."""
@@ -76,22 +75,22 @@ class NodeClock:
         self._log_wrong_or_right()
 
     def answered(self, node: NodeId, number: int, their_ms: int) -> None:
-        """Take the clock reading from an answer that has just arrived."""
+        """Record the clock reading in a reply to the request that was registered with `asked`."""
         self._time.answered(node, number, their_ms)
         self._log_wrong_or_right()
 
     def on_reading(self, node: NodeId, their_ms: int, sent_at: float) -> None:
-        """Take a member's clock reading, sent in answer to a message that left at `sent_at`."""
+        """Record a member's clock reading from its reply to a message sent at `sent_at`."""
         self._time.on_reading(node, their_ms, sent_at)
         self._log_wrong_or_right()
 
     def _log_wrong_or_right(self) -> None:
-        """Log when the machine's clock turns out to be wrong, and when it is right again."""
+        """Log when the local clock becomes wrong, and when it is correct again."""
         ahead_ms = self._time.ahead_ms()
         share = RIGHT_SHARE if self._is_wrong else WRONG_SHARE
         if abs(ahead_ms) <= share * self._offset_max_ms:
             self._unsure_since = None
-            if self._is_wrong and self._time.has_majority():  # else all nodes may use this clock
+            if self._is_wrong and self._time.has_majority():  # else it may just be the lowest
                 self._is_wrong = False
                 self._say("info", "the clock of this machine agrees with the other clocks again")
         elif not self._is_wrong and self._is_sure():
@@ -105,7 +104,7 @@ class NodeClock:
             )
 
     def _is_sure(self) -> bool:
-        """Whether a majority has reported its clocks, or has had enough time to."""
+        """Whether a majority agrees on the time, or the wait for one has timed out."""
         now = self.now()
         if self._unsure_since is None:
             self._unsure_since = now

@@ -1,4 +1,4 @@
-"""What every actor of a node is given: ids, environment, metrics, log, and refs to other actors."""
+"""The context passed to every actor: ids, environment, metrics, logging and actor refs."""
 
 from collections.abc import Callable
 from typing import Never, Protocol
@@ -17,7 +17,7 @@ from cluster.services.spans import Spans
 
 
 class SayLine(Protocol):
-    """Writes a line to the log of a node. Returns False if it only counted a repeated line."""
+    """Writes a message to the node's log. Returns False if it was suppressed as a repeat."""
 
     def __call__(self, level: str, text: str, *, peer: str = "", depth: int = 1) -> bool: ...  # noqa: D102
 
@@ -29,20 +29,20 @@ class NodeContext:
     Attributes:
         node_id: id of this node.
         boot: id of its current boot.
-        journal_ends: the boots of the journal that it has loaded, each with its end; see `Hello`.
-        journal_position: see `Hello`.
+        journal_ends: each boot in the loaded journal, with the time of its last write; see `Hello`.
+        journal_position: the position of the loaded journal; see `Hello`.
         environment: clocks, randomness and network.
         registry: the node's metrics.
         refs: the other actors.
-        new_id: makes numbers that are unique in this node.
+        new_id: returns an id that is unique within this node.
         trace: the node's trace.
-        log: writes a log line; takes its level (`info`, `warning`, `error`) and text, and as `peer`
-            the id or address of the other node that it is about.
-        happened: records an event of the cluster; takes its kind, subject and text. Actors call
+        log: logs a message, given its level (`info`, `warning` or `error`) and text. The optional
+            `peer` is the id or address of the peer concerned.
+        happened: adds an entry to the event log, given its kind, subject and text. Actors use
             `announce` instead.
-        spans: makes and emits spans of traced requests; None: tracing is off.
-        token: returns the token with which this node sends requests to other nodes as a client;
-            None: the cluster has no identities.
+        spans: creates and emits the spans of traced requests; None if spans are disabled.
+        token: returns the token that this node uses when it acts as a client, or None if the
+            cluster has no identities.
         plugin_failures: the latest error of each plug-in.
     """
 
@@ -71,16 +71,16 @@ class NodeContext:
         peer: str = "",
         subject: str | None = None,
     ) -> None:
-        """Tell of a rare change in the log, the events of the console, and the story.
+        """Report an infrequent change in the log, the console's event log and the `story` timeline.
 
         Args:
-            actor: the actor that has noticed it.
-            level: of the log line.
-            text: of the log line and of the event.
-            decisions: its lines in the story.
-            kind: of the event.
-            peer: id or address of the other node that it is about; empty: none.
-            subject: of the event; None: the peer, or this node if there is no peer.
+            actor: the actor that observed the change.
+            level: the log level.
+            text: the message for both the log and the event.
+            decisions: the entries for the timeline.
+            kind: the event's kind.
+            peer: id or address of the peer concerned, if any.
+            subject: the event's subject. Defaults to the peer, or to this node if there is none.
         """
         self.log(level, text, peer=peer, depth=2)
         self.happened(kind, (peer or self.node_id) if subject is None else subject, text)

@@ -1,7 +1,7 @@
-"""A timeout that counts only the time in which this process runs.
+"""Timeouts that exclude the time during which the process is stalled.
 
-A process on a busy machine may stand still for seconds. An ordinary timeout has then passed,
-although the work that it waits for had no chance to be done.
+On a busy machine, a process can stall for seconds. An ordinary timeout would then expire before the
+work that it waits for has had a chance to run.
 """
 
 from collections.abc import AsyncIterator
@@ -13,18 +13,18 @@ import trio
 from cluster.net.nurseries import plain_nursery
 
 STEP_S: Final = 0.1
-"""The time is counted in steps of this length. A pause of any length counts as one step."""
+"""Time is counted in steps of this length, so a stall of any duration counts as one step."""
 
 
 async def sleep_running(seconds: float) -> None:
-    """Wait until this process has run for so long."""
+    """Sleep for `seconds`, not counting stalls."""
     for _ in range(round(seconds / STEP_S)):
         await trio.sleep(STEP_S)
 
 
 @asynccontextmanager
 async def move_on_after_running(seconds: float) -> AsyncIterator[trio.CancelScope]:
-    """Cancel the block once this process has run for so long; otherwise as `trio.move_on_after`."""
+    """Like `trio.move_on_after`, but stalls do not count towards the timeout."""
     scope = trio.CancelScope()
 
     async def count() -> None:

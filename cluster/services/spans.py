@@ -1,4 +1,4 @@
-"""Creates the spans of this node: gives them ids, and emits them when they have ended."""
+"""Creates the ids of this node's OpenTelemetry spans, and emits finished spans."""
 
 import random
 from collections.abc import Callable, Mapping
@@ -18,9 +18,9 @@ class Spans:
     """Creates and emits spans.
 
     Args:
-        emit: takes each span that has ended; it must be quick and raise nothing.
-        rng: makes ids.
-        share: part of the requests without a context that begin a trace of their own, 0 to 1.
+        emit: receives each finished span. It must be fast and must not raise.
+        rng: the source of ids and sampling decisions.
+        share: the fraction (0 to 1) of requests without a trace context that start a new trace.
     """
 
     def __init__(self, emit: Callable[[EndedSpan], None], rng: random.Random, share: float) -> None:
@@ -29,15 +29,15 @@ class Spans:
         self._chains: Final = share * (1 << SHARE_BITS)
 
     def new_id(self) -> bytes:
-        """Return an id for a span."""
+        """Return a new span id."""
         return self._rng.randbytes(SPAN_ID_BYTES)
 
     def root(self) -> bytes:
-        """Return the context of a span that begins a trace."""
+        """Return the context for the root span of a new trace."""
         return self._rng.randbytes(TRACE_ID_BYTES + SPAN_ID_BYTES)
 
     def is_chosen(self) -> bool:
-        """Whether a request without a context begins a trace of its own."""
+        """Decide at random whether a request without a trace context starts a new trace."""
         return self._rng.getrandbits(SHARE_BITS) < self._chains
 
     def work(
@@ -48,7 +48,7 @@ class Spans:
         attributes: Mapping[str, Attribute],
         error: str = "",
     ) -> None:
-        """Emit a span for work of the node itself, which no client has requested."""
+        """Emit a root span for background work that no client requested."""
         span = EndedSpan(
             name=name,
             context=self.root(),

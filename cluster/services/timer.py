@@ -1,4 +1,4 @@
-"""The timers of a node's actors; they set none in another way."""
+"""The timer helper through which a node's actors set all their timers."""
 
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
@@ -8,57 +8,57 @@ from actors import Context
 M = TypeVar("M")
 
 AT_ONCE_S: Final = 0.0
-"""The delay of work that only lets the other tasks run first."""
+"""A delay that just lets other tasks run first."""
 
 
 class Timer(Generic[M]):
-    """Sends its actor one message at a time that may move. Each type of message has one timer.
+    """A reschedulable timer that sends a message to its actor. Use one timer per message type.
 
-    Times are seconds on the actor's clock. The handler of the message calls `fired`, unless the
-    timer is only ever set by `restart`: the other methods go by `due`.
+    Times are in seconds on the actor's clock. The message handler must call `fired`, because `set`,
+    `set_by` and `set_after` rely on `due`. A timer that only uses `restart` can skip this.
 
     Attributes:
-        due: when the message is due; None: the timer is not set.
+        due: when the message is due, or None if the timer is not set.
     """
 
     def __init__(self, message: M, late_s: Callable[[], float] = lambda: 0.0) -> None:
-        """Begin unset. `late_s` returns an extra delay, by which simulations make it late."""
+        """Create an unset timer. `late_s` returns an extra delay that simulations can inject."""
         self._message: Final = message
         self._key: Final = type(message).__name__
         self._late_s: Final = late_s
         self.due: float | None = None
 
     def restart(self, ctx: Context[M], delay_s: float) -> None:
-        """Have the message come after this delay, in place of any time that was set before."""
+        """Fire after this delay, replacing any previous setting."""
         self.due = ctx.now() + delay_s
         ctx.set_timer(self._key, delay_s + self._late_s(), self._message)
 
     def set(self, ctx: Context[M], due: float | None) -> None:
-        """Set the timer to exactly this time; None cancels it."""
+        """Fire at exactly this time, or cancel the timer if `due` is None."""
         if due == self.due:
             return
         if self.due is not None:
-            # A timer that is only moved to a later time would still wake the node at the old one.
+            # Cancel first: a timer that is just postponed still wakes the node at the old time.
             ctx.cancel_timer(self._key)
             self.due = None
         if due is not None:
             self._start(ctx, due)
 
     def set_by(self, ctx: Context[M], due: float) -> None:
-        """Make sure that the message comes by this time. A timer that is set earlier stays.
+        """Fire no later than this time. An earlier setting is kept.
 
-        Where the time changes with each request, one needless message costs less than moving it.
+        For deadlines that change with every request, firing early is cheaper than rescheduling.
         """
         if self.due is None or due < self.due:
             self._start(ctx, due)
 
     def set_after(self, ctx: Context[M], delay_s: float) -> None:
-        """Have the message come after this delay, unless the timer is set already."""
+        """Fire after this delay, unless the timer is already set."""
         if self.due is None:
             self._start(ctx, ctx.now() + delay_s)
 
     def fired(self) -> None:
-        """Note that the message has come."""
+        """Mark the timer as unset once its message has arrived."""
         self.due = None
 
     def _start(self, ctx: Context[M], due: float) -> None:

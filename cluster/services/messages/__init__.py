@@ -1,7 +1,7 @@
-"""Messages between the actors of one node, by service.
+"""Messages between the actors of one node, grouped by service.
 
-Services never import each other; an actor that needs something from another service sends it one of
-these messages. A message is defined in the module of the service that receives a request or
-publishes a notice. Private messages of a service (timers, results of its helper tasks) stay in its
-own module. `services.inboxes` lists the messages that each actor takes.
+Services never import each other, and exchange these messages instead. A request is defined in the
+module of the service that receives it, and a notification in that of the service that publishes it.
+Private messages, such as timers and task results, stay in the service's own module.
+`services.inboxes` lists the messages that each actor accepts.
 """

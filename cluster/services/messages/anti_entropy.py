@@ -1,4 +1,4 @@
-"""Messages to anti-entropy: which replicas may differ, and what peers have answered."""
+"""Messages to anti-entropy: reports of replicas that may differ, and replies from peers."""
 
 import attrs
 
@@ -8,20 +8,20 @@ from cluster.core.messages.digests import Compared, DigestReply, RecordsReply
 
 @attrs.frozen
 class DigestHeard:
-    """Tells `anti_entropy` what another owner has answered or reported about its replicas."""
+    """Forwards another owner's reply or comparison result to `anti_entropy`."""
 
     sender: str
     boot: int
     message: DigestReply | RecordsReply | Compared
     clock: int = 0
-    """The last clock reading in a frame of the sender; see `core.owners.peer_journals`."""
+    """The latest clock reading received from the sender; see `core.owners.peer_journals`."""
 
 
 @attrs.frozen
 class Burst:
     """Tells `anti_entropy` that a burst of writes has begun or ended.
 
-    In a burst, a node gets more changes in about 4 s than it has records; see
+    During a burst, a node receives more changes in about 4 s than it has records; see
     `core.storage.merkle`.
     """
 
@@ -32,7 +32,7 @@ class Burst:
 class MarkDirty:
     """Tells `anti_entropy` that a peer may lack writes in these partitions.
 
-    No hint covers those writes. Partitions that this node or the peer does not own are ignored.
+    No hints cover those writes. Partitions that the two nodes do not share are ignored.
     """
 
     node_id: str
@@ -45,13 +45,12 @@ class SyncRow:
 
     Attributes:
         node: the peer.
-        outcome: how the session ended (see `comparison.SessionResult`); or `unreachable`, or
-            `under way`.
+        outcome: a `comparison.SessionResult` outcome, `unreachable` or `under way`.
         reason: why the comparison was not completed.
-        divergent: keys whose record was older or missing at one of the two nodes.
-        pulled: records that this node lacked.
-        pushed: records that the peer lacked.
-        took_s: seconds.
+        divergent: number of keys that were outdated or missing on either node.
+        pulled: number of records that this node lacked.
+        pushed: number of records that the peer lacked.
+        took_s: duration in seconds.
     """
 
     node: str
@@ -65,9 +64,9 @@ class SyncRow:
 
 @attrs.frozen
 class SyncNow(Request["list[SyncRow]"]):
-    """Asks `anti_entropy` to compare with all peers now; it answers after `wait_s` at the latest.
+    """Asks `anti_entropy` to compare replicas with all peers now, and to answer within `wait_s`.
 
-    Comparisons that are not complete by then continue.
+    Unfinished comparisons continue in the background.
     """
 
     wait_s: float

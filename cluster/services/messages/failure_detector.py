@@ -9,7 +9,7 @@ from cluster.services.messages.link import Outgoing
 
 @attrs.frozen
 class SwimHeard:
-    """Messages of a peer's failure detector to this node's."""
+    """SWIM messages received from a peer's failure detector."""
 
     sender: str
     boot: int
@@ -20,7 +20,7 @@ class SwimHeard:
 class LinkTo:
     """Tells the failure detector the current boot of a member, and the link to it.
 
-    `link` is None while there is no connection. `link_boot` is the boot at its other end.
+    `link` is None while the member is disconnected. `link_boot` is the boot that the link reaches.
     """
 
     node_id: str
@@ -31,21 +31,21 @@ class LinkTo:
 
 @attrs.frozen
 class ForgetMember:
-    """Asks the failure detector to remove a member that owned nothing and was away for long."""
+    """Tells the failure detector to forget a member that owns nothing and has long been absent."""
 
     node_id: str
 
 
 @attrs.frozen
 class ProbeNow:
-    """Asks the failure detector to probe a member that left a message unanswered."""
+    """Asks the failure detector to probe a member that has not answered a message."""
 
     node_id: str
 
 
 @attrs.frozen
 class MemberVerdict:
-    """The state of a member, in this boot of it, as the failure detector sees it."""
+    """The failure detector's view of one boot of a member. `counter` is its refutation count."""
 
     node_id: str
     boot: int
@@ -55,12 +55,12 @@ class MemberVerdict:
 
 @attrs.frozen
 class Leave(Request[None]):
-    """Asks the failure detector to announce that this node stops; answered once it has."""
+    """Asks the failure detector to announce this node's shutdown, and to answer when it has."""
 
 
 @attrs.frozen
 class IsDegraded(Request[bool]):
-    """Asks whether most peers answer this node late, so that the fault is its own."""
+    """Asks whether this node is degraded: most peers answer it late, suggesting a local fault."""
 
     unless_common: bool = False
-    """Answer False if most peers are degraded too, which points to the network."""
+    """Answer False if most peers are also degraded, which suggests a network problem instead."""

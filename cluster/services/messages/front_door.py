@@ -1,4 +1,4 @@
-"""Messages to and from the front door, and to the sessions of clients."""
+"""Messages to and from the front door, and to client sessions."""
 
 from typing import Final, TypeAlias
 
@@ -14,7 +14,7 @@ from cluster.wire.client_messages import FrameHeader
 
 @attrs.frozen
 class Bound:
-    """Reports that the node listens; other nodes dial `address`."""
+    """Reports that the node is listening. `address` is its advertised address."""
 
     address: str
 
@@ -28,20 +28,20 @@ class PeerConnection:
     address: str
     up: bool
     changes_ring: bool = True
-    """Whether the peer's release supports rings that change."""
+    """Whether the peer's release supports ring changes."""
     keeps_hints: bool = True
     """Whether it keeps hints for coordinators that own no replica."""
     has_ordered: bool = True
-    """Whether it knows ordered databases."""
+    """Whether it supports ordered databases."""
     tag_max: int = 0
-    """See `Hello`."""
+    """The highest message tag that it understands; see `Hello`."""
     knows_void: bool = True
     """Whether it purges and recovers without the replicas of void members."""
 
 
 @attrs.frozen
 class RootsChanged:
-    """Tells an actor cluster ids of the node at this address, which it merges with its own."""
+    """Reports cluster ids of this node, which is at `address`. The receiver merges them."""
 
     address: str
     cluster_ids: ClusterIds
@@ -53,12 +53,12 @@ class ShakinessChanged:
 
     is_degraded: bool
     distant: frozenset[str]
-    """See `Prober.distant`."""
+    """The nodes that clients should treat as distant; see `Prober.distant`."""
 
 
 @attrs.frozen
 class BootProven:
-    """Tells the replicator what a handshake has shown; see `KnownBoots.note_proven`."""
+    """Reports a peer's boot, proven in a handshake; see `KnownBoots.note_proven`."""
 
     node_id: str
     boot: int
@@ -67,10 +67,10 @@ class BootProven:
 
 @attrs.frozen
 class Drain(Request[None]):
-    """Asks the front door to accept no new requests, since the node is about to stop.
+    """Asks the front door to reject new requests because the node is shutting down.
 
-    Once it answers, every admitted request is with the replicator. The Redis port and the actor
-    `ordered` take it, too, and answer when their clients have all answers.
+    It answers once every admitted request has been passed to the replicator. The Redis port and the
+    `ordered` actor also accept this message, and answer once their clients have all their replies.
     """
 
 
@@ -79,8 +79,8 @@ class DisconnectClients(Request[None]):
     """Asks the front door, after `Drain`, to close the connections of all clients cleanly.
 
     Attributes:
-        idle: whether no admitted request is unanswered. If so, the last message says that every
-            request without an answer was not executed.
+        idle: whether all admitted requests have been answered. If so, the final message tells each
+            client that its unanswered requests were not executed.
     """
 
     idle: bool
@@ -88,21 +88,21 @@ class DisconnectClients(Request[None]):
 
 @attrs.frozen
 class GetHotKeys(Request[list[HotKey]]):
-    """Asks the front door for the keys that clients use most, most used first."""
+    """Asks the front door for the most frequently used keys, in descending order."""
 
     limit: int = 20
 
 
 @attrs.frozen
 class ConnectedClient:
-    """One connection of a client.
+    """One client connection.
 
     Attributes:
-        address: its end of the connection.
-        identity: its name; empty if it is anonymous.
+        address: the client's address.
+        identity: the name of its identity; empty if it is anonymous.
         connected_s: seconds since the connection was accepted.
-        in_flight: requests that are not answered yet.
-        protocol: `websocket`, or `redis`.
+        in_flight: number of unanswered requests.
+        protocol: `websocket` or `redis`.
     """
 
     address: str
@@ -114,40 +114,40 @@ class ConnectedClient:
 
 @attrs.frozen
 class GetClients(Request[list[ConnectedClient]]):
-    """Asks the front door, or the port for Redis clients, for its clients, the latest first."""
+    """Asks the front door or the Redis port for its clients, newest first."""
 
 
 @attrs.frozen
 class GetClientAddresses(Request[dict[int, str]]):
-    """Asks the front door where the requests with these chains came from, as far as it knows."""
+    """Asks the front door for the client address behind each of these trace ids, where known."""
 
     chains: tuple[int, ...]
 
 
-@attrs.define  # made for every frame: frozen ones cost three times as much
+@attrs.define  # created per frame, and frozen instances cost three times as much
 class Replies:
-    """Replies for one client session, written in this order."""
+    """Replies for one client session, to be sent in order."""
 
     header: FrameHeader
     replies: list[ClientReply | ReplicaReply]
     size_bytes: int = 0
-    """About how many bytes the replies hold; known once they are on their way to the session."""
+    """Approximate size of the replies, filled in when they are sent to the session."""
     disk_s: float = 0.0
-    """How long they have waited for this node's disk."""
+    """How long the replies waited for this node's disk."""
 
 
 @attrs.frozen
 class CloseSlowClient:
-    """Tells a client session that it did not take a message: its client reads too slowly."""
+    """Tells a session that a message overflowed its mailbox because its client reads too slowly."""
 
 
 ToSession: TypeAlias = Replies | CloseSlowClient
-"""What the replicator sends to the actor that takes the replies for a client."""
+"""The messages that the replicator sends to a client's session."""
 
 
 @attrs.frozen
 class KeysUsed:
-    """Reports the keys of one request of Redis clients, a sample that stands for several requests.
+    """Reports the keys of one sampled Redis request, which represents several requests.
 
     See `core.telemetry.hot_keys`.
     """
@@ -158,10 +158,10 @@ class KeysUsed:
 
 @attrs.frozen
 class SendInvalidations:
-    """Gives the session of a client with a near cache an invalidation to send."""
+    """Asks a session to send an invalidation to its client's near cache."""
 
     message: Changed
 
 
 OVER: Final = SendInvalidations(Changed(0, b""))
-"""Ends the client's invalidations: it gets no more."""
+"""Tells the client that it will receive no more invalidations."""

@@ -1,4 +1,4 @@
-"""Messages to and from the hint queue; it learns of missed writes from `replicator.Missed`."""
+"""Messages to and from the hint queue. Missed writes arrive as `replicator.Missed`."""
 
 import attrs
 
@@ -7,13 +7,13 @@ from actors import Request
 
 @attrs.frozen
 class HintStatus:
-    """The contents of the hint queue: the body of `/dist/hints`.
+    """A summary of the hint queue, served at `/dist/hints`.
 
     Attributes:
         total: number of hints.
-        bytes: their size.
-        oldest_age_s: seconds since the oldest hint arrived, at most.
-        targets: number of hints by peer, sorted.
+        bytes: their total size.
+        oldest_age_s: upper bound on the age of the oldest hint.
+        targets: number of hints per peer, sorted by peer id.
     """
 
     total: int
@@ -24,7 +24,7 @@ class HintStatus:
 
 @attrs.frozen
 class HintsHeld:
-    """Tells anti-entropy for which peers hints wait."""
+    """Tells anti-entropy which peers have pending hints."""
 
     nodes: frozenset[str] = frozenset()
 
@@ -36,9 +36,9 @@ class GetHints(Request[HintStatus]):
 
 @attrs.frozen
 class WaitDrained(Request[None]):
-    """Asks `hint_queue` to answer as soon as it has no hints for a peer; None: for any peer.
+    """Asks `hint_queue` to answer once it has no hints for `node_id`, or none at all if None.
 
-    The answer does not cover writes whose outcome is still open.
+    Writes that are still in flight may create more hints afterwards.
     """
 
     node_id: str | None = None

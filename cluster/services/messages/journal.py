@@ -1,4 +1,4 @@
-"""Messages to the journal. Those that it sends are in `core.journal.flushes`."""
+"""Messages to the journal. The messages that it sends are defined in `core.journal.flushes`."""
 
 import attrs
 
@@ -7,14 +7,15 @@ from actors import Request
 
 @attrs.frozen
 class JournalStatus:
-    """The state of a node's disk.
+    """The state of a node's journal.
 
     Attributes:
-        behind_s: age of the oldest change that may not be on it.
+        behind_s: age of the oldest change that may not be on disk yet.
         bytes: size of the journal.
-        failure: why the disk fails; empty while it works.
-        set_aside_bytes: size of the files with records that were set aside.
-        history_cut_to_s: if history was deleted early within the last day, the age it last had.
+        failure: the current disk error; empty if there is none.
+        set_aside_bytes: size of the quarantined files.
+        history_cut_to_s: if history was deleted early in the last day, how long the most recently
+            affected segment was kept; otherwise None.
     """
 
     behind_s: float

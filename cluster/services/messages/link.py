@@ -1,4 +1,4 @@
-"""Messages to the link to a peer, and its notices about the connection."""
+"""Messages to a peer link, and the link's notifications about its connection."""
 
 from collections.abc import Sequence
 from typing import TypeAlias
@@ -12,24 +12,23 @@ from cluster.wire.client_messages import FrameHeader
 from cluster.wire.messages import ToPeer
 
 
-@attrs.define  # made for every frame: frozen ones cost three times as much
+@attrs.define  # created per frame, and frozen instances cost three times as much
 class Outgoing:
-    """Messages for one peer; all that wait for the same link leave in one frame."""
+    """Messages for one peer. The link batches queued messages into frames."""
 
     header: FrameHeader
     messages: Sequence[ToPeer]
     urgent: bool = False
-    """Whether they overtake data that waits for the same link, as messages between members do."""
+    """Whether they skip ahead of queued data, as membership messages do."""
     heartbeat: bool = False
-    """Whether they are from the failure detector, which sends them for ever, even in an idle
-    cluster."""
+    """Whether they come from the failure detector, which keeps sending even in an idle cluster."""
     has_parts: bool = False
-    """Whether they are `OrderedPart`s, of which large messages may be repeats."""
+    """Whether they are parts of a split message, which the link drops if a copy is still queued."""
 
 
 @attrs.frozen
 class LinkUp:
-    """The link to an address is up, and the node at its other end has sent its id."""
+    """The link to an address is connected, and the remote node has identified itself."""
 
     address: str
     link: Ref[Outgoing]
@@ -40,7 +39,7 @@ class LinkUp:
 
 @attrs.frozen
 class GetIntroduction(Request[Introduction]):
-    """Asks `peers` how this node introduces itself at an address."""
+    """Asks `peers` for the introduction to send when dialling an address."""
 
     address: str
 
@@ -62,7 +61,7 @@ class LinkIsSelf:
 
 @attrs.frozen
 class LinkFails:
-    """The address cannot be dialled, or refuses this node; sent whenever the reason changes."""
+    """The address is unreachable or rejects this node. Sent whenever the reason changes."""
 
     address: str
     reason: str
@@ -71,21 +70,21 @@ class LinkFails:
 
 @attrs.frozen
 class NodeIdTaken:
-    """Another running node uses the id of this one, and keeps it."""
+    """Another running node has this node's id and will not give it up."""
 
     reason: str
     is_outdated: bool
-    """Whether a peer knows a later boot of this id, so that this node's answers no longer count."""
+    """Whether a peer knows a later boot for this id, and therefore ignores this node's replies."""
 
 
 @attrs.frozen
 class DialNow:
-    """Tells a link to dial now, because its address probably answers."""
+    """Tells a link to dial immediately, because its address is probably reachable now."""
 
 
 @attrs.frozen
 class CheckConnection:
-    """Tells a link to replace its connection if that is dead; see `peers.liveness`."""
+    """Tells a link to reconnect if its connection is dead; see `peers.liveness`."""
 
 
 ToLink: TypeAlias = Outgoing | DialNow | CheckConnection

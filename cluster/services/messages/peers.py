@@ -19,25 +19,25 @@ STATE_ALIVE: Final = "alive"
 
 @attrs.frozen
 class PeerUp:
-    """A peer is reachable, in this boot."""
+    """A peer is reachable through `link`, and is running the given boot."""
 
     node_id: str
     boot: int
     link: Ref[Outgoing]
     changes_ring: bool = True
-    """Whether the peer's release supports rings that change."""
+    """Whether the peer's release supports ring changes."""
     keeps_hints: bool = True
     """Whether it keeps hints for coordinators that own no replica."""
     has_ordered: bool = True
-    """Whether it knows ordered databases."""
+    """Whether it supports ordered databases."""
     tag_max: int = 0
-    """See `Hello`."""
+    """The highest message tag that it understands; see `Hello`."""
     knows_void: bool = True
     """Whether it purges and recovers without the replicas of void members."""
 
     @property
     def knows_relayed_pulls(self) -> bool:
-        """Whether its release knows `RelayedRead` and `RelayedReply`."""
+        """Whether its release supports `RelayedRead` and `RelayedReply`."""
         return self.tag_max >= RELAYED_REPLY_TAG
 
 
@@ -54,7 +54,7 @@ class PeerDown:
 
 @attrs.frozen
 class PeersReset:
-    """No peer counts as reachable until the next `PeerUp`: the actor `peers` has restarted."""
+    """The `peers` actor has restarted. Treat every peer as unreachable until its next `PeerUp`."""
 
 
 PeerNews: TypeAlias = PeerUp | PeerDown | PeersReset
@@ -76,7 +76,7 @@ class ReplyOverdue:
 
 @attrs.frozen
 class MembersHeard:
-    """A peer listed the members that it knows."""
+    """A peer has sent its list of known members."""
 
     sender: str
     header: FrameHeader
@@ -85,7 +85,7 @@ class MembersHeard:
 
 @attrs.define
 class ChannelsHeard:
-    """A peer has sent published messages, or confirmed some; `link` leads back, if one does."""
+    """A peer has sent or acknowledged pub/sub messages. `link` is the link back to it, if any."""
 
     sender: str
     boot: int
@@ -95,7 +95,7 @@ class ChannelsHeard:
 
 @attrs.frozen
 class MemberStatus:
-    """One member as this node sees it: the row of `/cluster/members`."""
+    """This node's view of one member, served as a row of `/cluster/members`."""
 
     id: str
     address: str
@@ -107,7 +107,7 @@ class MemberStatus:
     counter: int = 0
     """How often it has refuted a suspicion in this boot."""
     is_owner: bool = True
-    """Whether it is a ring member; if not, it coordinates and owns nothing."""
+    """Whether it is a ring member. Other members coordinate requests but own no partitions."""
 
 
 Members: TypeAlias = tuple[MemberStatus, ...]
@@ -115,7 +115,7 @@ Members: TypeAlias = tuple[MemberStatus, ...]
 
 @attrs.frozen
 class MembersChanged:
-    """Tells the ports for Redis and HTTP all members, and the links to the reachable ones."""
+    """Gives the Redis and HTTP ports the member list and the links to reachable peers."""
 
     members: Members
     up: tuple[PeerUp, ...]
@@ -151,7 +151,7 @@ class OrderedHeard:
 
 @attrs.frozen
 class SeedStandsFor:
-    """Tells `peers` for which machines the name of a seed stands, or that it is just itself."""
+    """Gives `peers` a seed's resolved addresses, or the seed itself if it names one machine."""
 
     seed: str
     addresses: Sequence[str]
@@ -159,8 +159,8 @@ class SeedStandsFor:
 
 @attrs.frozen
 class SeedsFound:
-    """Tells `peers` the last answer of the seed source, without this node's own address."""
+    """Gives `peers` the seed source's latest result, excluding this node's own address."""
 
     addresses: tuple[str, ...]
     is_cut: bool = False
-    """Whether the source has named more addresses than a cluster can have members."""
+    """Whether the result was truncated to the maximum cluster size."""

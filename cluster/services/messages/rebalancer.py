@@ -1,4 +1,4 @@
-"""Messages between the rebalancer and the replicator while replicas are pulled."""
+"""Messages that the rebalancer and the replicator exchange to pull replicas."""
 
 import attrs
 
@@ -10,7 +10,7 @@ from cluster.core.ring.ring import RingView
 
 @attrs.frozen
 class SubscribeToPulls:
-    """Asks the replicator which partitions to pull; it sends `PullPartitions`, now and later."""
+    """Asks the replicator to send `PullPartitions` now and whenever there is an update."""
 
     to: "Ref[PullPartitions]"
 
@@ -23,9 +23,9 @@ class PullPartitions:
         view: the current ring.
         partitions: partitions to recover.
         moves: partitions to pull for the target ring.
-        held: those of `moves` whose records are mostly here already.
-        attempt: rises when replicas were discarded, so that earlier pulls no longer count.
-        is_returning: whether this node was void, so that one voting owner may be enough.
+        held: the partitions in `moves` whose records this node mostly has already.
+        attempt: incremented when replicas are discarded, which invalidates earlier pulls.
+        is_returning: whether this node was void, in which case one voting owner may be enough.
     """
 
     view: RingView
@@ -46,14 +46,14 @@ class TransferHeard:
 
 @attrs.frozen
 class MergePage:
-    """Asks the replicator to merge a page of another owner; `PageMerged` answers.
+    """Asks the replicator to merge a page from another owner. It replies with `PageMerged`.
 
     Attributes:
         reply_to: the actor that gets the answer.
         token: identifies the request; chosen by the sender.
         node_id: the other owner.
-        page: its answer.
-        partitions: partitions whose digests are wanted after the merge.
+        page: that owner's reply.
+        partitions: partitions whose digests to return after the merge.
         epoch: epoch of the ring in which the page was requested.
     """
 
@@ -67,7 +67,7 @@ class MergePage:
 
 @attrs.frozen
 class LookUpRoots:
-    """Asks for digests of local replicas; `RootsFound` answers, maybe not for all."""
+    """Asks the replicator for local digests. The `RootsFound` reply may omit some partitions."""
 
     reply_to: "Ref[RootsFound]"
     partitions: tuple[int, ...]
@@ -75,7 +75,7 @@ class LookUpRoots:
 
 @attrs.frozen
 class RootsFound:
-    """Digests of the local replicas of some partitions, at this epoch."""
+    """Digests of local replicas at this epoch. `PageMerged` describes the fields."""
 
     epoch: int
     roots: tuple[tuple[int, int], ...]
@@ -88,9 +88,9 @@ class PageMerged:
 
     Attributes:
         token: the token of `MergePage`.
-        reason: why the page was not merged; empty: it was.
-        roots: partitions with the digests of their local replicas.
-        sums: partitions with the digests of the sixteenths of their local replicas.
+        reason: why the page was not merged; empty on success.
+        roots: pairs of a partition and the root digest of its local replica.
+        sums: pairs of a partition and the digests of its 16 subtrees.
         client_load: the `ClientLoad.level` of this node.
     """
 
@@ -103,7 +103,7 @@ class PageMerged:
 
 @attrs.frozen
 class PartitionsPulled:
-    """Reports completely pulled partitions to the replicator; it answers `PartitionsJudged`."""
+    """Reports fully pulled partitions to the replicator. It replies with `PartitionsJudged`."""
 
     reply_to: "Ref[PartitionsJudged]"
     pulled: tuple[Pulled, ...]
@@ -113,7 +113,7 @@ class PartitionsPulled:
 
 @attrs.frozen
 class PartitionsJudged:
-    """The verdict on partitions that were pulled; see `PullVerdict`."""
+    """The replicator's verdict on pulled partitions. `PullVerdict` describes the fields."""
 
     whole: tuple[int, ...]
     lost: tuple[int, ...]

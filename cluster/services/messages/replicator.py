@@ -1,4 +1,4 @@
-"""Messages to the replicator, and its notices about records."""
+"""Messages to the replicator, and its replies and notifications."""
 
 from collections.abc import Callable, Sequence
 from typing import TypeAlias
@@ -60,9 +60,9 @@ PeerMessage: TypeAlias = (
 )
 
 
-@attrs.define  # made for every frame: frozen ones cost three times as much
+@attrs.define  # created per frame, and frozen instances cost three times as much
 class ClientBatch:
-    """The requests of one turn of a client."""
+    """The requests that a client connection submits in one scheduling turn."""
 
     session_id: int
     reply_to: Ref[ToSession]
@@ -70,35 +70,35 @@ class ClientBatch:
     requests: list[ClientRequest | DirectRequest | AboutRequests]
     size_bytes: int
     connection: int = 0
-    """Number of the connection; each new connection of this node gets a higher one."""
+    """The connection's sequence number. Newer connections to this node have higher numbers."""
     on_unanswered: Callable[[int], None] = lambda _: None
-    """Called with the number of requests that want an answer and will get none."""
+    """Called with the number of requests that expect a reply but will not get one."""
     on_taken: Callable[[], None] = lambda: None
-    """Called when the replicator has served or begun its requests, so that more may follow."""
+    """Called once the replicator has served or started the requests, to release backpressure."""
     wants_early: bool = False
-    """Whether the session takes an `EarlyWriteReply`."""
+    """Whether the session accepts an `EarlyWriteReply`."""
     is_ordered: bool = False
-    """Whether the node's own actor `ordered` sends it, which alone may use reserved keys."""
+    """Whether the sender is the local `ordered` actor, the only client allowed reserved keys."""
 
 
 @attrs.frozen
 class ClientGone:
-    """The client's connection ended; its reply cache is dropped some time later."""
+    """A client's connection has closed. Its reply cache is dropped after a delay."""
 
     session_id: int
     connection: int
 
 
 def tell_gone(replicator: Ref[ClientGone], session_id: int, connection: int) -> None:
-    """Send `ClientGone` behind the client's last requests, so that those are still executed."""
+    """Queue `ClientGone` after the client's last requests, so that they are still executed."""
     gone = ClientGone(session_id, connection)
     if not replicator.tell(gone):
-        replicator.tell_control(gone)  # it must not be lost, though the mailbox is full
+        replicator.tell_control(gone)  # the mailbox is full, but this must not be lost
 
 
-@attrs.define  # made for every frame: frozen ones cost three times as much
+@attrs.define  # created per frame, and frozen instances cost three times as much
 class PeerBatch:
-    """Replica messages of a peer that have arrived together."""
+    """Replication messages that arrived together from one peer."""
 
     sender: str
     boot: int
@@ -128,19 +128,19 @@ class WaitIdle(Request[None]):
 
 @attrs.frozen
 class Deliver:
-    """Asks the replicator to write records unchanged to one peer; `Delivered` answers.
+    """Asks the replicator to write records unchanged to one peer. It replies with `Delivered`.
 
     Attributes:
-        reply_to: the actor that is told the outcome.
+        reply_to: the actor that receives the outcome.
         token: identifies the delivery; chosen by the sender.
         node_id: the receiver.
-        keys: at most 1,024.
-        records: one for each key; None: the records in the local table at the time of sending,
-            without the keys that it lacks.
+        keys: the keys to write, at most 1,024.
+        records: one record per key. If None, the records are read from the local table at send
+            time, and missing keys are skipped.
         origin: the reason for the delivery.
-        timeout_s: seconds for the whole delivery, resends included.
-        ring: digest of the ring by which the receiver owns the keys; None: any ring.
-        session_id: the repair session that it is a part of, for the trace; 0: none.
+        timeout_s: timeout for the whole delivery, including resends.
+        ring: digest of the ring in which the receiver owns the keys, or None for any ring.
+        session_id: id of the enclosing repair session, for tracing; 0 if there is none.
     """
 
     reply_to: "Ref[Delivered]"
@@ -161,11 +161,11 @@ class Delivered:
     Attributes:
         token: the token of `Deliver`.
         ok: whether the peer has acknowledged all records.
-        took_s: seconds since it began.
-        keys: how many were sent.
-        bytes: size of the keys and records, without resends.
-        reason: why it failed; empty if it is ok.
-        code: the `FailureCode` of the failure; 0: it is ok.
+        took_s: duration of the delivery.
+        keys: number of keys sent.
+        bytes: size of the keys and records, excluding resends.
+        reason: why the delivery failed; empty on success.
+        code: the `FailureCode`, or 0 on success.
     """
 
     token: int
@@ -185,7 +185,7 @@ class Missed:
         node_id: the owner.
         keys: the keys that it missed.
         records: their records, as written.
-        partitions: partitions of which it missed further writes that could not be listed.
+        partitions: partitions in which it missed other writes that could not be listed.
     """
 
     node_id: str
@@ -196,7 +196,7 @@ class Missed:
 
 @attrs.frozen
 class UncertainWrites:
-    """Reports writes that ended without completing, so that owners may differ."""
+    """Reports partitions in which writes did not complete, so their replicas may differ."""
 
     partitions: tuple[int, ...]
 
@@ -211,7 +211,7 @@ class DigestQuestion(Request[Answer]):
     node_id: str
     request: Question
     ring: int | None = None
-    """Digest of the ring that the question is about; None: the current ring."""
+    """Digest of the ring that the question refers to, or None for the current ring."""
 
 
 @attrs.frozen
@@ -223,10 +223,10 @@ class GetDigests(Request["list[int]"]):
 
 @attrs.frozen
 class GetRootSums(Request["dict[str, int]"]):
-    """Asks `replicator` for the sum of the roots of some partitions, for each of some peers.
+    """Asks `replicator`, for each peer, for the sum of the root digests of the given partitions.
 
-    The answer leaves out peers that need a comparison whatever the sum is: in one of their
-    partitions the digests are stale, or something waits to be purged.
+    The answer omits peers that need a comparison regardless of the sum, because one of their
+    partitions has stale digests or records waiting to be purged.
     """
 
     partitions: dict[str, Sequence[int]]
@@ -234,20 +234,20 @@ class GetRootSums(Request["dict[str, int]"]):
 
 @attrs.frozen
 class ComparedEqual:
-    """Tells `replicator` that replicas of another owner were found equal to the local ones.
+    """Tells `replicator` that a comparison found another owner's replicas equal to the local ones.
 
     Attributes:
         node_id: the other owner.
-        at_ms: wall clock of one of the two nodes, in milliseconds, before the comparison began.
-        partitions: partitions that were compared completely, and for which the other owner queues
-            no hints.
-        except_leaves: `partition * 256 + leaf` of those of their leaves that differed. A leaf also
-            counts as equal if one of the two only lacks tombstones or expired records
-            (`core.replicator.purging.tombstone_gc`).
-        boot: boot of the other owner; 0: unknown.
-        told_ms: the latest known reading of the other owner's clock; 0: none.
-        lacking_leaves: of the equal leaves, those in which one of the two lacks the deleted or
-            expired record of a register; None: this was not checked.
+        at_ms: wall time on either node, in milliseconds, from before the comparison began.
+        partitions: partitions that were fully compared, except those that the other owner excludes
+            from purging (`DigestReply.hinted`).
+        except_leaves: the leaves that differed, each as `partition * 256 + leaf`. A leaf counts as
+            equal if one node only lacks tombstones or expired records (see
+            `core.replicator.purging.tombstone_gc`).
+        boot: the other owner's boot, or 0 if unknown.
+        told_ms: the latest known reading of the other owner's clock, or 0.
+        lacking_leaves: the equal leaves in which either node lacks a deleted or expired register,
+            or None if this was not checked.
         purges_early: whether both nodes purge tombstones early.
         flushes: the other owner's last `DigestReply.flushes`.
     """
@@ -267,23 +267,22 @@ class ComparedEqual:
 class MergeRecords(Request[int]):
     """Asks `replicator` to merge records that an owner has sent on request.
 
-    They are checked like the records of any replica write. The answer is the number of records that
-    changed the table. It fails with `OtherRingError` if the ring by which both nodes own the keys
-    is no longer current.
+    They are validated like any replica write. The answer is the number of records that changed the
+    table. The request fails with `OtherRingError` if `ring` is no longer current.
     """
 
     keys: list[bytes]
     records: list[bytes]
     ring: int | None = None
-    """Digest of the ring by which both own the keys; None: the current ring."""
+    """Digest of the ring in which both nodes own the keys, or None for the current ring."""
 
 
-# --------------------------------------------------------------------------- looking in
+# --------------------------------------------------------------------------- inspection
 
 
 @attrs.frozen
 class GetRecord(Request["bytes | None"]):
-    """Asks `replicator` for the record of a key in its own table."""
+    """Asks `replicator` for a key's record in the local table."""
 
     key: bytes
 
@@ -295,7 +294,7 @@ class RecordPage:
     keys: list[bytes]
     cursor: str
     epoch: int = 0
-    """Of the ring by which this node holds them; 0: none."""
+    """Epoch of this node's current ring, or 0 if it has none."""
     is_recovering: bool = False
     """Whether some of its replicas may still lack keys."""
     voting: int = 0
@@ -304,21 +303,21 @@ class RecordPage:
 
 @attrs.frozen
 class ScanKeys(Request[RecordPage]):
-    """Asks `replicator` for the visible keys in its own table, page by page."""
+    """Asks `replicator` for one page of the visible keys in the local table."""
 
     cursor: str = ""
     limit: int = 100
     prefix: bytes = b""
-    """Only keys that begin with this are wanted."""
+    """Return only keys with this prefix."""
     part: bytes = b""
-    """Only keys that have this somewhere in them are wanted."""
+    """Return only keys that contain this substring."""
     with_claims: bool = False
-    """Whether absent keys are wanted, too, if a client is loading their value."""
+    """Whether to include absent keys whose value a client is loading."""
 
 
 @attrs.frozen
 class CountedKeys:
-    """The counts of some partitions at this node. `RecordPage` explains the other fields."""
+    """Local key counts for some partitions. `RecordPage` describes the other fields."""
 
     counts: list[KeyCount]
     epoch: int
@@ -328,7 +327,7 @@ class CountedKeys:
 
 @attrs.frozen
 class CountKeys(Request[CountedKeys]):
-    """Asks `replicator` to count its visible keys, from a partition on."""
+    """Asks `replicator` to count its visible keys, starting at `partition`."""
 
     partition: int
     selection: KeySelection
@@ -336,7 +335,7 @@ class CountKeys(Request[CountedKeys]):
 
 @attrs.frozen
 class Eviction:
-    """A record that this node evicted, the stamp of its eviction marker, and the marker's age."""
+    """A key that this node evicted, with the stamp and age of its eviction marker."""
 
     key: bytes
     stamp: bytes
@@ -345,7 +344,7 @@ class Eviction:
 
 @attrs.frozen
 class EvictionPage:
-    """Some evictions in order; `last` is the number of the last of them."""
+    """A page of evictions, oldest first. `last` is the sequence number of the final one."""
 
     evictions: list[Eviction]
     last: int
@@ -353,23 +352,23 @@ class EvictionPage:
 
 @attrs.frozen
 class GetEvictions(Request[EvictionPage]):
-    """Asks `replicator` for its evictions after this number, as far as it remembers them."""
+    """Asks `replicator` for the evictions after this sequence number that it still remembers."""
 
     after: int = 0
 
 
 @attrs.frozen
 class GetSlowRequests(Request[list[SlowRequest]]):
-    """Asks `replicator` for the slowest requests that it has coordinated lately, slowest first."""
+    """Asks `replicator` for the slowest requests that it recently coordinated, slowest first."""
 
 
 @attrs.frozen
 class LargeKeys:
-    """The largest records of some partitions, as (bytes, key), largest first.
+    """The largest records in some partitions, largest first.
 
     Attributes:
-        keys: the records; bytes are those of key and record.
-        partition: the partition to continue with; None: these were the last ones.
+        keys: pairs of size and key. The size includes both the key and the record.
+        partition: the partition at which to continue, or None if the scan is complete.
     """
 
     keys: list[tuple[int, bytes]]
@@ -378,36 +377,36 @@ class LargeKeys:
 
 @attrs.frozen
 class FindLargeKeys(Request[LargeKeys]):
-    """Asks `replicator` for its largest visible records, in slices of a few thousand records."""
+    """Asks `replicator` for its largest visible records, scanning a few thousand per request."""
 
     partition: int = 0
-    """The first partition to look at."""
+    """The first partition to scan."""
     limit: int = 20
     over: int = 0
-    """Only records with more bytes are wanted."""
+    """Return only records larger than this many bytes."""
 
 
 @attrs.frozen
 class GetReplicatorStatistics(Request["dict[str, int]"]):
     """Asks `replicator` for its counters and gauges.
 
-    They are named like its metrics, without the prefix.
+    The keys are the metric names without their prefix.
     """
 
 
 @attrs.frozen
 class RecoveryStatus:
-    """How many partitions of this node are recovering, and how many those of its peers.
+    """The recovery state of this node and its peers.
 
     Attributes:
-        recovering: partitions whose local replica is recovering and does not vote.
-        owned: partitions that this node owns.
+        recovering: number of local replicas that are recovering and do not vote.
+        owned: number of partitions that this node owns.
         peers: number of recovering partitions by node, as last reported.
-        without_quorum: partitions whose keys cannot be used at `QUORUM` now.
-        loss: the writes that may be lost; None: there are none, or that was acknowledged.
+        without_quorum: number of partitions that are currently unavailable at `QUORUM`.
+        loss: writes that may be lost, or None if there are none or the loss was acknowledged.
         without_room: the undersized peers that have no room for new keys.
-        is_too_small: whether this node is undersized, and has lately refused records.
-        needing_void: the peers that have announced that they need the void members back.
+        is_too_small: whether this node is undersized and has recently rejected records.
+        needing_void: the peers that report needing the void members to return.
     """
 
     recovering: int
@@ -427,16 +426,16 @@ class AcknowledgeLoss(Request[PossibleLoss | None]):
 
 @attrs.frozen
 class PurgingStatus:
-    """What waits to be purged at this node, and for which comparisons.
+    """The markers that await purging on this node, and the progress of comparisons.
 
     Attributes:
-        marker_bytes: memory of its tombstones, expiry markers and retired registers.
-        compared: by node that shares partitions with it, the sum of their comparisons since it
-            does. Each counts with the share of the leaves that it has found equal.
-        baseline_bytes: for the same nodes, `marker_bytes` at their latest comparison, or when this
+        marker_bytes: memory used by tombstones, expiry markers and retired registers.
+        compared: the number of comparisons with each peer since it began sharing partitions with
+            this node. Each is weighted by the fraction of leaves that it found equal.
+        baseline_bytes: for each such peer, `marker_bytes` at the latest comparison or when this
             node last loaded or pulled replicas, whichever was later.
-        is_disk_behind: whether its journal is far behind, or lacks the current ring.
-        is_full: whether it has lately refused a write for lack of memory.
+        is_disk_behind: whether the journal is far behind or lacks the current ring.
+        is_full: whether this node has recently rejected a write for lack of memory.
     """
 
     marker_bytes: int
@@ -448,17 +447,17 @@ class PurgingStatus:
 
 @attrs.frozen
 class GetPurging(Request[PurgingStatus]):
-    """Asks `replicator` what its purging waits for."""
+    """Asks `replicator` for its purging status."""
 
 
 @attrs.frozen
 class GetRecovery(Request[RecoveryStatus]):
-    """Asks `replicator` how many partitions are recovering."""
+    """Asks `replicator` for its recovery status."""
 
 
 @attrs.frozen
 class Followed:
-    """Tells the replicator that a client follows these partitions.
+    """Subscribes a client's near cache to invalidations for these partitions.
 
     `partitions` is encoded as in `Follow`.
     """

@@ -1,4 +1,4 @@
-"""The message that every starting actor sends to those it depends on."""
+"""The message with which a starting actor catches up on the state that others publish."""
 
 from typing import Generic, TypeVar
 
@@ -11,10 +11,10 @@ News = TypeVar("News")
 
 @attrs.frozen
 class Republish(Generic[News]):
-    """Asks the receiver to publish its current state again, for an actor that has just started.
+    """Asks the receiver to publish its current state again.
 
-    Every actor sends it at every start, so that it has what it needs after a crash, too. `News` is
-    the type of the messages that `to` then gets.
+    An actor sends this to its dependencies each time it starts, so it also catches up after a
+    crash. `News` is the type of the messages that `to` then receives.
     """
 
     to: Ref[News]

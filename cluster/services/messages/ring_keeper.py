@@ -1,4 +1,4 @@
-"""Messages to and from the ring keeper: the ring, votes on it and changes of it."""
+"""Messages to and from the ring keeper: ring announcements, votes and ring changes."""
 
 from collections.abc import Sequence
 from typing import Any
@@ -14,7 +14,10 @@ from cluster.core.ring.ring_spec import RingMember
 
 @attrs.frozen
 class FrameObserved:
-    """Tells the ring keeper which ring a frame named: another one, or one that was decided."""
+    """Tells the ring keeper which ring a peer is using, according to a frame header.
+
+    It is sent if that ring differs from the local one, or confirms a ring decided by vote.
+    """
 
     sender: str
     epoch: int
@@ -23,14 +26,14 @@ class FrameObserved:
 
 @attrs.frozen
 class MemberMet:
-    """A member introduced itself, with the ring that it knows (epoch 0: none).
+    """A member has introduced itself. `epoch` is 0 if it has no ring.
 
     Attributes:
         entry: the member's description of itself.
         epoch: epoch of its ring.
         digest: digest of its ring.
-        known_there: ids of all nodes that it knows.
-        known_here: ids of all nodes that this one knows.
+        known_there: ids of all nodes known to that member.
+        known_here: ids of all nodes known to this node.
     """
 
     entry: MemberEntry
@@ -42,15 +45,15 @@ class MemberMet:
 
 @attrs.frozen
 class RingHeard:
-    """A peer sent its ring, not yet checked, and the boots of its members at bootstrap."""
+    """A peer has sent its ring, not yet validated, and the boots of the bootstrap members."""
 
     sender: str
     view: list[Any]
     founding: list[tuple[str, int]] = attrs.field(factory=list)
     driver: str = ""
-    """Id of the node that has proposed the ring change under way, as far as the peer knows."""
+    """Id of the node that proposed the ring change in progress, as far as the peer knows."""
     skipped_epoch: int = 0
-    """The first ring that the peer has skipped as a founder; 0: none."""
+    """The first epoch that the peer skipped as a bootstrap node, or 0."""
 
 
 @attrs.frozen
@@ -71,25 +74,26 @@ class VoteHeard:
 
 @attrs.frozen
 class RingChanged:
-    """A new ring is current. It is immutable, and published to every actor that routes by it."""
+    """Announces the current ring, which is immutable, to every actor that routes by it."""
 
     view: RingView
     founding: tuple[tuple[str, int], ...] = attrs.field(default=(), eq=False)
-    """The boots of its members at bootstrap, as far as they are known."""
+    """The boots of the members at bootstrap, where known."""
     confirmed: bool = True
-    """Whether it is certain that this node did not work by a later ring in an earlier boot. Until
-    it is, the node coordinates and takes writes, but pulls nothing, and its replicas do not vote.
-    The message is sent again when this changes."""
+    """Whether this node is known not to have used a later ring in an earlier boot. Until then, it
+    coordinates requests and accepts writes, but does not pull, and its replicas do not vote. The
+    message is sent again when this changes."""
     has_bootstrapped_again: bool = False
-    """Whether it is proven that this node has bootstrapped a cluster that already existed, so that
-    the records of that time are stray writes. The replicator is told again when this changes."""
+    """Whether this node is proven to have bootstrapped a cluster that already existed, which makes
+    its records from that period stray writes. The replicator is notified again when this
+    changes."""
 
 
 @attrs.frozen
 class VoteCast:
     """Gives the replicator a `RingConsensus.vote_row`, to be saved with its ring and records.
 
-    It precedes the `RingChanged` of its ring, so no flush has a ring with the vote of an older one.
+    It is sent before the matching `RingChanged`, so no flush saves a ring with an outdated vote.
     """
 
     row: Sequence[Any]
@@ -97,14 +101,14 @@ class VoteCast:
 
 @attrs.frozen
 class TargetProgress:
-    """A target member reports how many partitions it lacks, in this boot; 0: it is synced."""
+    """A target member reports how many partitions it still lacks in this boot; 0 means synced."""
 
     epoch: int
     node_id: str
     boot: int
     unsynced: int
     waits_for_disk: bool = False
-    """Whether it has all of them, but not on its disk."""
+    """Whether it has pulled all of them but not yet saved them to disk."""
 
 
 @attrs.frozen
@@ -116,21 +120,20 @@ class RingStatus:
     known: int
     conflict: str
     yields: bool = True
-    """Whether this node has to give up its ring in the conflict, if there is one."""
+    """If there is a conflict, whether this node must give up its ring."""
     confirmed: bool = True
-    """Whether it is certain that no earlier boot worked by a later ring; see `RingChanged`."""
+    """Whether no earlier boot can have used a later ring; see `RingChanged`."""
     unsynced: dict[str, int] = attrs.field(factory=dict)
-    """During a ring change: partitions that each target member still lacks; -1 if it has not
-    reported."""
+    """During a ring change, how many partitions each target member lacks; -1 until it reports."""
     driver: str = ""
     """Id of the change driver; empty if no change is under way or the driver is unknown."""
     waits_for: tuple[str, ...] = ()
     """Ids of unreachable nodes that must come back before the change can end."""
     obstacle: str = ""
-    """Why there will be no ring without an operator's help, and what to do. Empty if there is a
-    ring, or if this node knows no such reason."""
+    """Why no ring can form without operator action, and what to do. Empty if there is a ring or no
+    known obstacle."""
     waits_for_disks: tuple[str, ...] = ()
-    """Ids of target members whose disks have to take their replicas before the change can end."""
+    """Ids of target members that must save their replicas to disk before the change can end."""
 
 
 @attrs.frozen
@@ -143,22 +146,22 @@ class ChangeAnswer:
     """The answer to a request for a ring change."""
 
     refused: str
-    """Why nothing has changed; empty: the change is decided."""
+    """Why the request was refused; empty if the change was decided."""
 
     epoch: int
-    """Epoch of the current ring at the node that answered; 0: it has none."""
+    """Epoch of the answering node's current ring, or 0 if it has none."""
 
 
 @attrs.frozen
 class ChangeRing(Request[ChangeAnswer]):
-    """Asks `ring_keeper` to make these members the ring members."""
+    """Asks `ring_keeper` to start a ring change to the `target` members."""
 
     epoch: int
-    """Epoch of the stable ring for which this was planned; with any other ring, it is refused."""
+    """Epoch of the stable ring on which the plan is based. Any other ring causes a refusal."""
     target: tuple[RingMember, ...]
     """All ring members after the change."""
     removed: tuple[str, ...] = ()
-    """Members that count as dead; the change does not wait for their replicas."""
+    """Members to treat as dead. The change does not wait for their replicas."""
     loss: bool = False
     """Whether to accept the loss of records that only the removed members hold."""
 
@@ -168,18 +171,18 @@ class CancelChange(Request[ChangeAnswer]):
     """Asks `ring_keeper` to cancel the ring change under way and keep the previous members."""
 
     epoch: int = 0
-    """Epoch of the change that is meant; with any other ring, it is refused. 0: any change."""
+    """Epoch of the change to cancel, or 0 for any change. A different epoch causes a refusal."""
 
 
 @attrs.frozen
 class ReturnToRing(Request[ChangeAnswer]):
-    """Asks `ring_keeper` to give this node, which is void, the place of its placeholder."""
+    """Asks `ring_keeper` to let this void node replace its placeholder in the ring."""
 
 
 @attrs.frozen
 class WaitRingHeard(Request[None]):
-    """Asks `ring_keeper` whether this node may exit: no ring decision may be lost with it.
+    """Asks `ring_keeper` to answer once this node can exit without losing a ring decision.
 
-    It answers at once unless this node has left the ring. Then it answers once a majority of the
-    ring members know that, since this node may be the only one that does.
+    It answers immediately unless this node has left the ring. In that case it waits until a
+    majority of the ring members know, since this node may be the only one that does.
     """
