@@ -1,15 +1,18 @@
-"""The read half of the coordinator: asks enough owners, one more if they are slow, and compares.
+"""The coordinator's read path: queries enough owners, and compares their records.
 
-Requests of one batch share a round if they need equally many answers. If its keys have different
-owners, `mixed_reads` takes it over. Keys whose owners change or recover their replicas, and keys
-whose replicas differ, have rounds by owners.
+Invariant: at QUORUM or ALL, a read returns a record only once a quorum has it or a newer one.
 
-Quick owners are asked in turn, so that the read load spreads over replicas. Slow owners are asked
-last (`peer_latency`). When the answers take long, one more owner is asked, as far as the budget
-allows (`hedging`): a replica that is slow or hangs costs a hedge, not a stall.
+Example: n1 reads its own replica and queries n2. If they agree, the read is complete. If n2 has a
+newer record, n1 writes it back to a quorum before answering.
 
-A write that must not guess its stamp reads, too (stage ASKING_FIRST, `stamps_only`): it asks the
-owners for their highest stamps, and goes on as `WriteFinal` once the clock has observed them.
+* Requests from one batch share a round if they need the same number of answers. A round whose keys
+  have different owners is passed to `mixed_reads`. Keys whose owners are changing or recovering, or
+  whose replicas differ, get a separate round per set of owners.
+* Fast owners are queried in rotation to spread the load, and slow ones last (`peer_latency`). If an
+  answer is late, another owner is queried within a budget (`hedging`), so that a slow or hung
+  replica does not stall the read.
+* A write that cannot guess its stamp also starts here (ASKING_FIRST, `stamps_only`). It reads the
+  owners' highest stamps, and continues as `WriteFinal` once the clock has observed them.
 """
 
 from collections.abc import Mapping, Sequence
@@ -50,7 +53,7 @@ from cluster.core.values import Level, NodeId
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class ReadCoordinator(RequestHandler[ReadRound]):
-    """Read rounds of one node."""
+    """Handles the read rounds of one node."""
 
     _output: Output
     _old_peers: OldPeers
@@ -63,14 +66,15 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def submit(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]], *, may_mix: bool = True
     ) -> None:
-        """Put the keys of a request into rounds that are sent with the next `flush`.
+        """Add a request's keys to rounds, which start with the next `flush`.
 
         Args:
-            request: gets one part per round; keys of groups with too few reachable owners fail.
-            groups: indices of the request's keys by group of partitions.
+            request: gets one part for each round that it joins. Keys fail if too few of their
+                owners are reachable.
+            groups: the indices of the keys to read, by partition group.
             may_mix: whether keys with different owners may share a round.
         """
-        if not request.records:  # else some of its keys were read in another way
+        if not request.records:  # otherwise keep the results of its earlier rounds
             request.records = [None] * len(request.keys)
         routed = self._admitted(request, groups)
         bytes_max = self._settings.round_bytes_max
@@ -98,14 +102,14 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def _admitted(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
     ) -> list[tuple[Route, Sequence[int]]]:
-        """Fail the keys that cannot be read now; returns the others with their routes."""
+        """Fail the keys that cannot be read now, and return the others with their routes."""
         found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = self._routes.route(group)
             if route.current_only is not None and request.level == Level.ONE:
-                # While the owners change, one of the current owners is enough for level ONE.
+                # During a ring change, any one of the current owners satisfies ONE.
                 route = route.current_only
-            if self._replicas.is_disk_stuck:  # then local replicas of reserved keys have no vote
+            if self._replicas.is_disk_stuck:  # a stuck disk removes the local vote on reserved keys
                 route = self._replicas.route_for(request.keys[0], route)
             if route.serves[request.level]:
                 found.append((route, indices))
@@ -114,7 +118,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         return found
 
     def _new_round(self, route: Route, request: PendingRequest) -> ReadRound:
-        """Make a round for this route. Recovering owners count as having refused it."""
+        """Create a round for a route, with its recovering owners marked as having refused."""
         need = route.needed[request.level]
         joint = route.joints[request.level]
         round_ = ReadRound(
@@ -126,18 +130,18 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             joint=joint,
         )
         for node in route.recovering:
-            if joint is None or node not in joint.target:  # a target owner may count all the same
+            if joint is None or node not in joint.target:  # a target owner may still count
                 round_.refused[node] = FailureCode.WARMING
         return round_
 
     def read_again(self, request: PendingRequest, index: int, refusers: tuple[NodeId, ...]) -> None:
-        """Read one key of a request that is under way already; see `ReadAgain`."""
+        """Reread one key of a request in progress; see `ReadAgain`."""
         request.refusers = refusers
         group = next(iter(self._routes.groups_of([request.keys[index]])))
         self.submit(request, {group: (index,)}, may_mix=not refusers)
 
     def read_apart(self, request: PendingRequest, indices: Sequence[int]) -> None:
-        """Read keys of a request in rounds of their own owners."""
+        """Read keys of a request in unmixed rounds, one per set of owners."""
         self.submit(request, self._routes.groups_among(request.keys, indices), may_mix=False)
 
     def start(self, round_: ReadRound) -> None:
@@ -159,11 +163,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._fail_if_hopeless(round_)
 
     def _ask_first_owners(self, round_: ReadRound) -> None:
-        """Ask as many owners as the round still needs, and plan a hedge if there are more."""
+        """Ask as many owners as the round still needs, and schedule a hedge if others remain."""
         now = self._time.now
         others = self._rounds.peer_latency.order(self._others(round_), self._turns.next(now))
-        # A read that begins again first asks the owners that refused its write-back. Without
-        # their newer record it could find the same outdated one for ever.
+        # A reread first asks the owners that refused its write-back. Without their newer record, it
+        # could keep finding the same stale one.
         refusers = round_.parts[0].request.refusers
         if refusers:
             others = sorted(others, key=lambda node: node not in refusers)
@@ -171,8 +175,8 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if round_.joint is None:
             first = others[: round_.need - len(round_.answers)]
         elif awaits_refuser:
-            first = others[:1]  # the others follow its answer: they may be enough without it
-        else:  # the owners change, so the read needs a quorum of the old and of the new ones
+            first = others[:1]  # wait for it, or the others could form a quorum without it
+        else:  # during a ring change, the read needs quorums of the current and target owners
             answered = self._settings.node_id if round_.answers else None
             recovering = self._routes.of_key(round_.keys[0]).recovering
             chosen = round_.joint.choose(others, answered, recovering)
@@ -186,7 +190,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 self._probe_slow_owner(round_, [node for node in others if node not in first])
 
     def _read_own(self, round_: ReadRound, own: NodeId) -> None:
-        """Count the local replicas as the first answer, unless they have no vote."""
+        """Count the local replicas as the first answer, unless they are non-voting."""
         keys = round_.keys
         non_voting = self._replicas.non_voting_in(keys)
         if non_voting and not counts(own, non_voting, round_.joint):
@@ -201,7 +205,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             round_.left_out.note(left_out, self._time.wall_ms)
 
     def _probe_slow_owner(self, round_: ReadRound, others: Sequence[NodeId]) -> None:
-        """Also ask a slow owner that was not asked for a while: it may be quick again."""
+        """Also ask a slow owner that has not been tried recently, in case it has recovered."""
         node = self._rounds.peer_latency.to_try(others, self._time.now)
         if node is not None:
             self._counters.reads_timing += 1
@@ -211,7 +215,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._output.send((node,), round_.question(node, self._time.now))
 
     def _ask_another(self, round_: ReadRound) -> None:
-        """Ask one more reachable owner that was not asked yet, if there is one."""
+        """Ask one more reachable owner, if any has not been asked yet."""
         node = self._next_unasked(round_)
         if node is not None:
             self._ask(round_, node)
@@ -221,19 +225,19 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         return next((node for node in others if node not in round_.asked), None)
 
     def _others(self, round_: ReadRound) -> tuple[NodeId, ...]:
-        """The other owners that are reachable and not known to be recovering their replicas."""
+        """Return the other owners that are reachable and not known to be recovering."""
         others = self._routes.to(round_.owners).others
         return others if not round_.refused else tuple(filter(round_.may_answer, others))
 
     # ------------------------------------------------------------------ answers
 
     def refused(self, round_: ReadRound) -> None:
-        """Ask another owner after a refusal; fail at once if too few are left."""
+        """Ask another owner after a refusal, and fail the round if too few remain."""
         self._ask_another(round_)
         self._fail_if_hopeless(round_)
 
     def on_answer(self, round_: ReadRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Count the answer of an owner, and finish the round if it was the last one needed."""
+        """Count an answer, and finish the round if it is complete. Return False if invalid."""
         if not isinstance(reply, ReplicaReadReply) or sender not in round_.asked:
             return False
         if not round_.awaits(sender) or reply.after != round_.covered(sender):
@@ -259,15 +263,12 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._rounds.close(round_)
             self._finish(round_)
         elif round_.joint is not None and not any(map(round_.awaits, round_.asked)):
-            self._ask_another(round_)  # an owner's answer counts for less than expected
+            self._ask_another(round_)  # the answers so far do not satisfy both quorums
             self._fail_if_hopeless(round_)
         return True
 
     def _finish(self, round_: ReadRound) -> None:
-        """Close the parts of a complete round: reads get their records.
-
-        Writes that have asked for stamps first are sent next: the clock has observed the answers.
-        """
+        """Finish a round: give reads their records, and continue writes that asked first."""
         if not round_.asked.keys() <= round_.answers.keys():
             self._note_missing(round_)
         if round_.stamps_only:
@@ -278,24 +279,26 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._settle(round_, self._give_records)
 
     def _continue_write(self, _round: ReadRound, part: RequestPart) -> None:
-        """Write the keys of a request whose owners have told their highest stamps."""
+        """Continue a write whose owners have reported their highest stamps."""
         self._agenda.append(WriteFinal(part.request, part.indices))
 
     def _give_records(self, round_: ReadRound, part: RequestPart) -> None:
-        """Give a request the records of its keys."""
+        """Copy a part's records from the round into its request."""
         request = part.request
-        found = round_.found if request.kind is None else list(round_.with_watermarks)  # a fill
-        if len(part.indices) == len(found) == len(request.keys):  # the round is just this request
+        # Only a fill has a `kind` here. It must stamp its records above any eviction watermark.
+        found = round_.found if request.kind is None else list(round_.with_watermarks)
+        if len(part.indices) == len(found) == len(request.keys):  # the request has the whole round
             request.records = found
         else:
             for position, index in enumerate(part.indices, part.start):
                 request.records[index] = found[position]
 
     def _compare(self, round_: ReadRound) -> ReadOutcome:
-        """Compare the answers, and follow up the keys whose replicas differ.
+        """Compare the answers, and queue follow-ups for keys whose replicas differ.
 
-        A record that no write quorum has is written back before the read answers. Other owners that
-        lack a record are repaired later. A register without a quorum goes on through Paxos.
+        A record that is not on a write quorum is written back before the read is answered.
+        Otherwise, stale owners are repaired later. A register without a quorum is resolved through
+        Paxos.
         """
         outcome = round_.resolve()
         self._report_stale(round_, outcome)
@@ -319,7 +322,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         return outcome
 
     def _report_stale(self, round_: ReadRound, outcome: ReadOutcome) -> None:
-        """Report the replicas that are repaired because of a read, before or after its answer."""
+        """Report the stale replicas that this read repairs, whether before or after its reply."""
         repaired = list(outcome.repair.items()) if self._settings.read_repair else []
         for holders, positions in outcome.write_back.items():
             behind = tuple(node for node in round_.answers if node not in holders)
@@ -332,7 +335,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         ]
 
     def _note_missing(self, round_: ReadRound) -> None:
-        """Record how long the missing owners have taken, and count a hedge that answered."""
+        """Record the wait for owners that have not answered, and count a successful hedge."""
         now = self._time.now
         for node, asked_at in round_.asked.items():
             if node not in round_.answers and node not in round_.begun:
@@ -340,13 +343,13 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         if not all(map(round_.awaits, round_.hedges)):
             self._counters.read_hedges_won += 1
 
-    # ------------------------------------------------------------------ time and peers
+    # ------------------------------------------------------------------ timers and peers
 
     def early(self, round_: ReadRound) -> None:
-        """Ask one more owner, if the hedge budget allows it."""
+        """Hedge the read by asking one more owner, if the budget allows."""
         next_at = self._hedging.due_at(self._time.now)
         if self._time.now > round_.early_at + self._hedging.delay_s:
-            round_.early_at = next_at  # this node itself was busy: take its mail first
+            round_.early_at = next_at  # this node was busy, so the answer may be in its mailbox
             return
         round_.early_at = inf
         self._note_missed(round_)
@@ -362,13 +365,13 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._ask(round_, node)
 
     def _note_missed(self, round_: ReadRound) -> None:
-        """Register silent owners as slow, so that others are asked first from now on."""
+        """Mark owners that have not answered as slow, so that others are asked first."""
         for node, asked_at in round_.asked.items():
             if node not in round_.answers and node not in round_.begun:
                 self._rounds.peer_latency.missed(node, self._time.now - asked_at)
 
     def restart(self, round_: ReadRound) -> None:
-        """Ask the owners of the current ring instead."""
+        """Close a round, and resubmit its keys to the owners in the current ring."""
         self._rounds.close(round_)
         for part in round_.parts:
             if part.open:
@@ -393,7 +396,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._rounds.close(round_)
 
     def peer_down(self, node: NodeId) -> None:
-        """Ask other owners instead of this peer; fail at once where too few are left."""
+        """Ask other owners in place of an unreachable peer, and fail rounds with too few left."""
         for round_ in self._rounds.of(ReadRound):
             if node in round_.asked and round_.awaits(node):
                 del round_.asked[node]
@@ -401,11 +404,11 @@ class ReadCoordinator(RequestHandler[ReadRound]):
                 self._fail_if_hopeless(round_)
 
     def _fail_if_hopeless(self, round_: ReadRound) -> None:
-        """Fail a round if too few owners have answered or can still answer."""
+        """Fail a round if the owners that have answered or still can answer are not a quorum."""
         able = {*round_.answers, *self._others(round_)}
         if round_.answers.is_quorum(round_.need, round_.joint, able):
             return
-        # This route is only for the error text: it has the owners as this round has found them.
+        # This route is only used for the error message. It reflects what this round has seen.
         route = attrs.evolve(
             self._routes.to(round_.owners),
             reachable=len(able),

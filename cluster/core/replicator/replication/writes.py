@@ -1,24 +1,21 @@
-"""The write half of the coordinator: one round to all owners, restamps, resends to stragglers.
+"""The coordinator's write path: sends records to all owners, and acts on their answers.
 
-If an owner holds a record of level LINEARIZABLE for a key, or has promised a ballot for it, the key
-leaves its round and continues as a register. The local replica is checked for that before anything
-is sent, except in large rounds (`LARGE_KEYS`).
+Invariant: a write gets a new stamp only if no quorum read can have returned it under the old one.
 
-Requests of one batch share a round if they need equally many acks, whichever nodes own their keys
-(`shares`). Only keys whose owners change or recover their replicas have rounds by owners. After its
-requests are answered, a round stays open for its `stragglers`.
+Example: n1 stamps a QUORUM write from its clock (a *guess*), stores it, and sends it to n2 and n3.
+The ack of n2 completes it, and the round stays open for n3 (`stragglers`). If both had refused it
+because of a newer record (`higher`), n1 would write it again under a *final* stamp, which never
+changes. `verdict` makes these decisions, and this module executes them.
 
-A write of room keys (`reserved_keys`) fails as soon as a single owner is full, which would
-otherwise take pages without a limit. So it waits for all reachable owners, until its first resend.
-
-In a stream of small writes, only the `quickest` owners get each round at once.
-
-Enough plain acks complete a round (`WriteRound.take`). For a key that an owner refuses, because it
-has a newer record or a promise (`higher`), `verdict` decides; this module carries that out.
-
-A *guess* is a write that was stamped without asking the owners; it is restamped if a majority
-refuses it. A *final* stamp never changes. A round is *mixed*, and has `shares`, if its keys have
-different owners. A *delivery* brings existing records to one peer in the background.
+* Requests from one batch share a round if they need the same number of acks. The round is *mixed*
+  if its keys have different owners (`shares`). Keys whose owners are changing or recovering get a
+  separate round per set of owners.
+* If an owner holds a LINEARIZABLE record or a promise for a key, the key leaves its round and
+  continues as a register. The local replica is checked before sending, except in large rounds.
+* A write of room keys (`reserved_keys`) fails if any owner is full, because that owner would
+  otherwise accept unlimited pages. So it waits for all reachable owners, until its first resend.
+* In a stream of small writes, only the `quickest` owners get each round immediately.
+* A *delivery* sends existing records to one peer in the background.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -84,19 +81,19 @@ from cluster.core.storage.record import stamp_of
 from cluster.core.values import BootId, NodeId, Stamp
 
 _FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
-"""Refusals that a replica would repeat at every resend: a delivery to it alone fails with them."""
+"""Refusals that a resend cannot fix, so a delivery fails immediately."""
 
 LARGE_KEYS: Final = 100
-"""A round with this many keys or more is sent before it is applied to the local replica."""
+"""Rounds with at least this many keys are sent before they are applied locally."""
 
 SMALL_KEYS_MAX: Final = 8
 SMALL_BYTES_MAX: Final = 4096
-"""Limits of a round that may be held for the owners that a majority does not need."""
+"""Size limits for rounds that may be delayed for owners outside the fastest quorum."""
 
 
 @attrs.define(eq=False, repr=False, kw_only=True)
 class WriteCoordinator(RequestHandler[WriteRound]):
-    """Write rounds of one node."""
+    """Handles the write rounds of one node."""
 
     _output: Output
     _old_peers: OldPeers
@@ -104,7 +101,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     _stragglers: Stragglers
     _quickest: QuickestOwners = attrs.field(factory=lambda: QuickestOwners(HELD_S), init=False)
     unapplied: list[WriteRound] = attrs.field(factory=list, init=False)
-    """Large rounds that were sent and are not applied to the local replica yet."""
+    """Large rounds that have been sent but not yet applied to the local replica."""
 
     # ------------------------------------------------------------------ requests
 
@@ -119,19 +116,18 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         is_admitted: bool = False,
         may_mix: bool = True,
     ) -> None:
-        """Put records of a request into rounds that are sent with the next `flush`.
+        """Add a request's records to rounds, which start with the next `flush`.
+
+        Keys fail if too few of their owners are reachable or, for a set, have room.
 
         Args:
-            request: gets one part per round; keys of groups with too few reachable owners fail.
-            groups: indices of the request's keys by group of partitions. Each of these keys has a
-                record.
-            records: by index of the key.
-            kind: of the records.
-            origin: an `Origin`.
-            is_admitted: whether it is too late to refuse a key, as when an owner may have it.
+            request: gets one part for each round that it joins.
+            groups: the indices of the keys to write, by partition group.
+            records: the records by key index; not None for any index in `groups`.
+            kind: whether the stamps are guessed or final; see `WriteKind`.
+            origin: the reason for the write, as an `Origin`.
+            is_admitted: skip those checks, for example because an owner may already have the key.
             may_mix: whether keys with different owners may share a round.
-
-        A set fails if too few owners have room for it.
         """
         if not request.size_bytes:
             request.size_bytes = sum(map(len, filter(None, records)))
@@ -181,10 +177,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def admit_to_ask(
         self, request: PendingRequest, groups: Mapping[int, Sequence[int]]
     ) -> Mapping[int, Sequence[int]]:
-        """Return the keys of a write that may ask their owners for stamps; fail the others.
+        """Return the keys that may go on to ask their owners for stamps, and fail the others.
 
-        Only a node that evicts checks for room this early. If peers take the room meanwhile, the
-        write waits for more.
+        Only an evicting node checks for room this early. If peer writes use up the room in the
+        meantime, the write waits for eviction.
         """
         if not self._replicas.evicts:
             return groups
@@ -193,10 +189,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return self._routes.groups_among(request.keys, admitted) if admitted else {}
 
     def write_final(self, request: PendingRequest, indices: Sequence[int]) -> None:
-        """Stamp and write keys whose owners were asked for their highest stamps first.
+        """Stamp and write keys after their owners have reported their highest stamps.
 
-        The clock has observed the answers, and observes the local replicas here. So its next stamp
-        is above every complete write, and is final.
+        The clock has observed those answers, and observes the local replicas here. Its next stamp
+        is therefore above every completed write, and can be final.
         """
         replicas = self._replicas.table.peek_many([request.keys[at] for at in indices])
         held = list(filter(None, replicas))
@@ -208,11 +204,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         else:
             kind = WriteKind.FINAL
             records = self._stamped(request, unsent, final_stamp)
-        # A node that evicts has admitted the keys before they asked.
+        # An evicting node has already admitted the keys in `admit_to_ask`.
         self.submit_some(request, records, kind, Origin.CLIENT, is_admitted=self._replicas.evicts)
 
     def restamp(self, request: PendingRequest, records: Mapping[int, bytes]) -> None:
-        """Write records of a request, by index, under a new and final stamp."""
+        """Write records, given by key index, under a new final stamp."""
         final = self._stamped(request, records, final_stamp)
         self.submit_some(request, final, WriteKind.FINAL, Origin.CLIENT)
 
@@ -222,7 +218,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         records: Mapping[int, bytes],
         pack: Callable[[int, BootId], Stamp],
     ) -> dict[int, bytes]:
-        """Give records of a request, by index, a stamp above all that this node has seen."""
+        """Return the records, by key index, with a new stamp above all that the clock has seen."""
         new_stamp = pack(self._clock.tick(self._time.wall_ms), self._settings.boot)
         request.restamp(list(records), new_stamp)
         return {index: new_stamp + record[STAMP_BYTES:] for index, record in records.items()}
@@ -237,7 +233,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         is_admitted: bool = True,
         may_mix: bool = True,
     ) -> None:
-        """Put some records of a request, by index, into rounds; `submit` explains the arguments."""
+        """Like `submit`, but for a mapping from key index to record."""
         groups = self._routes.groups_among(request.keys, sorted(records))
         column = list(map(records.get, range(len(request.keys))))
         self.submit(request, groups, column, kind, origin, is_admitted=is_admitted, may_mix=may_mix)
@@ -250,11 +246,11 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         *,
         is_admitted: bool,
     ) -> list[tuple[Route, Sequence[int]]]:
-        """Fail the keys that cannot be written now; returns the others with their routes."""
+        """Fail the keys that cannot be written now, and return the others with their routes."""
         found: list[tuple[Route, Sequence[int]]] = []
         for group, indices in groups.items():
             route = self._routes.route(group)
-            if self._replicas.is_disk_stuck:  # then local replicas of reserved keys have no vote
+            if self._replicas.is_disk_stuck:  # a stuck disk removes the local vote on reserved keys
                 route = self._replicas.route_for(request.keys[0], route)
             if is_admitted:  # it may have taken effect, so "nothing was done" would be wrong
                 found.append((route, indices))
@@ -282,7 +278,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 index: records[index] or b"" for index in sorted({*indices} - {*fitting})
             }
             size = sum(map(len, without_room.values()))
-            # Owners that have room also tell their stamps, so the write can be final.
+            # The owners' answers include their stamps, so the write can then be final.
             self._room.seek(
                 request, route, list(without_room), size, Restamp(request, without_room)
             )
@@ -297,18 +293,18 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ sending
 
     def start(self, round_: WriteRound) -> None:
-        """Apply a round to the local replica, send it to the other owners, and count this answer.
+        """Apply a round locally, send it to the other owners, and count the local answer.
 
-        A large round is only sent here; the next `flush` applies it.
+        Large rounds are only sent; the next `flush` applies them locally.
         """
         self._counters.rounds += 1
-        if round_.is_mixed:  # it gets `shares` if its keys turn out to have different owners
+        if round_.is_mixed:  # `spread` sets `shares` if the keys do have different owners
             round_.spread(self._routes.owners_of(round_.keys))
         if round_.shares is not None:
-            # After this time, `early` answers each request without waiting for the others.
+            # From then on, each request is answered without waiting for the others (`early`).
             round_.early_at = self._time.now + TOGETHER_S
         self._rounds.open(round_)
-        if len(round_.keys) >= LARGE_KEYS:  # the other owners work on it while this node does
+        if len(round_.keys) >= LARGE_KEYS:  # send first, so that all owners work in parallel
             self._send(round_)
             self.unapplied.append(round_)
             return
@@ -320,9 +316,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._count(round_, own)
 
     def _send(self, round_: WriteRound) -> None:
-        """Send a round to the reachable owners; slower ones may get it a moment later."""
+        """Send a round to the reachable owners, possibly with a short delay for slower ones."""
         others = self._routes.reached(round_.owners)
-        if round_.answers:  # a push may know of owners that have the records already
+        if round_.answers:  # a push can start with acks from owners that have the records
             others = list(filter(round_.awaits, others))
         if not others:
             return
@@ -342,19 +338,19 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ the local replica
 
     def take_unapplied(self) -> list[WriteRound]:
-        """Take the large rounds that were sent. The caller has to pass each to `apply_own`."""
+        """Remove and return the unapplied rounds. The caller must pass each to `apply_own`."""
         unapplied = self.unapplied
         self.unapplied = []
         return unapplied
 
     def offered_to_own_replica(self) -> Iterator[WriteRound]:
-        """Yield the open rounds that the local replica was offered; it may not have taken them."""
+        """Yield the open rounds already offered to the local replica, accepted or not."""
         for round_ in self._rounds.of(WriteRound):
             if round_.round_id in self._rounds and round_ not in self.unapplied:
                 yield round_
 
     def unapplied_growth(self) -> int:
-        """By how many bytes the unapplied rounds will make the local replicas larger."""
+        """Return the number of bytes that the unapplied rounds will add to the local replicas."""
         own = self._settings.node_id
         return sum(
             self._replicas.table.growth(each.share(own, each.keys), each.share(own, each.records))
@@ -363,14 +359,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         )
 
     def apply_own(self, round_: WriteRound) -> None:
-        """Apply a round to the local replica and count the answer, unless it has answered."""
+        """Apply a round to the local replica, unless it has answered, and count the result."""
         own = self._apply(round_)
-        # A large round is applied after its start, and its deadline may have ended it meanwhile.
+        # A large round is applied after it starts, so it may have timed out by now.
         if own is not None and round_.round_id in self._rounds:
             self._count(round_, own)
 
     def _apply(self, round_: WriteRound) -> QuorumAnswer[Refusals] | None:
-        """Apply a round to the local replica; returns its answer, None if it does not take it."""
+        """Apply a round to the local replica. Return its answer, or None if it was not applied."""
         own = self._settings.node_id
         if own not in round_.owners or (round_.answers and not round_.awaits(own)):
             return None
@@ -379,7 +375,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         origin = round_.origin
         memory_limit = self._replicas.memory_limit
         if self._routes.closed and self._routes.is_closed(keys):
-            return None  # as a new owner, this node takes no writes yet
+            return None  # this node is a new owner that does not accept writes yet
         if memory_limit is not None and not memory_limit.has_room_for(keys, records, origin):
             round_.refused[own] = FailureCode.FULL  # the other owners may be enough
             self._rounds.recent_refusals.note_refusal(own, self._time.now)
@@ -388,7 +384,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         higher = self._replicas.write(keys, records, origin, is_recount=is_recount)
         refused = ACK
         if higher:
-            # A record that this replica held before a newer one replaced it counts as acked.
+            # A record counts as acked if this replica held it before a newer one replaced it.
             higher, forgotten = self._replicas.table.overwritten.refused_among(
                 keys, records, higher
             )
@@ -396,10 +392,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return QuorumAnswer(own, self._settings.boot, self._replicas.non_voting_in(keys), refused)
 
     def _hand_over_registers(self, round_: WriteRound, own: QuorumAnswer[Refusals]) -> bool:
-        """Hand the registers among a client's writes over before anything is sent.
+        """Move any registers in a client's round to Paxos, before anything is sent.
 
         Returns:
-            Whether there were any. Then the other keys continue in a new round.
+            Whether there were any. If so, the round is closed and its other keys move to a new one.
         """
         registers = [position for position, held in own.content.higher.items() if is_ballot(held)]
         if not registers or round_.origin != Origin.CLIENT:
@@ -414,7 +410,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     # ------------------------------------------------------------------ answers
 
     def on_answer(self, round_: WriteRound, sender: NodeId, reply: NodeReply) -> bool:
-        """Count the answer of an owner; False if it is invalid."""
+        """Count an owner's answer. Return False if it is invalid."""
         if not isinstance(reply, ReplicaWriteReply):
             return False
         refused = ACK
@@ -422,17 +418,17 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             higher = round_.blocked(sender, reply.higher)
             if higher is None:
                 return False
-            # Owners of release 0.2.0 do not say what they may have forgotten, so it is estimated.
+            # Release 0.2.0 does not report `forgotten`, so estimate it.
             forgotten = reply.forgotten or self._old_peers.forgotten(reply.boot, self._time.wall_ms)
             refused = Refusals(higher, forgotten)
         non_voting = reply.warming
         if non_voting and round_.kind is WriteKind.COPY and len(round_.owners) == 1:
-            non_voting = FULL_VOTE  # a push to one owner needs no vote, only its arrival
+            non_voting = FULL_VOTE  # a push to a single owner only has to arrive
         self._count(round_, QuorumAnswer(sender, reply.boot, non_voting, refused))
         return True
 
     def refused(self, round_: WriteRound) -> None:
-        """End a round that cannot succeed after this refusal; otherwise it is resent."""
+        """Handle a refusal: end the round if it cannot succeed, or else leave it to be resent."""
         self._output.send_held()  # the round may need the slower owners now
         is_delivery = _is_delivery(round_)
         if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
@@ -449,7 +445,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._answer_complete(round_)
 
     def _count(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
-        """Count an answer, pass on the keys that leave the round, and answer what is complete."""
+        """Count an answer, reroute the keys that leave the round, and answer completed requests."""
         is_plain_ack = not answer.content.higher and not answer.non_voting
         if not is_plain_ack:
             self._output.send_held()  # the round may need the slower owners now
@@ -464,10 +460,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if round_.done:
             self._finish(round_, was_done=was_done)
         elif round_.is_late or (round_.contested and round_.shares is None):
-            self._answer_complete(round_)  # keys that wait for one more owner delay no others
+            self._answer_complete(round_)  # undecided keys must not delay other requests
 
     def _check_stamps(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> bool:
-        """Whether an answer may count. One with a stamp too far ahead is taken as a refusal."""
+        """Return whether an answer may count. A stamp too far ahead turns it into a refusal."""
         higher = answer.content.higher
         if higher and self._is_skewed(list(higher.values())):
             round_.refused[answer.node] = FailureCode.CLOCK_SKEW
@@ -476,9 +472,9 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         return True
 
     def _note_objections(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
-        """Handle an answer that is no plain ack: it has no vote, or refuses records.
+        """Handle an answer that comes from a non-voting replica or refuses records.
 
-        A write at level ONE may have been answered before this owner reported a register.
+        A write at ONE may already have been acknowledged when an owner reports a register.
         """
         if answer.non_voting:
             reach(Rare.ACK_WITHOUT_VOTE)
@@ -488,13 +484,13 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._propose_late_writes(round_, answer.content.higher)
 
     def release(self, round_: WriteRound, positions: Sequence[int]) -> None:
-        """Stop waiting for open keys of a round that are done in another way."""
+        """Remove keys from a round after they have been completed by other means."""
         round_.move(positions)
         self._answer_complete(round_)
 
     def _finish(self, round_: WriteRound, *, was_done: bool) -> None:
-        """Answer the requests of a round that is done, and end it once no straggler is left."""
-        if _writes_room_keys(round_):  # it waits for all reachable owners, until its first resend
+        """Answer the requests of a completed round, and close it unless stragglers remain."""
+        if _writes_room_keys(round_):  # wait for all reachable owners, until the first resend
             if round_.attempt or self._stragglers.have_all_answered(round_):
                 self._settle(round_)
                 self._rounds.close(round_)
@@ -510,10 +506,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._stragglers.keep(round_)
 
     def _answer_complete(self, round_: WriteRound) -> None:
-        """Answer the requests of an open round whose own keys are done.
+        """Answer the requests whose keys are complete, while the round stays open for the rest.
 
-        An owner refuses its whole share of a mixed round, even if only one key is the cause. So the
-        keys that need such an owner continue in rounds by owners.
+        An owner refuses its whole share of a mixed round, even if only one key is the cause. Keys
+        that still need such an owner therefore move to unmixed rounds.
         """
         waiting = round_.complete_some()
         refusing = round_.refused.keys() - round_.answers.keys()
@@ -534,14 +530,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         self._offer_early_replies(round_)
 
     def _offer_early_replies(self, round_: WriteRound) -> None:
-        """Let sets hear of their written keys before they end, if their sessions want that."""
+        """Queue early replies for the sets in a round whose sessions have asked for them."""
         for part in round_.parts:
             request = part.request
             if request.op == SET and request.session_id in self._output.early_sessions:
                 self._agenda.append(TellEarly(round_, part))
 
     def tell_early(self, round_: WriteRound, part: RequestPart) -> None:
-        """Report the written keys of a part, if its request still waits for others."""
+        """Send an `EarlyWriteReply` for a part's written keys, if its request is still open."""
         request = part.request
         if not request.open_parts:
             return
@@ -557,16 +553,16 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._output.answer(request.session_id, early)
 
     def _is_skewed(self, stamps: Sequence[bytes]) -> bool:
-        """Let the clock observe the stamps of an owner; True if one is too far ahead for that."""
+        """Advance the clock past these stamps. Return True if one is too far ahead for that."""
         if self._clock.observe(highest_reading(stamps), self._time.wall_ms) is None:
             return False
         self._counters.stamps_skewed += 1
         return True
 
-    # ------------------------------------------------------------------ keys that move
+    # ------------------------------------------------------------------ keys that leave a round
 
     def _propose_late_writes(self, round_: WriteRound, higher: Mapping[int, Stamp]) -> None:
-        """Take writes at ONE that are answered already into the registers that they meet."""
+        """Propose already acknowledged writes at ONE whose keys turn out to be registers."""
         for position, held in higher.items():
             if is_ballot(held) and round_.is_done_at(position):
                 reach(Rare.REGISTER_MET_LATE)
@@ -577,14 +573,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._agenda.append(AdoptLateWrite(key, round_.records[position], part.request.op))
 
     def _restamp_guesses(self, round_: WriteRound, positions: Iterable[int]) -> None:
-        """Give a new and final stamp to guesses that a majority has refused."""
+        """Queue a restamp for guesses that a majority has refused."""
         for request, records in self._note_tried(round_, positions).items():
             reach(Rare.GUESS_RESTAMPED)
             self._counters.restamps += len(records)
             self._agenda.append(Restamp(request, records))
 
     def _read_again(self, round_: WriteRound, positions: Iterable[int]) -> None:
-        """Read keys again whose write-back has met newer records."""
+        """Reread keys whose write-back was refused because of newer records."""
         for position in positions:
             part, index = locate(round_, position)
             if part.open:
@@ -597,14 +593,14 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _leave_to_registers(
         self, round_: WriteRound, positions: Iterable[int], *, was_sent: bool = True
     ) -> None:
-        """Continue keys at level LINEARIZABLE, with the stamps that some owner may have taken."""
+        """Continue keys at LINEARIZABLE, passing on every stamp that an owner may have stored."""
         for position in positions:
             part, index = locate(round_, position)
             if part.open:
                 record = round_.records[position]
                 tried = [*(part.request.earlier or {}).get(index, ())]
                 if tried or was_sent:
-                    # The last stamp is the current one: it shows that the others were given up.
+                    # The current stamp goes last, which marks the earlier ones as abandoned.
                     tried.append(stamp_of(record))
                     reach(Rare.REGISTER_MET)
                 self._agenda.append(GoOnAsRegister(part.request, index, record, tried))
@@ -612,7 +608,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _move_to_new_rounds(
         self, round_: WriteRound, positions: Iterable[int], *, may_mix: bool = True
     ) -> None:
-        """Put keys into new rounds, under the same stamps. A write-back is read again instead."""
+        """Move keys to new rounds with the same stamps. Write-backs are reread instead."""
         by_kind: dict[WriteKind, list[int]] = {}
         for position in positions:
             by_kind.setdefault(round_.kind_at(position), []).append(position)
@@ -624,10 +620,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def _note_tried(
         self, round_: WriteRound, positions: Iterable[int]
     ) -> dict[PendingRequest, dict[int, bytes]]:
-        """Note in their requests that owners may have stored the records at these positions.
+        """Record in each request that owners may have stored the records at these positions.
 
-        Returns the records by request and index. If a request has ended already, its key is
-        reported as doubtful instead, so that its replicas are compared soon.
+        Return those records by request and key index. Keys whose request no longer waits are
+        reported as doubtful instead, so that anti-entropy compares their replicas soon.
         """
         found: dict[PendingRequest, dict[int, bytes]] = {}
         for position in positions:
@@ -640,7 +636,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._output.effects.doubtful.append(round_.keys[position])
         return found
 
-    # ------------------------------------------------------------------ time and peers
+    # ------------------------------------------------------------------ timers and peers
 
     def _time_out(self, round_: WriteRound, part: RequestPart) -> None:
         """Fail the keys of a part that are neither written nor continued elsewhere."""
@@ -662,7 +658,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         request.fail([part.indices[at - part.start] for at in late], FailureCode.TIMEOUT, text)
 
     def expire(self, round_: WriteRound) -> None:
-        """Fail the keys of due requests that lack acks; see `RequestHandler`."""
+        """Time out the keys of overdue requests that still lack acks; see `RequestHandler`."""
         if round_.shares is not None and not round_.done:
             round_.complete_some()
         super().expire(round_)
@@ -687,27 +683,27 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 self._fail_delivery(round_, FailureCode.UNAVAILABLE, text)
 
     def repeat(self, round_: WriteRound) -> None:
-        """Resend a round, and apply it to the local replica again if that did not take it before.
+        """Resend a round, and retry the local replica if it has not accepted the records.
 
-        The local replica may have been closed for writes (see `Routes.closed`).
+        It may not have been accepting writes yet (see `Routes.closed`).
         """
         if round_.done and _writes_room_keys(round_):
-            self._finish(round_, was_done=True)  # it waits no longer for the remaining owners
+            self._finish(round_, was_done=True)  # stop waiting for the remaining owners
             return
         is_open_recount = round_.kind is WriteKind.RECOUNT and round_.contested
         if is_open_recount and self._stragglers.have_all_answered(round_):
-            # No further answer can decide the contested keys, so they fail as unknown.
+            # No further answer can decide the contested keys, so their outcome is unknown.
             round_.complete_some()
             self._settle(round_, self._time_out)
             self._end(round_)
             return
         super().repeat(round_)
         self.apply_own(round_)
-        if round_.contested:  # a read may show that later writes have overtaken these guesses
+        if round_.contested:  # a read may show that later writes have superseded these guesses
             self._agenda.append(CheckGuesses(round_))
 
     def early(self, round_: WriteRound) -> None:
-        """Let the requests of a mixed round wait no longer for each other."""
+        """Stop the requests in a mixed round from waiting for each other."""
         round_.early_at = inf
         round_.is_late = True
         if not round_.done:
@@ -716,8 +712,8 @@ class WriteCoordinator(RequestHandler[WriteRound]):
     def restart(self, round_: WriteRound) -> None:
         """Send unfinished writes to the owners in the new ring, with the same stamps.
 
-        A delivery to one peer fails, so that its sender can begin it again. Any other round that no
-        request waits for ends, and reports the owners that may lack it.
+        A delivery fails instead, so that its requester can retry it. A round that no request is
+        waiting for ends, and reports the owners that may have missed it.
         """
         if _is_delivery(round_):
             text = "may no longer own it, as the ring has changed: deliver again"
@@ -732,15 +728,15 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._end(round_)
 
     def recovered(self, node: NodeId) -> None:
-        """Ask a peer again that may have recovered its replicas: its ack may count now."""
+        """Resend to a peer whose replicas may have recovered, because its ack may now count."""
         for round_ in self._rounds.of(WriteRound):
             if node in round_.answers and round_.awaits(node):
-                del round_.answers[node]  # so further news causes no resend before its answer
+                del round_.answers[node]  # avoids another resend before it answers
                 self._rounds.ask_again(round_, (node,))
 
 
 def _may_be_held(round_: WriteRound, others: Sequence[NodeId]) -> bool:
-    """Whether a round is a small, usual write that can do without some of the `others`."""
+    """Whether a round is a small client write whose quorum does not need all of `others`."""
     return (
         round_.origin == Origin.CLIENT
         and round_.kind is WriteKind.GUESS
@@ -760,5 +756,5 @@ def _writes_room_keys(round_: WriteRound) -> bool:
 
 
 def _is_delivery(round_: WriteRound) -> bool:
-    """Whether a round is a background delivery; a client's round to a single owner looks alike."""
+    """Whether a round is a background delivery, as opposed to a client write with one owner."""
     return bool(round_.parts) and round_.parts[0].request.stage is RequestStage.DELIVERING

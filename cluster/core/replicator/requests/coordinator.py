@@ -1,14 +1,14 @@
-"""The coordinator: takes client requests, runs quorum rounds, answers each request once.
+"""The coordinator: runs quorum rounds for client requests, and answers each request once.
 
-Any node coordinates for any key. The sections of `Coordinator` follow the way of a request:
+Any node can coordinate any key. The sections of `Coordinator` follow the path of a request:
 
-1. `submit` checks it, gives it its first stage, and puts its keys into rounds, or into the queues
-   of registers. Each such round or step is an open part of the request.
-2. `flush` starts the rounds: one batch per node for everything that came in one batch of mail.
-3. `on_reply` and `tick` pass each answer and timeout to the handler of its round. The handler puts
-   what comes next on the agenda: a part is done, or a key is read again, restamped, and so on.
-4. `_follow_agenda` carries that out.
-5. When its last part is done, `_end_stage` answers the request, or begins its next stage.
+1. `submit` validates it, sets its first stage, and adds its keys to rounds or to per-key Paxos
+   queues. Each round or queued step is an open *part* of the request.
+2. `flush` starts the rounds, so that requests from one batch of messages share their frames.
+3. `on_reply` and `tick` pass each answer and timeout to its round's handler. The handler adds
+   follow-ups to the agenda, such as closing a part, or rereading or restamping a key.
+4. `_follow_agenda` executes the follow-ups.
+5. When the last part closes, `_end_stage` answers the request or starts its next stage.
 
     set, delete       WRITING, or ASKING_FIRST if an owner is not healthy     `writes`
     get               READING                                              `reads`
@@ -16,17 +16,17 @@ Any node coordinates for any key. The sections of `Coordinator` follow the way o
     add at QUORUM     READING_GAPS, then FILLING                           `reads`, `fills`
     incr, add, ...    PROPOSING                                            `intake`, `proposer`
 
-The step of an `incr` waits in the queue of its key, and `flush` makes a proposal of it. Each time
-that enough owners have answered, `Advance` takes the proposal on: from prepare to accept to its
-result. `StepDone` then closes the part of the request.
+For example, an `incr` waits in its key's queue until `flush` turns it into a proposal. Whenever
+enough owners have answered, `Advance` moves the proposal to its next phase: prepare, accept,
+result. `StepDone` then closes the request's part.
 
-Messages and replies gather in `output`, and `wake_at` says when `tick` is needed next. See `quorum`
-for how answers count, `reply_cache` for retries of a client, and `admission` for what is refused.
+Messages and replies accumulate in `output`, and `wake_at` is the time of the next `tick`. See
+`quorum` for counting answers, `reply_cache` for client retries, and `admission` for refusals.
 
 A write usually *guesses* its stamp: it takes one from the local clock, and is restamped if a
-majority of the owners has newer records. Only all owners together can settle every guess. So if one
-may not answer, the write *asks first* for their highest stamps, and then takes a *final* stamp
-above these. A *register* is a key that was written at level LINEARIZABLE.
+majority of the owners have newer records. Deciding that can require an answer from every owner. So
+if one might not answer, the write *asks first* for their highest stamps, and then takes a *final*
+stamp above those. A *register* is a key that was written at level LINEARIZABLE.
 """
 
 import random
@@ -119,7 +119,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 
 Groups: TypeAlias = Mapping[int, Sequence[int]]
-"""The indices of a request's keys, by group of partitions; see `Routes.groups`."""
+"""The indices of a request's keys, by partition group; see `Routes.groups`."""
 
 _BEGINNINGS: Final = {
     Write: (SET, RequestStage.WRITING),
@@ -129,11 +129,11 @@ _BEGINNINGS: Final = {
     Expire: (EXPIRE, RequestStage.READING_VALUES),
     Atomic: (ATOMIC, RequestStage.PROPOSING),
 }
-"""For each kind of request, the name of its operation and its usual first stage."""
+"""The operation name and usual first stage of each request type."""
 
 
 class Coordinator:
-    """The client operations of one node. Its shell sets `time` before each batch of mail."""
+    """Coordinates one node's client requests. The actor sets `time` before each batch."""
 
     def __init__(
         self,
@@ -166,9 +166,9 @@ class Coordinator:
         self._counters: Final = parts.counters
         self._reply_cache: Final = ReplyCache()
         self._begun = 0
-        """Requests of clients that have begun and are not answered yet."""
+        """The number of client requests that have started and are not yet answered."""
         self._taken_over = 0
-        """The highest reading that clients have handed over: the clock may not have followed it."""
+        """The highest clock reading of any handed-over write. The local clock may be behind it."""
 
     # ------------------------------------------------------------------ 1. a request begins
 
@@ -180,14 +180,14 @@ class Coordinator:
         wants_early: bool = False,
         is_ordered: bool = False,
     ) -> int:
-        """Take the requests of one frame of a client. They are sent with the next `flush`.
+        """Accept the requests of one client frame. Their rounds start with the next `flush`.
 
-        With `wants_early`, the session takes an `EarlyWriteReply`. With `is_ordered`, it may use
+        With `wants_early`, the session accepts `EarlyWriteReply`. With `is_ordered`, it may use
         reserved keys.
 
         Returns:
-            How many get no answer of their own: retries of writes that are under way or settled,
-            and inquiries that find nothing.
+            The number of requests that get no reply of their own: retries of pending or settled
+                writes, and inquiries that find no lost request.
         """
         self.time.asked_at = self.time.now
         if wants_early:
@@ -216,7 +216,7 @@ class Coordinator:
         return unanswered
 
     def _admit(self, session: SessionReplies, request: ClientRequest, *, is_ordered: bool) -> None:
-        """Begin a new request, unless it is refused or has to wait for memory."""
+        """Start a new request, unless it is refused or must wait for memory."""
         parts = self._parts
         self._counters.requests += 1
         refused = parts.admission.refusal(request, self.pending, is_ordered=is_ordered)
@@ -228,10 +228,10 @@ class Coordinator:
             self._begin(session, request, self.time.now)
 
     def _begin(self, session: SessionReplies, request: ClientRequest, since: float) -> None:
-        """Begin the first stage of a request that came at the time `since`."""
+        """Start the first stage of a request that arrived at `since`."""
         op, stage = _BEGINNINGS[type(request)]
         deadline = min(request.deadline, self.time.now + self.settings.timeout_max_s)
-        if len(request.keys) > 1:  # If some keys time out, the client still gets the others.
+        if len(request.keys) > 1:  # answer early, so that partial results arrive in time
             deadline = answer_by(deadline, self.time.now)
         pending = PendingRequest(
             op,
@@ -256,25 +256,25 @@ class Coordinator:
                 self._begin_fill(pending, groups, request)
             else:
                 self._begin_touch(pending, groups, request.ttl_ms)
-        elif request.tried:  # the client has begun it on the direct path
+        elif request.tried:  # the client started it on the direct path
             self._take_over(pending, groups, request)
         else:
             self._begin_write(pending, groups, request)
-        if pending.open_parts == 0:  # all its keys have failed at once
+        if pending.open_parts == 0:  # all its keys failed immediately
             self._end_stage(pending)
 
     def _begin_proposing(
         self, pending: PendingRequest, groups: Groups, request: ClientRequest
     ) -> None:
-        """Begin a request of level LINEARIZABLE: queue one step for each of its keys."""
-        if not isinstance(request, Read):  # a get ends alike at all levels
+        """Start a LINEARIZABLE request by queueing one step for each key."""
+        if not isinstance(request, Read):  # a get stays in READING at every level
             pending.stage = RequestStage.PROPOSING
         if isinstance(request, Atomic):
             pending.kind = AtomicKind(request.kind)
         self._parts.intake.submit(pending, groups, request)
 
     def _begin_fill(self, pending: PendingRequest, groups: Groups, request: Atomic) -> None:
-        """Begin a fill with its read. A full node uses `add`, which looks for room elsewhere."""
+        """Start a fill with its read. A full node uses `add`, which can find room elsewhere."""
         records = _records_of(request, stamp(0, 0), self.time.wall_ms)
         limit = self.replicas.memory_limit
         if limit is None or limit.has_room_for(request.keys, records, Origin.CLIENT):
@@ -287,7 +287,7 @@ class Coordinator:
             self._begin_proposing(pending, groups, request)
 
     def _begin_touch(self, pending: PendingRequest, groups: Groups, ttl_ms: int) -> None:
-        """Begin a touch or expire: read its values, unless they are known to be registers."""
+        """Start a touch or expire by reading its keys, unless all are known to be registers."""
         if ttl_ms:
             pending.expiry_ms = self.time.wall_ms + ttl_ms
         if self._parts.expiries.has_only_registers(pending):
@@ -299,12 +299,12 @@ class Coordinator:
     def _begin_write(
         self, pending: PendingRequest, groups: Groups, request: Write | Delete
     ) -> None:
-        """Begin a write: guess the stamp of keys whose owners are healthy, or else ask first."""
+        """Start a write. Keys with healthy owners get a guessed stamp; the others ask first."""
         parts = self._parts
         wall_ms = self.time.wall_ms
         reading = self.clock.tick(wall_ms)
         if pending.level == Level.ONE and self._is_above_own_replicas(reading, groups):
-            # The write needs only the local replica, so it knows all that asking would tell.
+            # The local replica alone satisfies ONE, so the stamp is final without asking others.
             pending.stamp = final_stamp(reading, self.settings.boot)
             records = _records_of(request, pending.stamp, wall_ms)
             parts.writes.submit(pending, groups, records, WriteKind.FINAL)
@@ -321,27 +321,26 @@ class Coordinator:
                 parts.backlog.reserve(pending, request)
             admitted = parts.writes.admit_to_ask(pending, asking)
             parts.reads.submit(pending, admitted)  # `WriteFinal` follows the answers
-            # The keys of the other groups are guessed all the same.
+            # The remaining groups still use the guessed stamp.
             groups = {group: each for group, each in groups.items() if group not in asking}
         parts.writes.submit(pending, groups, records, WriteKind.GUESS)
 
     def _is_above_own_replicas(self, reading: int, groups: Iterable[int]) -> bool:
-        """Whether this node is a voting owner of all keys, and the reading is new enough.
+        """Whether this node owns all keys on stable routes, and `reading` is high enough.
 
-        It has to be above the stamps that clients have handed over, which the clock may not have
-        followed.
+        It must exceed the stamps of handed-over writes, which may be ahead of the local clock.
         """
         routes = map(self.routes.route, groups)
         return reading > self._taken_over and all(each.local and each.is_stable for each in routes)
 
     def _must_ask(self, group: int, pending: PendingRequest) -> bool:
-        """Whether a write has to ask the owners of a group for their stamps instead of guessing.
+        """Whether a write must ask a group's owners for their stamps instead of guessing.
 
-        It has to if an owner is unreachable, recovers, is being replaced or has lately refused
-        messages.
+        That applies if an owner is unreachable, recovering or being replaced, or has recently
+        refused a message.
         """
         route = self.routes.route(group)
-        if self.replicas.is_disk_stuck:  # then local replicas of reserved keys have no vote
+        if self.replicas.is_disk_stuck:  # a stuck disk removes the local vote on reserved keys
             route = self.replicas.route_for(pending.keys[0], route)
         if not route.is_stable or route.reachable < len(route.owners):
             return route.serves[pending.level]  # with too few owners it fails without asking
@@ -351,7 +350,7 @@ class Coordinator:
         return True
 
     def _take_over(self, pending: PendingRequest, groups: Groups, request: Write | Delete) -> None:
-        """Continue a write that its client has begun, under the last stamp that it has tried."""
+        """Continue a write from the direct path, under the last stamp that its client tried."""
         self._counters.direct_taken_over += 1
         stamps = stamps_in(request.tried)
         indices = range(len(pending.keys))
@@ -377,8 +376,7 @@ class Coordinator:
         """Answer a retry with the outcome of the first attempt.
 
         Returns:
-            Whether there is an outcome yet. If not, the answer to the first attempt is that to the
-            retry.
+            Whether that outcome is known. If not, the first attempt's reply will answer both.
         """
         self._counters.requests_repeated += 1
         outcome = session.outcomes[request.request_id]
@@ -387,7 +385,7 @@ class Coordinator:
         return outcome is not None
 
     def _answer_inquiry(self, session: SessionReplies, inquiry: Inquiry) -> bool:
-        """Name the requests that are not under way; returns False if there is none to name."""
+        """Reply with the listed requests that are not in progress. Return False if none is."""
         asked = inquiry.asked[:INQUIRY_IDS_MAX]
         absent = [request_id for request_id in asked if not session.is_under_way(request_id)]
         if absent:
@@ -395,7 +393,7 @@ class Coordinator:
         return bool(absent)
 
     def _refuse_as_forgotten(self, session: SessionReplies, request: ClientRequest) -> None:
-        """Refuse a write that may be a retry of one whose outcome was dropped for lack of room."""
+        """Refuse a possible retry of a write whose outcome the full reply cache has dropped."""
         self._counters.requests_repeated += 1
         text = (
             f"{self.settings.node_id} had no room to keep the outcome of this write; "
@@ -405,9 +403,9 @@ class Coordinator:
         self.output.answer(session.session_id, refused)
 
     def _refuse_as_overloaded(self, session: SessionReplies, request: ClientRequest) -> None:
-        """Refuse a write for which the reply cache of its session has no room.
+        """Refuse a write because its session's reply cache is full.
 
-        Without an entry there, a retry could not be recognised, and would be executed again.
+        Without a cache entry, a retry would not be recognised and would be executed again.
         """
         self._counters.requests += 1
         self._counters.requests_overloaded += 1
@@ -426,19 +424,19 @@ class Coordinator:
     # ------------------------------------------------------------------ 2. its rounds start
 
     def flush(self) -> bool:
-        """Begin the writes that now have memory, and start all rounds that were gathered.
+        """Start the backlogged writes that now fit in memory, and all gathered rounds.
 
         Returns:
-            Whether large writes are still to be applied to the local replicas. The next call does
-            that, while the other owners work on them, too.
+            Whether large writes remain to be applied locally. The caller sends the output and calls
+                again, so that all owners apply them in parallel.
         """
         parts = self._parts
-        if self._agenda:  # `pusher` and the evictor start their rounds by themselves
+        if self._agenda:  # left by `pusher` or the evictor, which start their own rounds
             self._follow_agenda()
         overwritten = self.replicas.table.overwritten
         if overwritten.is_due(self.time.now):
-            # The table remembers overwritten guesses only for a while. The hybrid clock or the
-            # wall clock may be far ahead, so the lower one says how late it is.
+            # The table remembers overwritten guesses for a limited time. Either the hybrid clock or
+            # the wall clock may be far ahead, so use the lower of the two.
             reading = min(self.clock.last, self.time.wall_ms << COUNTER_BITS)
             overwritten.forget(self.time.now, reading)
         memory_limit = self.replicas.memory_limit
@@ -448,7 +446,7 @@ class Coordinator:
         if parts.writes.unapplied:
             self._apply_own(parts.writes.take_unapplied())
         queues = parts.key_queues
-        # Start the gathered rounds, and those that they lead to at once.
+        # Starting a round can gather new ones, so repeat until none is left.
         while (queues.ready and queues.has_room) or self._rounds.gathered:
             if queues.ready:
                 parts.proposer.propose()
@@ -457,13 +455,13 @@ class Coordinator:
                 parts.handlers[type(round_)].start(round_)
                 self._follow_agenda()
         if memory_limit is not None:
-            # The writes that are in the table now need no reserved memory any more.
+            # Release the memory reserved for writes that are now in the table.
             parts.backlog.started()
             memory_limit.begun = 0 if memory_limit.evicts else parts.writes.unapplied_growth()
         return bool(parts.writes.unapplied)
 
     def _apply_own(self, rounds: Iterable[WriteRound]) -> None:
-        """Apply rounds to the local replicas that were already sent to the other owners."""
+        """Apply rounds locally that have already been sent to the other owners."""
         for round_ in rounds:
             self._parts.writes.apply_own(round_)
             self._follow_agenda()
@@ -500,7 +498,7 @@ class Coordinator:
                 parts.proposer.time_out(step)
                 self._follow_agenda()
             parts.proposer.resume_due()
-        self._restart_some()  # of the rounds that a ring change has outdated
+        self._restart_some()  # rounds that a ring change has invalidated
         for round_ in self._rounds.take_due():
             self._check_round(round_)
         if (self.output.held_until or inf) <= self.time.now:  # writes held back for slower owners
@@ -509,19 +507,19 @@ class Coordinator:
         parts.repairs.tick()
 
     def _check_round(self, round_: Round) -> None:
-        """Let the handler of a round do what is due: a deadline, a resend, or something earlier."""
+        """Run whatever is due for a round: its deadline, a resend, or its `early` action."""
         handler = self._parts.handlers[type(round_)]
         now = self.time.now
         if now >= round_.deadline:
             handler.expire(round_)
             self._follow_agenda()
             if round_.round_id not in self._rounds:
-                return  # no request with a later deadline was left in it
+                return  # it contained no request with a later deadline
         if now >= round_.repeat_at:
             round_.attempt += 1
             handler.repeat(round_)
             self._rounds.plan_next_resend(round_)
-        elif now >= round_.early_at:  # such as the time for a hedge
+        elif now >= round_.early_at:  # for example, a hedged read
             handler.early(round_)
         self._follow_agenda()
         self._rounds.look_again(round_)
@@ -541,10 +539,10 @@ class Coordinator:
         )
         return min(filter(None, times), default=None)
 
-    # ------------------------------------------------------------------ 4. what comes next
+    # ------------------------------------------------------------------ 4. follow-ups
 
     def _follow_agenda(self) -> None:
-        """Carry out the follow-ups in their order. Those that one leads to precede the next."""
+        """Execute the follow-ups depth first: any that one adds run before its successors."""
         agenda = self._agenda
         stack: list[FollowUp] = []
         while agenda or stack:
@@ -553,7 +551,7 @@ class Coordinator:
             self._carry_out(stack.pop())
 
     def _carry_out(self, follow_up: FollowUp) -> None:
-        """Pass a follow-up to the part that does it."""
+        """Dispatch a follow-up to the component that handles it."""
         parts = self._parts
         match follow_up:
             case PartDone(request, asked, answered):
@@ -600,13 +598,13 @@ class Coordinator:
     # ------------------------------------------------------------------ 5. a stage ends
 
     def _close_part(self, request: PendingRequest) -> None:
-        """Note that a request waits for one part less. With the last one its stage ends."""
+        """Close one part of a request, and end its stage if that was the last."""
         request.open_parts -= 1
         if request.open_parts == 0:
             self._end_stage(request)
 
     def _end_stage(self, request: PendingRequest) -> None:
-        """Answer a request whose parts are all closed, unless it has more to do."""
+        """Answer a request whose parts are all closed, or start its next stage."""
         parts = self._parts
         match request.stage:
             case RequestStage.WRITING | RequestStage.WRITING_EXPIRIES | RequestStage.PROPOSING:
@@ -636,19 +634,19 @@ class Coordinator:
                 raise AssertionError("a request ends once")
 
     def _answer_unless_waiting(self, request: PendingRequest) -> None:
-        """Answer a request that has found nothing to write after its read."""
+        """Answer a request, unless its read has led to writes that are still open."""
         if request.open_parts == 0:
             self._answer(request)
 
     def _answer(self, request: PendingRequest) -> None:
-        """End the request of a client with its reply."""
+        """Finish a client request, and queue its reply."""
         request.stage = RequestStage.DONE
         request.took_s = self.time.now - request.started
         self._begun -= 1
         if request.failures:
             self._count_failure(request.outcome)
         is_get = request.op == GET
-        # A get judges expiry by its start: a value may have been prolonged since the answers.
+        # A get checks expiry as of its start, since a TTL may have been extended after the read.
         wall_ms = self.time.wall_ms_at(request.started) if is_get else self.time.wall_ms
         reply = request.reply(wall_ms, self.settings.client_reply_bytes_max)
         self.output.answer(request.session_id, reply)
@@ -659,7 +657,7 @@ class Coordinator:
             self._reply_cache.end(request.session_id, request.request_id, reply)
 
     def _count_failure(self, outcome: str) -> None:
-        """Count a request that ends with this `PendingRequest.outcome`."""
+        """Count a failed request by its `PendingRequest.outcome`."""
         if outcome == "timeout":
             self._counters.requests_timed_out += 1
         elif outcome == "unavailable":
@@ -668,12 +666,13 @@ class Coordinator:
     # ------------------------------------------------------------------ ring, peers and clients
 
     def set_view(self, view: RingView) -> None:
-        """Route by this ring from now on.
+        """Switch to a ring.
 
-        If the ring has changed, open rounds begin again: owners answer at one epoch only.
+        If it differs from the previous one, open rounds restart, because all answers in a round
+        must belong to the same epoch.
         """
         known = self.routes.view
-        while self.flush():  # what was gathered for the old ring starts under that ring
+        while self.flush():  # start already gathered rounds under the old ring
             pass
         self.routes.set_view(view)
         if known is None or known.digest == view.digest:
@@ -681,7 +680,7 @@ class Coordinator:
         if view.table_number != known.table_number:  # keys may have other owners now
             self.old_peers.note_change(self.clock.read(self.time.wall_ms))
         self.output.send_held()
-        self.output.effects.sends.clear()  # they would be sent as if made for the new ring
+        self.output.effects.sends.clear()  # they would carry the new ring's header
         parts = self._parts
         for round_ in self._rounds.of(PaxosRound):
             parts.paxos_rounds.restart(round_)
@@ -692,13 +691,13 @@ class Coordinator:
         parts.repairs.ring_changed()
 
     def _restart_some(self) -> None:
-        """Let a slice of the rounds of an earlier ring begin again; `tick` takes the next one."""
+        """Restart one slice of the rounds from an earlier ring. `tick` continues with the next."""
         for round_ in self._rounds.take_outdated():
             self._parts.handlers[type(round_)].restart(round_)
             self._follow_agenda()
 
     def peer_up(self, node: NodeId, boot: BootId) -> None:
-        """Add a peer that can be reached, in this boot."""
+        """Add a reachable peer, with its current boot."""
         self.flush()
         self.routes.peer_up(node, boot)
         self.learn_boot(node, boot)
@@ -726,35 +725,35 @@ class Coordinator:
         self._rounds.ring_matches(node)
 
     def learn_boot(self, node: NodeId, boot: BootId) -> None:
-        """Learn a boot of a node: answers of its older boots no longer count."""
+        """Record a node's boot, which invalidates the answers of its earlier boots."""
         if self.routes.learn_boot(node, boot):
             self.old_peers.note_change(self.clock.last)
             self._rounds.void(node, boot)
 
     def own_replicas_opened(self) -> None:
-        """Note that this node, as a new owner, accepts writes for more partitions."""
+        """Apply open rounds locally, now that this node accepts writes for its new partitions."""
         self._apply_own(self._parts.writes.offered_to_own_replica())
 
     def set_recovering(self, node: NodeId, bits: int) -> None:
-        """Note which partitions a node, this one or a peer, is recovering, as a bitmap."""
+        """Record the bitmap of partitions that this node or a peer is recovering."""
         # No flush: after a ring change, rounds must not start before the local replicas are marked.
         self.routes.set_recovering(node, bits)
         if node != self.settings.node_id:
             self._parts.writes.recovered(node)
 
     def take_unresponsive(self) -> tuple[NodeId, ...]:
-        """Take the nodes that needed a resend since the last call."""
+        """Return the nodes that have needed a resend since the last call."""
         nodes = tuple(self._rounds.unresponsive)
         self._rounds.unresponsive.clear()
         return nodes
 
     def client_gone(self, session_id: int) -> None:
-        """Note that a client's connection has ended; its outcomes are kept for a while."""
+        """Handle a client's disconnection. Its cached outcomes are kept for a while."""
         self.output.early_sessions.discard(session_id)
         self._reply_cache.session_ended(session_id, self.time.now)
 
     def send_background_work(self) -> None:
-        """Send at once what gathers in the background, since this node is about to stop."""
+        """Send all delayed background messages now, because this node is about to stop."""
         self._parts.late_accepts.flush()
         self.output.send_held()
 
@@ -774,18 +773,18 @@ class Coordinator:
             rng,
         )
 
-    # ------------------------------------------------------------------ looking in
+    # ------------------------------------------------------------------ inspection
 
     def check_invariants(self) -> None:
-        """Assert what has to hold after a batch of mail and its `flush`; see `invariants`."""
+        """Assert the invariants that hold after each batch's `flush`; see `invariants`."""
         check_invariants(self._parts, self._begun)
 
     @property
     def is_clock_sure(self) -> bool:
-        """Whether clients may get readings of the wall clock, and give them back.
+        """Whether the wall clock is trusted enough to exchange clock readings with clients.
 
-        The clock of a machine that has just started may be hours ahead. Clients would follow it,
-        and take their keys for expired.
+        The clock of a machine that has just started may be hours ahead. Clients would adopt that
+        time and treat their keys as expired.
         """
         return self.routes.view is not None and not self.settings.clock_doubt()
 
@@ -796,7 +795,7 @@ class Coordinator:
 
     @property
     def pending(self) -> int:
-        """Client requests that are not answered yet."""
+        """The number of unanswered client requests, including those waiting for memory."""
         return self._begun + len(self._parts.backlog.waiting)
 
     @property
@@ -810,29 +809,29 @@ class Coordinator:
 
     @property
     def counters(self) -> Counters:
-        """Events since the start."""
+        """The event counters, cumulative since the node started."""
         self._counters.outcomes_forgotten = self._reply_cache.forgotten
         return self._counters
 
     @property
     def delayed(self) -> int:
-        """Writes that have waited for memory since the start."""
+        """The total number of writes that have had to wait for memory."""
         return self._parts.backlog.delayed
 
     def gauges(self) -> dict[str, int]:
-        """Current quantities, by name.
+        """Return the current gauge values by name.
 
         Returns:
             writes_waiting: client writes currently waiting for eviction.
-            requests_pending: requests that are pending now.
-            rounds_write: rounds of writes in progress now.
-            rounds_read: rounds of reads in progress now.
-            rounds_register: rounds at `LINEARIZABLE` in progress now.
-            registers_busy: keys with a proposal now.
+            requests_pending: client requests not yet answered.
+            rounds_write: write rounds in progress.
+            rounds_read: read rounds in progress.
+            rounds_register: `LINEARIZABLE` rounds in progress.
+            registers_busy: keys with a proposal in progress.
             register_promises: open promises of this node.
             read_repairs_waiting: read repairs currently waiting for a batch.
-            peers_slow: peers that are asked last now.
-            sessions: client sessions that the node knows now.
+            peers_slow: peers that reads currently query last.
+            sessions: client sessions currently known to the node.
         """
         return {
             "writes_waiting": len(self._parts.backlog.waiting),
@@ -849,7 +848,7 @@ class Coordinator:
 
 
 def _records_of(request: Write | Delete | Atomic, at: Stamp, wall_ms: int) -> list[bytes]:
-    """The records of a write with this stamp, whose time to live begins at `wall_ms`."""
+    """Build a write's records with the stamp `at`. Their TTL starts at `wall_ms`."""
     if isinstance(request, Delete):
         return [rec.tombstone(at)] * len(request.keys)
     if request.ttl_ms:
