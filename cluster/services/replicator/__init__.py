@@ -1,1 +1,1 @@
-"""The replicator: the actor that owns the record table. Its rules are in `core.replicator`."""
+"""The replicator actor, which owns the record table. Its logic is in `core.replicator`."""

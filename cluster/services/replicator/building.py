@@ -1,4 +1,4 @@
-"""Makes the parts of a replicator, and connects them. No part refers back to the actor."""
+"""Creates the replicator's components and connects them. None holds a reference to the actor."""
 
 import attrs
 
@@ -36,12 +36,13 @@ from cluster.services.replicator.request_spans import RequestSpans
 
 @attrs.frozen
 class BuiltReplicator:
-    """The replicator of a boot, and the two ways to its state that need no message.
+    """A replicator, and the two objects that access its state without messages.
 
     Attributes:
-        actor: the behaviour. It is never restarted.
-        replica_reader: for the Redis port.
-        flush_answers: for the journal, once the replicator has ended; None without a disk.
+        actor: the actor's behaviour, which is never restarted.
+        replica_reader: lets the Redis port read local records.
+        flush_answers: lets the journal save the last changes after the replicator has stopped; None
+            without a disk.
     """
 
     actor: Replicator
@@ -50,7 +51,7 @@ class BuiltReplicator:
 
 
 def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltReplicator:
-    """Return a replicator, with the records that the journal has found, if there is one."""
+    """Build a replicator, including any records that were loaded from the journal."""
     ledger = options.journal
     refusals = refusal_counter(node.registry)
     coordinator = _build_coordinator(node, options, refusals)
@@ -60,10 +61,10 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     voting = dispatcher.voting
     mail = PeerMail(coordinator, node.trace)
 
-    # These parts look after the local replicas.
+    # Components that maintain the local replicas.
     readiness = Readiness(coordinator, voting, options.on_serving)
     recovering = ReplicaRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
-    decisions = recovering.decisions  # an actor has one timer for its sums
+    decisions = recovering.decisions  # shared, since an actor has only one `SumsDue` timer
     memory = MemoryManager(
         node, coordinator, replicas.table, replicas.memory_limit, decisions, refusals
     )
@@ -71,7 +72,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     popular = PopularityReports(node, replicas.table, coordinator.routes, mail)
     timers = ReplicatorTimers(node, coordinator, memory, popular, dispatcher.recovery.clock_trust)
 
-    # These parts send the output, and measure it.
+    # Components that send and measure the output.
     pushes = Pushes(
         coordinator.pusher,
         node.trace,
@@ -96,7 +97,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         reserved=reserved,
     )
 
-    # These parts serve the journal, clients, peers and other actors.
+    # Components that handle messages from the journal, clients, peers and other actors.
     journal = flush_answers = None
     if ledger is not None:
         assert held is not None, "a node with a disk holds replies"
@@ -157,7 +158,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
 def _build_coordinator(
     node: NodeContext, options: ReplicatorOptions, refusals: Counter
 ) -> Coordinator:
-    """Return a coordinator whose table, clock and known boots continue those on the disk."""
+    """Build the coordinator from the restored table, clock and known boots."""
     ledger = options.journal
     settings = buggified(options.settings, node.environment)
     memory_limit = make_memory_limit(
@@ -181,9 +182,10 @@ def _build_coordinator(
 def _build_held_replies(
     time: BatchTime, replicas: OwnReplicas, ledger: JournalLedger | None
 ) -> tuple[HeldReplies | None, ReservedReplies | None]:
-    """Return the place where replies wait for a disk, and the part that picks which of them do.
+    """Build the queue of replies that wait for the disk, and the filter that selects them.
 
-    Without a disk no reply waits, and with a strict one all do, so that none have to be picked.
+    Without a disk, neither is needed. With `--fsync-interval 0` every reply waits, so there is no
+    filter.
     """
     if ledger is None:
         return None, None

@@ -1,12 +1,11 @@
-"""Digests in the replicator: keeps them current, answers questions about them, purges records.
+"""Maintains the replicator's digests, answers queries about them, and purges tombstones.
 
-A part of the replicator's shell, like `pushes`. None of this runs per request. Questions wait for
-a turn of their own, in which stale digests are rebuilt, in slices of about 1 ms between two
-messages. Deleted and expired records are checked for purging now and then. While little changes,
-and no record is deleted or expires, no timer is set.
+The digests of a partition form a Merkle tree with a *root* and *leaves*. During a *burst* of writes
+they are not updated: they become *stale* and are rebuilt later.
 
-The digests of a partition form a Merkle tree, with a *root* above its *leaves*. During a *burst* of
-writes they are not kept up: they become *stale*, and are rebuilt later.
+None of this runs on the request path. Queries are queued, and the stale digests that they need are
+rebuilt in slices of about 1 ms, between other messages. Deleted and expired records are checked for
+purging periodically. No timer runs while few records change and none is deleted or expires.
 """
 
 from collections import deque
@@ -40,18 +39,17 @@ from cluster.services.replicator.options import ReplicatorOptions
 from cluster.services.timer import AT_ONCE_S, Timer
 
 BUILD_DELAY_S: Final = 0.01
-"""Pause between two slices that rebuild digests for which no question is waiting."""
+"""Pause between rebuild slices that no query is waiting for."""
 
 PURGE_INTERVAL_S: Final = 30.0
 PURGE_SLICE: Final = 2_500
-"""Records checked for purging between two messages: this takes 0.5 ms, or 1 ms if all of them are
-deleted or expired."""
+"""Records checked per purge slice. A slice takes 0.5 ms, or 1 ms if all are deleted or expired."""
 
 SLICE_RECORDS: Final = 1_250
-"""Records read for questions between two messages, or other work that takes as long."""
+"""Work per slice of queries or rebuilding, in records read or the equivalent."""
 
 WAITING_MAX: Final = 256
-"""Questions that may wait for their turn; further questions of peers are refused."""
+"""Queue length at which further queries from peers are refused."""
 
 BUGGIFIED_PURGE_S: Final = 1.0
 
@@ -83,17 +81,16 @@ class _Answer:
 
 @attrs.define
 class _Asked:
-    """A question that waits for its turn, or for digests to be rebuilt.
+    """A queued query.
 
     Attributes:
-        asker: id of the node that asks; the answer covers the partitions that it shares with this
-            one.
-        question: the question.
-        ring: digest of the ring that the asker knew; None: the current ring.
-        answer: takes the answer.
-        view: the ring for which the digests are rebuilt.
-        refused: the `FailureCode` with which the question will be refused in that ring, if any.
-        partitions: partitions whose digests have yet to be rebuilt.
+        asker: id of the requesting node. The answer covers the partitions that both nodes own.
+        question: the request message.
+        ring: digest of the requester's ring; None accepts any ring.
+        answer: callback that sends the answer.
+        view: the ring against which the query was last validated.
+        refused: the `FailureCode` that resulted from that validation, if any.
+        partitions: the partitions whose digests may still need rebuilding.
     """
 
     asker: str
@@ -109,7 +106,7 @@ DigestTimer: TypeAlias = _Calm | _Build | _Purge | _Answer
 
 
 class DigestAnswers:
-    """The digests of the replicator's table; see the module."""
+    """Digest queries, digest rebuilding and purging for the replicator's table."""
 
     def __init__(
         self,
@@ -119,15 +116,7 @@ class DigestAnswers:
         voting: VotingReplicas,
         options: ReplicatorOptions,
     ) -> None:
-        """Start without a ring.
-
-        Args:
-            node: the node of these digests.
-            coordinator: has the settings, the table and the time.
-            mail: takes answers for peers.
-            voting: the partitions whose local replica is not complete yet.
-            options: options of the replicator.
-        """
+        """Start without a ring; `set_view` provides it."""
         table = coordinator.replicas.table
         settings = coordinator.settings
         self._node: Final = node
@@ -173,7 +162,7 @@ class DigestAnswers:
         self._purge_timer: Final = Timer(_Purge())
 
     def _show_purging(self) -> None:
-        """Register the metrics of what waits to be purged, and of what was purged."""
+        """Register the metrics for pending and completed purges."""
         registry = self._node.registry
         table = self._table
         registry.gauge("hypercache_dist_tombstones", "Tombstones: records of deleted keys.").follow(
@@ -190,7 +179,7 @@ class DigestAnswers:
         registry.follow(self.purge.counters, _PURGED)
 
     def set_view(self, view: RingView) -> None:
-        """Use another ring from now on."""
+        """Switch to a new ring, keeping the purge progress of peers that still share partitions."""
         self._responder.set_view(view)
         self.purge.set_view(view, self._time.wall_ms)
         peers = filter(self._responder.shared, (each.id for each in view.everyone()))
@@ -207,9 +196,9 @@ class DigestAnswers:
         question: DigestRequest | RecordsRequest,
         ring: int,
     ) -> None:
-        """Queue a peer's question for a turn of its own; `ring` is the digest of its ring."""
+        """Queue a peer's query, or refuse it if the queue is full. `ring` is its ring's digest."""
         if any(each.asker == sender and each.question == question for each in self._waiting):
-            return  # the peer has asked again before its turn came
+            return  # a resend of a query that is still queued
         if len(self._waiting) < WAITING_MAX:
             self._enqueue(ctx, _Asked(sender, question, ring, partial(self._answer, sender)))
             return
@@ -221,7 +210,7 @@ class DigestAnswers:
         self._waiting.append(asked)
 
     def watch(self, ctx: Context[DigestTimer]) -> None:
-        """Set the timer that checks for new deletes and expiries, and whether a burst has ended."""
+        """Schedule `check_calm`, unless it is already scheduled."""
         self._calm_timer.set_after(ctx, BURST_CHECK_S)
 
     def statistics(self) -> dict[str, int]:
@@ -243,14 +232,14 @@ class DigestAnswers:
             "digest_partitions_stale": digests.stale,
         }
 
-    # ------------------------------------------------------------------ keeping and purging
+    # ------------------------------------------------------------------ rebuilding and purging
 
     def _note_new_markers(self) -> None:
         """Register new tombstones and expiring records for purging."""
         self.purge.note_new_markers(self._time.wall_ms)
 
     def check_calm(self, ctx: Context[DigestTimer]) -> None:
-        """Notice that a burst of writes has begun or ended, and plan rebuilding and purging."""
+        """Detect the start or end of a write burst, and schedule rebuilding and purging."""
         self._calm_timer.fired()
         digests = self._table.digests
         was_burst = digests.in_burst
@@ -265,7 +254,7 @@ class DigestAnswers:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
     def rebuild_some(self, ctx: Context[DigestTimer]) -> None:
-        """Rebuild one slice of the stale digests, and plan the next one."""
+        """Rebuild one slice of the stale digests, and schedule the next if any remain."""
         self._build_timer.fired()
         every = iter(range(self._table.partitions))
         are_current = self._table.digests.refresh(every, SLICE_RECORDS)
@@ -273,7 +262,7 @@ class DigestAnswers:
             self._build_timer.set_after(ctx, BUILD_DELAY_S)
 
     def purge_some(self, ctx: Context[DigestTimer]) -> None:
-        """Run one slice of purging, and plan the next pass if anything may be left to purge."""
+        """Run one slice of purging, and schedule the next unless nothing is left to purge."""
         self._purge_timer.fired()
         self._note_new_markers()
         has_more = self.purge.work(self._time.wall_ms, PURGE_SLICE)
@@ -283,7 +272,7 @@ class DigestAnswers:
             self._purge_timer.set_after(ctx, self._purge_interval_s())
 
     def _is_disk_behind(self) -> bool:
-        """Whether no owner may purge: a crash of this node could undo a purged delete."""
+        """Whether the disk lags so far that a crash here could undo a delete that was purged."""
         return self._journal is not None and self._journal.is_behind(self._node.environment.now())
 
     def _is_memory_behind(self) -> bool:
@@ -291,14 +280,14 @@ class DigestAnswers:
         return limit is not None and limit.stays_behind(self._time.now)
 
     def follow_recovery(self) -> None:
-        """Add loaded and pulled markers to the baselines. Call this after each batch of changes."""
+        """Add loaded and pulled markers to the baselines. Runs after each batch of changes."""
         is_incomplete = bool(self._voting.incomplete or self._voting.recovering_count)
         if is_incomplete or self._was_incomplete:
             self._baseline_bytes = dict.fromkeys(self._compared, self._table.marker_bytes)
         self._was_incomplete = is_incomplete
 
     def purging_status(self) -> PurgingStatus:
-        """Return what waits to be purged, and for which comparisons."""
+        """Return the memory that awaits purging, and the progress of the comparisons."""
         journal = self._journal
         lacks_ring = journal is not None and journal.saved.state.ring != journal.ring
         is_disk_behind = lacks_ring or self._is_disk_behind()
@@ -317,7 +306,7 @@ class DigestAnswers:
         return BUGGIFIED_PURGE_S if often else PURGE_INTERVAL_S
 
     def note_equal(self, told: ComparedEqual) -> None:
-        """Note that a comparison has found replicas equal, which allows purging in them."""
+        """Record that a comparison found replicas equal, which allows purging tombstones."""
         self._note_new_markers()
         journals = self._routes.known_boots.journals
         if told.partitions:
@@ -342,10 +331,10 @@ class DigestAnswers:
             flushes=UNNUMBERED if told.flushes is None else told.flushes,
         )
 
-    # ------------------------------------------------------------------ questions
+    # ------------------------------------------------------------------ queries
 
     def answer_some(self, ctx: Context[DigestTimer]) -> None:
-        """Run one slice of the work, in which at least one question makes progress."""
+        """Process queued queries for one slice. At least one of them makes progress."""
         one_only = self._node.environment.buggify("digests_one_by_one")
         work_left = SLICE_RECORDS
         while self._waiting and work_left > 0:
@@ -365,18 +354,18 @@ class DigestAnswers:
 
     @property
     def _work_done(self) -> int:
-        """Records read for questions since the start, or other work that takes as long."""
+        """The total work done so far, in the units of `SLICE_RECORDS`."""
         return self._table.digests.work + self._responder.work
 
     def _rebuild_for(self, asked: _Asked, work_max: int) -> bool:
-        """Rebuild more digests for a question. Returns whether it can be answered now."""
+        """Continue rebuilding the digests that a query needs. Return whether all are current."""
         if asked.partitions is None or asked.view is not self._responder.view:
-            # This is the first turn of the question, or the ring has changed since that.
+            # The query has not been validated yet, or the ring has changed since.
             asked.partitions = self._examine(asked)
         return self._table.digests.refresh(asked.partitions, work_max)
 
     def _examine(self, asked: _Asked) -> Iterator[int]:
-        """Judge a question by the current ring. Returns the partitions whose digests it needs."""
+        """Validate a query against the current ring, and return the partitions that it needs."""
         view = self._responder.view
         asked.view = view
         question = asked.question
@@ -391,7 +380,7 @@ class DigestAnswers:
         return iter(self._responder.needs(asked.asker, question))
 
     def _answer_to(self, asked: _Asked) -> DigestReply | RecordsReply | list[int]:
-        """Return the answer; for `GetDigests` all roots, or the leaves of one partition."""
+        """Build the answer. For `GetDigests`, that is all roots or one partition's leaves."""
         question = asked.question
         if not isinstance(question, GetDigests):
             return self._responder.answer(asked.asker, question, asked.refused)
@@ -402,20 +391,20 @@ class DigestAnswers:
         return [leaf for row in rows for leaf in row]
 
     def ask_own(self, ctx: Context[DigestTimer], asked: DigestQuestion) -> None:
-        """Queue a question of this node's anti-entropy."""
+        """Queue a query from this node's anti-entropy actor."""
         answer = ctx.answer_later(asked).send
         self._enqueue(ctx, _Asked(asked.node_id, asked.request, asked.ring, answer))
 
     def get_digests(self, ctx: Context[DigestTimer], asked: GetDigests) -> None:
-        """Queue a question for all roots, or for the leaves of one partition."""
+        """Queue a query for all roots, or for the leaves of one partition."""
         answer = ctx.answer_later(asked).send
         self._enqueue(ctx, _Asked(asker="", question=asked, ring=None, answer=answer))
 
     def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
-        """Answer with the sum of the roots that are shared with each of some peers.
+        """Answer, for each given peer, with the sum of the roots of the shared partitions.
 
-        An unchanged sum saves a comparison with that peer. So a peer is left out if it needs one
-        anyway: a shared partition has stale digests, or something in it waits to be purged.
+        Anti-entropy skips a comparison if the sum is unchanged. A peer is therefore omitted if it
+        needs one regardless: a shared partition has stale digests or records waiting to be purged.
         """
         self._note_new_markers()
         to_purge = self.purge.waiting(self._time.wall_ms)

@@ -1,12 +1,11 @@
-"""Sends invalidations to clients with a near cache; see `core.storage.changes`.
+"""Sends invalidations to *followers*: clients with a near cache. See `core.storage.changes`.
 
-A part of the replicator's shell. Changes are collected for a while, so that one message covers
-many. Clients are served a few at a time, with pauses: the more clients follow partitions, the
-longer changes are collected, so that invalidations take a bounded share of the time. While no
-client follows a partition, there is no timer, and no change is recorded.
+Changes are batched, so that one message covers many. Followers are served a few at a time with
+pauses in between. More followers mean longer batching, which bounds the share of time spent on
+invalidations. Without followers, no timer runs and no changes are recorded.
 
-A slow client does not delay the others: once its session refuses a message, it gets one last
-message (`OVER`) and no more invalidations. When its connection ends, all its state is dropped.
+A slow follower does not delay the others. Once its session's mailbox is full, it gets a final
+`OVER` message and is unsubscribed. Its state is dropped when its connection closes.
 """
 
 from collections.abc import Iterator
@@ -25,15 +24,15 @@ from cluster.services.messages.replicator import Followed
 from cluster.services.timer import Timer
 
 AT_ONCE: Final = 20
-"""Clients that are sent invalidations in one turn: about 3 ms of work while much is written."""
+"""Followers served per slice: about 3 ms of work under a heavy write load."""
 
 PAUSE_S: Final = 0.01
-"""How long changes are collected, at least."""
+"""Minimum pause between slices."""
 PAUSE_FOR_EACH_S: Final = 0.001
-"""How long to pause for each client that was sent an invalidation. Sending one takes a seventh of
-that at most, even under very many writes."""
+"""Pause per invalidation sent. Sending one takes at most a seventh of this, even under heavy
+load."""
 IDLE_PAUSE_S: Final = 0.05
-"""How often to look for changes while there are none."""
+"""Polling interval while there are no changes."""
 
 
 @attrs.frozen
@@ -49,21 +48,16 @@ class _Gone:
 
 
 class Followers:
-    """The clients with a near cache, and their invalidations; see the module."""
+    """Tracks followers, and sends them invalidations."""
 
     def __init__(self, table: RecordTable, registry: Registry) -> None:
-        """Start without clients.
-
-        Args:
-            table: the replicator's records.
-            registry: the node's metrics.
-        """
+        """Register the metrics. `table` records no changes until the first follower arrives."""
         self._table: Final = table
         self._timer: Final = Timer(_Tell())
         self._watched: Final[set[Ref[SendInvalidations]]] = set()
-        """Sessions that have ever followed partitions, until they end."""
+        """Open sessions that have followed partitions at some point."""
         self._unsent: Iterator[tuple[Ref[SendInvalidations], int, bytes]] = iter(())
-        """Invalidations that are collected and not sent yet."""
+        """Invalidations that have been collected but not yet sent."""
         registry.gauge(
             "hypercache_dist_followers", "Clients with a near cache that receive invalidations."
         ).follow(lambda: 0 if table.changes is None else len(table.changes))
@@ -77,10 +71,10 @@ class Followers:
         ).labels()
 
     def follow(self, ctx: Context[_Tell | _Gone], message: Followed) -> None:
-        """Begin to send a client the changes of some partitions."""
+        """Subscribe a client to the changes in the given partitions."""
         session = message.session
         changes = self._table.changes
-        if changes is None:  # the first follower: the table begins to record its changes
+        if changes is None:  # the first follower: start recording changes
             changes = KeyChanges[Ref[SendInvalidations]](self._table.partitions)
             self._table.report_changes_to(changes)
             self._timer.restart(ctx, PAUSE_S)
@@ -96,17 +90,17 @@ class Followers:
             self._table.changes.leave(message.session)
 
     def send_next(self, ctx: Context[_Tell | _Gone]) -> None:
-        """Send some clients their invalidations, and plan the next turn."""
+        """Send one slice of invalidations, and schedule the next."""
         changes = self._table.changes
         assert changes is not None, "the timer runs only while changes are recorded"
         follower_count = len(changes)
         if not follower_count:
-            # Stop recording changes, and let the timer end.
+            # Stop recording changes, and do not restart the timer.
             self._table.report_changes_to(None)
             self._unsent = iter(())
             return
         turn = list(islice(self._unsent, AT_ONCE))
-        if not turn:  # all clients were served: go on with the changes collected meanwhile
+        if not turn:  # all were sent: continue with the changes collected since
             self._unsent = changes.take()
             turn = list(islice(self._unsent, AT_ONCE))
         for session, number, changed_keys in turn:

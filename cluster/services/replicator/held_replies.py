@@ -1,17 +1,17 @@
-"""Holds replies until the disk has everything that they reveal.
+"""Holds replies until the data that they expose is on disk.
 
-A reply may acknowledge a write, or reveal a value. So with `--fsync-interval 0` it leaves only once
-everything that this node held at that moment is on its disk. Then even a crash of all nodes loses
-nothing that a client has received. Requests to other nodes do not wait: those nodes save the
-records before they acknowledge them.
+A reply may acknowledge a write or return a value. With `--fsync-interval 0`, it is sent only after
+everything that this node held when it was created has been saved. Even a crash of all nodes then
+loses nothing that a client has seen. Requests to other nodes do not wait, because those nodes save
+the records before acknowledging them.
 
-With any other interval the same holds for replies about reserved keys (`core.reserved_keys`), which
-wait only for the keys that they are about.
+With any other interval, only replies about reserved keys (`core.reserved_keys`) are held, and they
+wait only for those keys.
 
-While the disk is busy, the replies of many batches wait together for the journal's next flush. If
-the disk hangs, replies are dropped after `HELD_MAX_S`: their requests have timed out by then.
+While the disk is busy, replies from many batches wait for the same flush. If it hangs, they are
+dropped after `HELD_MAX_S`, by which time their requests have timed out.
 
-The journal saves changes in numbered *flushes*. *Answers* go to peers, and *replies* to clients.
+Flushes are numbered consecutively. *Answers* go to peers, and *replies* to clients.
 """
 
 from collections import deque
@@ -39,23 +39,23 @@ from cluster.services.hops import flush_id
 from cluster.services.replicator.mail import AnswersByNode, RepliesBySession
 
 HELD_MAX_S: Final = 60.0
-"""How long replies are held: as long as a request may take."""
+"""Age at which held replies may be dropped; equal to the longest request timeout."""
 TRACED_S: Final = 0.001
-"""The time that saving takes outside the disk is traced from this length on."""
+"""The part of a wait that is not disk I/O is traced only if it is at least this long."""
 STUCK_S: Final = 1.0
-"""A disk for which a reply has waited so long counts as stuck."""
+"""The disk counts as stuck once a reply has waited this long."""
 
 
 @attrs.frozen
 class ReplyBatch:
-    """The replies of one batch of mail.
+    """Answers and replies that are held together.
 
     Attributes:
-        flush: the flush of the journal after which they may leave.
-        at: when they were made, in seconds on the node's clock.
+        flush: the journal flush that they wait for.
+        at: their creation time, in seconds on the node's clock.
         answers: for peers, by node.
         replies: for clients, by session.
-        disk_s: `ChangesSaved.disk_s` when they were made.
+        disk_s: the value of `ChangesSaved.disk_s` at their creation.
     """
 
     flush: int
@@ -65,13 +65,13 @@ class ReplyBatch:
     disk_s: float
 
     def trace_wait(self, trace: TraceLog, actor: str, took_s: float, disk_s: float) -> None:
-        """Trace the wait of each request in two parts: for the disk, and for the journal's flush.
+        """Trace each request's wait, split into disk I/O and the rest of the flush.
 
         Args:
             trace: the node's trace.
-            actor: path of the actor that has waited.
-            took_s: the whole wait.
-            disk_s: the total time that the disk has worked, by the report that ends the wait.
+            actor: path of the waiting actor.
+            took_s: the total wait.
+            disk_s: the cumulative disk time in the `ChangesSaved` that ended the wait.
         """
         on_disk_s = min(took_s, disk_s - self.disk_s)
         rest_s = took_s - on_disk_s
@@ -85,9 +85,9 @@ class ReplyBatch:
             trace.add("wait", actor, "disk", chain=chain, cause=cause, took=on_disk_s)
 
     def requests(self) -> Iterator[tuple[int, int]]:
-        """Yield the chain and the id by which the trace knows each answered request.
+        """Yield the `chain` and `cause` with which to trace each answered request.
 
-        The chain is the id of a client's request. The round of a peer has none, which 0 stands for.
+        For a client's request, both are its trace id. For a peer's, they are 0 and the round id.
         """
         for answers in self.answers.values():
             yield from ((0, each.round_id) for each in answers if isinstance(each, NodeReply))
@@ -100,25 +100,25 @@ class ReplyBatch:
 
 
 class HeldReplies:
-    """The replies of one node that wait for its disk."""
+    """The queue of replies that are waiting for the disk."""
 
     def __init__(self, ledger: JournalLedger) -> None:
-        """Start without replies. The ledger has the number of the last flush on the disk."""
+        """Start with an empty queue. `ledger` tracks which flushes are on disk."""
         self._ledger: Final = ledger
         self._held = deque[ReplyBatch]()
 
     def __len__(self) -> int:
-        """Number of batches that wait."""
+        """Return the number of held batches."""
         return len(self._held)
 
     def is_stuck(self, now: float) -> bool:
-        """Whether the disk fails, or replies have waited for it too long."""
+        """Whether the disk is failing, or a reply has waited for `STUCK_S`."""
         return bool(
             self._ledger.saved.failure or (self._held and now - self._held[0].at >= STUCK_S)
         )
 
     def hold_all(self, answers: AnswersByNode, replies: RepliesBySession, now: float) -> bool:
-        """Have all changes saved, and hold these replies until then. Returns whether any wait."""
+        """Request a flush of all changes, and hold replies for it. Return whether any are held."""
         flush = self._ledger.next_saved
         self._ledger.await_flush(flush)
         return bool(answers or replies) and self.hold(flush, answers, replies, now)
@@ -126,7 +126,7 @@ class HeldReplies:
     def hold(
         self, flush: int, answers: AnswersByNode, replies: RepliesBySession, now: float
     ) -> bool:
-        """Hold replies if a flush is not on the disk yet. Returns whether they are held."""
+        """Hold replies unless `flush` is already on disk. Return whether they are held."""
         if flush <= self._ledger.saved.flush:
             return False
         self._ledger.await_flush(flush)
@@ -136,7 +136,7 @@ class HeldReplies:
         return True
 
     def release(self, flush: int) -> list[ReplyBatch]:
-        """Take the replies that waited for this flush or an earlier one."""
+        """Remove and return the batches that waited for this flush or an earlier one."""
         due = [batch for batch in self._held if batch.flush <= flush]
         if due:
             self._held = deque(batch for batch in self._held if batch.flush > flush)
@@ -144,13 +144,13 @@ class HeldReplies:
 
 
 class ReservedReplies:
-    """Picks the replies about reserved keys, on a node whose other replies do not wait.
+    """Holds the replies about reserved keys, on a node that sends other replies immediately.
 
-    The keys of a round are all reserved or all ordinary, so its first key tells which. While the
-    disk is stuck, this node coordinates without its own replicas, and has nothing to wait for.
+    A round's keys are either all reserved or all ordinary, so checking the first is enough. While
+    the disk is stuck, this node coordinates without its own replicas, so its replies need not wait.
 
     Attributes:
-        sessions: of the node's own actor for ordered databases.
+        sessions: the session ids used by this node's `ordered` actor.
     """
 
     def __init__(
@@ -161,34 +161,35 @@ class ReservedReplies:
         self._time: Final = time
         self._replicas: Final = replicas
         self._abstained: Final[set[tuple[int, int]]] = set()
-        """Session and id of the open requests during all of which the disk has been stuck."""
+        """(session, request id) of each open request for whose whole duration the disk was
+        stuck."""
         self.sessions: Final[set[int]] = set()
         self._flush = 0
-        """The flush that the replies to these sessions wait for."""
+        """The flush that replies to `sessions` must wait for."""
 
     def asked(self, session_id: int, requests: Iterable[ClientRequest | AboutRequests]) -> None:
-        """Note the requests of a session for ordered databases, before they begin.
+        """Register requests from the `ordered` actor, before they are submitted.
 
-        This also tells the coordinator whether the disk is stuck. If it is, the own replicas
-        abstain from these requests, so their replies need not wait for the disk.
+        This also tells the coordinator whether the disk is stuck. If so, the local replicas do not
+        vote in these requests, and the replies need not wait for the disk.
         """
         self.sessions.add(session_id)
         self._replicas.note_disk(is_stuck=self._held.is_stuck(self._time.now))
         if not self._replicas.is_disk_stuck:
-            self._abstained.clear()  # from now on the own replicas may count in open requests, too
+            self._abstained.clear()  # the local replicas may now vote in open requests too
             return
         ids = (each.request_id for each in requests if not isinstance(each, AboutRequests))
         self._abstained.update((session_id, each) for each in ids)
 
     def hold_answer(self, node: str, message: NodeRequest, answer: NodeReply, now: float) -> bool:
-        """Hold the answer to a peer if it has to wait. Returns whether it is held."""
+        """Hold an answer to a peer if it must wait for the disk. Return whether it is held."""
         if not _needs_disk(message) or answer.refused:
             return False
         flush = self._ledger.flush_of(message.keys)
         return self._held.hold(flush, answers={node: [answer]}, replies={}, now=now)
 
     def hold_own(self, output: Effects | None, replies: RepliesBySession, now: float) -> None:
-        """Take out of `replies` those that must wait, since the own replica may count in them."""
+        """Remove and hold those `replies` that may depend on unsaved local replicas."""
         if output is not None:
             self._note_output(output)
         for session_id in [each for each in replies if each in self.sessions]:
@@ -197,9 +198,9 @@ class ReservedReplies:
                 replies[session_id] = free
 
     def _note_output(self, output: Effects) -> None:
-        """Note the flush that saves the reserved keys of finished requests.
+        """Record which flush saves the reserved keys of finished requests.
 
-        What is sent to other owners now is saved here at the same time.
+        Also request a flush for keys that are being sent to other owners, so all save in parallel.
         """
         ledger = self._ledger
         for messages in output.sends.values():
@@ -212,7 +213,7 @@ class ReservedReplies:
     def _hold_of_session(
         self, session_id: int, replies: list[ClientReply | ReplicaReply], now: float
     ) -> list[ClientReply | ReplicaReply]:
-        """Hold the replies to one session that have to wait. Returns those that may leave now."""
+        """Hold a session's replies that must wait, and return those that can be sent now."""
         free: list[ClientReply | ReplicaReply] = []
         need_disk: list[ClientReply | ReplicaReply] = []
         for reply in replies:
@@ -226,16 +227,16 @@ class ReservedReplies:
         if need_disk:
             to_hold = {session_id: need_disk}
             is_held = self._held.hold(self._flush, answers={}, replies=to_hold, now=now)
-            if not is_held:  # the disk has that flush already
+            if not is_held:  # that flush is already on disk
                 free += need_disk
         return free
 
 
 def _needs_disk(message: NodeRequest) -> bool:
-    """Whether the answer to a message has to wait for the disk.
+    """Whether the answer to a message must wait for the disk.
 
-    It has to if it counts in a quorum for reserved keys. The ack of a write that no client waits
-    for, such as a hint or a repair, counts in none.
+    That applies if it counts towards a quorum for reserved keys. The ack of a background write,
+    such as a hint or a repair, does not.
     """
     if not message.keys or reserved_prefix(message.keys[0]) != PREFIX:
         return False

@@ -1,4 +1,4 @@
-"""Where the replicator's messages go: to nodes by their links, to clients by their connections."""
+"""The destinations of the replicator's output: links to peers, and client connections."""
 
 from typing import Final, TypeAlias
 
@@ -14,14 +14,13 @@ AnswersByNode: TypeAlias = dict[str, list[ToPeer]]
 RepliesBySession: TypeAlias = dict[int, list[ClientReply | ReplicaReply]]
 
 ENDED_MAX: Final = 8192
-"""Ended connections that are remembered: twice as many as frames fit into a mailbox."""
+"""Maximum number of sessions whose closed connection is remembered: twice the mailbox capacity."""
 
 
 class PeerMail:
-    """The links to reachable peers, and the answers that wait to be sent by them.
+    """The links to reachable peers, and the answers queued for them.
 
-    Answers are collected by node until the current batch of mail is processed, so that they leave
-    as one `Outgoing`.
+    Answers are collected until the end of the current batch, so that each peer gets one `Outgoing`.
     """
 
     def __init__(self, coordinator: Coordinator, trace: TraceLog) -> None:
@@ -29,10 +28,10 @@ class PeerMail:
         self.peers: Final = FollowedPeers(trace)
         self.ring: Final = FollowedRing()
         self.answers: AnswersByNode = {}
-        """Waiting answers by node. The caller that sends them replaces the dict by an empty one."""
+        """Queued answers by node. The outbox replaces the dict when it takes them."""
 
     def header(self) -> FrameHeader:
-        """Return the header for messages that leave now."""
+        """Return the frame header for messages that are sent now."""
         coordinator = self._coordinator
         clock = coordinator.clock
         # A wall clock that may be wrong must not advance the hybrid clock.
@@ -41,35 +40,34 @@ class PeerMail:
         return FrameHeader(reading, ring.epoch, ring.digest)
 
     def answer(self, node: str, message: ToPeer) -> None:
-        """Queue an answer; it leaves with other messages for the node after this batch of mail."""
+        """Queue a message for a node, to be sent at the end of the current batch."""
         self.answers.setdefault(node, []).append(message)
 
 
 class ReplyRoutes:
-    """Finds the newest connection of each client session, which takes its replies.
+    """Routes the replies of each client session to its newest connection.
 
-    A client that lost its connection comes back by another one, under the same session. Frames of
-    the old connection may still arrive after that: some are being read, others wait in a full
-    mailbox while the notice of the connection's end has overtaken them. They must not redirect the
-    replies to the closed connection.
+    A client that reconnects keeps its session. Frames from the old connection may still arrive
+    afterwards: some are still being read, and others are queued in a full mailbox and were
+    overtaken by `ClientGone`. They must not redirect replies to the closed connection.
     """
 
     def __init__(self) -> None:
         self._open: dict[int, tuple[int, Ref[ToSession]]] = {}
-        """By session: the number of its newest connection, which is the highest, and its actor."""
+        """The number and actor of each session's newest connection. Numbers only increase."""
         self._ended: dict[int, int] = {}
-        """Recently ended connections, by session."""
+        """The highest closed connection number of each recently disconnected session."""
 
     def __len__(self) -> int:
         return len(self._open)
 
     def get(self, session_id: int) -> Ref[ToSession] | None:
-        """Return the actor that takes the session's replies; None if it has disconnected."""
+        """Return the actor that sends the session's replies, or None if it is disconnected."""
         known = self._open.get(session_id)
         return None if known is None else known[1]
 
     def heard(self, session_id: int, connection: int, reply_to: Ref[ToSession]) -> bool:
-        """Register a frame's connection; False if it has ended or is not the session's newest."""
+        """Record a frame's connection. Return False if it is closed or has been replaced."""
         known = self._open.get(session_id)
         if known is not None and known[0] >= connection:
             return known[0] == connection
@@ -79,12 +77,12 @@ class ReplyRoutes:
         return True
 
     def gone(self, session_id: int, connection: int) -> bool:
-        """Register that a connection ended; True if it was the newest of its session."""
+        """Record that a connection has closed. Return False if its session has a newer one."""
         known = self._open.get(session_id)
         if known is not None and known[0] > connection:
             return False
         self._open.pop(session_id, None)
-        # Removed first, so that the dict stays ordered by when connections ended.
+        # Pop and reinsert, to keep the dict ordered by closing time.
         ended = max(connection, self._ended.pop(session_id, -1))
         self._ended[session_id] = ended
         if len(self._ended) > ENDED_MAX:

@@ -1,8 +1,8 @@
-"""The memory of a node: how much the replicator's table holds, and eviction.
+"""Runs eviction for the replicator, and reports its memory use.
 
-A part of the replicator's shell. It runs eviction in slices between messages, for as long as
-records have to be evicted, and publishes the metrics of memory, evicted and expired records. It
-also records refused writes and evictions for the node's story.
+Eviction runs in slices between messages until enough memory is free. This module also publishes the
+metrics for memory, evictions and expiries, and records refused writes and evictions in the node's
+story.
 """
 
 from functools import partial
@@ -25,14 +25,13 @@ from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
 
 PAUSE_S: Final = 0.002
-"""Pause between two slices of eviction, in which messages are processed, here and in other
-actors."""
+"""Pause between eviction slices, during which this and other actors handle messages."""
 
 BUGGIFIED_LATE_S: Final = 0.2
 """How late a slice of eviction runs when buggify delays it."""
 
 PAGE_MAX: Final = 1_000
-"""Most evictions in one answer."""
+"""Maximum number of evictions per `EvictionPage`."""
 
 
 @attrs.frozen
@@ -59,12 +58,12 @@ _REFUSED: Final = {
 
 
 def refusal_counter(registry: Registry) -> Counter:
-    """Register the counter of refused writes, whichever limit has refused them."""
+    """Register the counter of refused writes, which all kinds of memory limit share."""
     return registry.counters(_REFUSED)["refusals"]
 
 
 class MemoryManager:
-    """Runs eviction and publishes metrics; see the module."""
+    """Schedules eviction, and publishes the memory metrics."""
 
     def __init__(
         self,
@@ -75,14 +74,14 @@ class MemoryManager:
         decisions: DecisionSums,
         refusals: Counter,
     ) -> None:
-        """Start without eviction under way.
+        """Create the evictor if the memory limit allows eviction.
 
         Args:
-            node: the node whose memory this is.
-            coordinator: writes eviction markers.
+            node: the node's context.
+            coordinator: writes the eviction markers.
             table: the node's records.
-            memory_limit: the memory limit; None: there is none.
-            decisions: those of the replicator.
+            memory_limit: None if memory is unlimited.
+            decisions: aggregates the replicator's story events.
             refusals: see `refusal_counter`.
         """
         rng = node.environment.random(f"eviction/{node.node_id}")
@@ -101,14 +100,14 @@ class MemoryManager:
         self._decisions: Final = decisions
         self.refusals: Final = refusals
         self.refusals_recorded = self.refusals.value
-        """`record_refusals` is due while this is behind."""
+        """The value of `refusals` at the last `record_refusals`, which is due when they differ."""
         self._show(node.registry, table)
         self._expired: Final = node.registry.counter(
             "hypercache_dist_expired_total", "Values removed after their time to live."
         ).labels()
 
     def _show(self, registry: Registry, table: RecordTable) -> None:
-        """Register the metrics of memory and eviction; all exist even without a limit."""
+        """Register the memory and eviction metrics, which exist even without a limit."""
         memory_limit = self._memory_limit
         evictor = self.evictor
         registry.gauge(
@@ -132,13 +131,13 @@ class MemoryManager:
         self._expired.value += count
 
     def record_refusals(self, ctx: Context[SumsDue]) -> None:
-        """Record the writes that were refused since the last call."""
+        """Add the writes that were refused since the last call to the story."""
         count = int(self.refusals.value - self.refusals_recorded)
         self.refusals_recorded = self.refusals.value
         self._decisions.add(ctx, "refuses writes, as its memory is full", NO_PEER, count)
 
     def arm(self, ctx: Context[Evict]) -> None:
-        """Set the timer for eviction if memory must be freed; call it only with an evictor."""
+        """Schedule eviction if memory must be freed. Requires an evictor."""
         evictor = self.evictor
         assert evictor is not None, "without one there is nothing to arm"
         if self._timer.due is None:
@@ -169,7 +168,7 @@ class MemoryManager:
             )
 
     def list_evictions(self, ctx: Context[Never], question: GetEvictions) -> None:
-        """Answer with a page of recent evictions, and the number after which the next one begins.
+        """Answer with a page of recent evictions and the cursor for the next page.
 
         Evictions are numbered from 1. The evictor remembers only the most recent ones.
         """

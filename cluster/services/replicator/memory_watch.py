@@ -1,10 +1,11 @@
-"""Measures the memory of the process for the replicator, and adapts its memory limit to that.
+"""Measures the process's memory, and adjusts the replicator's memory limit accordingly.
 
-It needs no timer: records grow only by mail, so the replicator asks before it handles some.
+No timer is needed: the table grows only while messages are handled, so the replicator checks
+whether a measurement is due before each batch of changes.
 
-A node with `--memory-max` adapts that limit to the size of its process. A node without it gets a
-`ContainerLimit` once the memory of its container or machine runs low. A simulated node has nothing
-to measure; there, buggify pretends now and then that the container is full.
+With `--memory-max`, the limit is adjusted to the actual size of the process. Without it, the node
+gets a `ContainerLimit` once its container or machine runs low on memory. A simulated node has
+nothing to measure, so buggify occasionally reports its container as full.
 """
 
 from collections.abc import Callable
@@ -22,36 +23,37 @@ from cluster.services.node_context import NodeContext
 
 LOOK_S: Final = 0.1
 NEAR_LOOK_S: Final = 0.02
-"""Least time between two measurements; the second applies near a limit of the system."""
+"""Minimum intervals between measurements: normally, and close to the system's memory limit."""
 
 FAR_LOOK_S: Final = 1.0
 FILLING_BYTES_PER_S: Final = 2 << 30
-"""A look costs as much as several requests. So the next one waits for as long as the spare memory
-would last at this rate, which no node reaches, but at most `FAR_LOOK_S`."""
+"""Measuring costs as much as several requests. The next measurement therefore waits as long as the
+spare memory would last at this rate, which no node reaches, but at most `FAR_LOOK_S`."""
 
 RECOVERED_FACTOR: Final = 2
-"""A warning holds until the records could be so many times larger, so that it does not flap."""
+"""The warning is cleared only when this multiple of the records would not trigger it, which
+prevents flapping."""
 
 BUGGIFIED_LOOK_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15
-"""How long and how often a simulated container is full, if buggify chooses that."""
+"""The interval at which buggify decides whether a container is full, and the probability."""
 
 _FULL: Final = Spare("a simulated container", 1024 * MIB, 8 * MIB, 64 * MIB)
 _EMPTY: Final = Spare("a simulated container", 1024 * MIB, 1024 * MIB, 64 * MIB)
 
 
 def pause_s(spare: Spare) -> float:
-    """Return the seconds until the next look at the memory of the machine."""
+    """Return the number of seconds until the next measurement."""
     if is_near(spare):
         return NEAR_LOOK_S
     return min(max(spare.above_reserve / FILLING_BYTES_PER_S, LOOK_S), FAR_LOOK_S)
 
 
 class MemoryWatch:
-    """See the module.
+    """Measures memory use at intervals, and updates the memory limit.
 
     Attributes:
-        look_at: the time from which `look` is due.
+        look_at: when the next measurement is due.
     """
 
     def __init__(
@@ -63,9 +65,9 @@ class MemoryWatch:
         on_size: Callable[[int], None],
         refusals: Counter,
     ) -> None:
-        """Watch a table, given the memory of its process; None: only buggify limits that.
+        """Watch the process through `machine`. If that is None, only buggify imposes a limit.
 
-        After each measurement, `on_size` gets the size of the node (`owners.memory_sizes`).
+        After each measurement, `on_size` is called with the node's size (`owners.memory_sizes`).
         """
         self._refusals: Final = refusals
         self._on_size: Final = on_size
@@ -75,11 +77,11 @@ class MemoryWatch:
         self._machine: Final = machine
         is_simulated = node.environment.is_buggified and self._replicas.memory_limit is None
         has_work = machine is not None or is_simulated
-        self.look_at = -inf if has_work else inf  # at once, or never
+        self.look_at = -inf if has_work else inf  # immediately, or never
         self._has_warned = False
 
     def look(self) -> None:
-        """Measure, adapt the limit, and plan the next look."""
+        """Measure memory use, update the limit, and schedule the next measurement."""
         machine = self._machine
         limit = self._replicas.memory_limit
         if machine is None:
@@ -105,7 +107,7 @@ class MemoryWatch:
         self.look_at = self._time.now + pause_s(spare)
 
     def _adapt_memory_max(self, machine: MachineMemory, limit: MemoryLimit) -> None:
-        """With `--memory-max`, follow its present value and the real size of the process."""
+        """With `--memory-max`, apply its current value and the actual size of the process."""
         limit.resize(machine.memory_max())
         self._count_waste(limit, machine.resident_bytes())
         self.look_at = self._time.now + LOOK_S
@@ -126,7 +128,7 @@ class MemoryWatch:
             self._warn(text, "finds its memory running out")
 
     def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
-        """Count against the limit what the process takes beyond its plan, and warn once."""
+        """Charge memory beyond the process's planned size to the limit, and warn once."""
         limit.count_waste(resident_bytes)
         if limit.wasted and not self._has_warned:
             self._has_warned = True

@@ -74,11 +74,11 @@ _COUNTERS: Final = {
     "direct_reads_at_one": (*_DIRECT, "read_at_one"),
     "direct_writes": (*_DIRECT, "write"),
 }
-"""Metric, help text and label of each attribute of `Counters`."""
+"""For each exported `Counters` attribute: metric name, help text, label name and label value."""
 
 
 def keys_read(registry: Registry) -> MetricFamily[Counter]:
-    """Return the counters of hits and misses. The Redis port adds those of ordered databases."""
+    """Return the hit and miss counters, which the Redis port also uses for ordered databases."""
     return registry.counter(
         "hypercache_dist_keys_read_total", "Keys that clients have read.", ("outcome",)
     )
@@ -87,7 +87,7 @@ def keys_read(registry: Registry) -> MetricFamily[Counter]:
 class ReplicatorMetrics:
     """Counts client operations, and remembers the slowest ones.
 
-    It keeps each series, because finding one by its labels costs more than counting.
+    Each series is cached, because looking it up by its labels costs more than updating it.
     """
 
     def __init__(self, node: NodeContext, counters: Counters, of_redis: Container[int]) -> None:
@@ -95,7 +95,7 @@ class ReplicatorMetrics:
         self._trace: Final = node.trace
         self._path: Final = f"/{node.node_id}/replicator"
         self._of_redis: Final = of_redis
-        """The sessions of the Redis port, which lists slow commands itself."""
+        """The sessions of the Redis port, which records its slow commands itself."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
             "Requests coordinated by this node, counting a batch as one. Excludes direct requests "
@@ -120,7 +120,7 @@ class ReplicatorMetrics:
         self._series: dict[tuple[str, int, str], tuple[Counter, Histogram]] = {}
 
     def read(self, records: Sequence[bytes | None], wall_ms: int) -> None:
-        """Count read keys: hits have a visible value; misses have none, or it has expired."""
+        """Count each record as a hit if it has a visible value, and otherwise as a miss."""
         hits = 0
         for record in records:
             if record is not None and is_visible(record, wall_ms):
@@ -146,14 +146,14 @@ class ReplicatorMetrics:
         seconds.observe(done.took_s)
         if done.took_s > SLOW_S:
             self._note_size(done)
-        # The list of the slowest has a floor for each minute; a new minute begins without one.
+        # `floor_s` is the threshold for the current minute's list; a new minute resets it.
         if done.took_s > self.slow.floor_s or wall_ms >= self.slow.until_ms:
             self._note_slow(done, outcome, wall_ms)
         if outcome != OK:
             self._note_failure(done, outcome)
 
     def _note_failure(self, done: PendingRequest, outcome: str) -> None:
-        """Trace why a request has failed, and count it if it had no quorum."""
+        """Trace the reason for a failure, and count timeouts and unavailability."""
         self._trace.add("note", self._path, REASON, chain=done.chain, outcome=done.reason)
         if outcome in ("timeout", "unavailable"):
             self._failures.labels(done.op, done.level_name).value += 1
@@ -166,9 +166,9 @@ class ReplicatorMetrics:
             self._trace.add("note", self._path, "Size", chain=done.chain, bytes=size_bytes)
 
     def _note_slow(self, done: PendingRequest, outcome: str, wall_ms: int) -> None:
-        """Offer a request to the list of the slowest, unless it is for Redis or reserved keys.
+        """Add a request to the list of the slowest, unless it is a Redis command or reserved.
 
-        The Redis port lists its commands itself, and reserved keys are those of ordered databases.
+        The Redis port records its commands itself, and reserved keys belong to ordered databases.
         """
         if done.session_id in self._of_redis or done.verb == "command":
             return

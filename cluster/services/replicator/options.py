@@ -1,4 +1,4 @@
-"""Options of the replicator, and the unusual but legal limits that buggify gives it."""
+"""The replicator's options, and the extreme but valid limits that buggify can substitute."""
 
 from collections.abc import Callable
 from functools import partial
@@ -16,7 +16,7 @@ from cluster.environment import Environment
 BUGGIFIED_RESEND_S: Final = 0.001
 BUGGIFIED_BYTES_MAX: Final = 256
 BUGGIFIED_REQUESTS_MAX: Final = 2
-"""Limits with which a node resends at once, splits rounds and replies, and refuses early."""
+"""Limits that make a node resend immediately, split rounds and replies, and refuse early."""
 
 
 @attrs.frozen(kw_only=True)
@@ -24,18 +24,18 @@ class ReplicatorOptions:
     """The replicator's options.
 
     Attributes:
-        settings: settings of the node, for its coordinator.
-        partitions: number of partitions of the ring.
-        table: its records, with those that the journal had.
-        clock: makes its stamps.
-        tombstone_ttl_ms: least age at which a tombstone may be purged.
-        tombstone_max_bytes: memory of markers that does not count for a memory limit.
+        settings: the coordinator's settings.
+        partitions: number of partitions in the ring.
+        table: the node's records, including those loaded from the journal.
+        clock: the source of stamps.
+        tombstone_ttl_ms: minimum age at which a tombstone may be purged.
+        tombstone_max_bytes: marker memory that is exempt from the memory limit.
         on_serving: called once, when a quorum is reachable for every key.
-        on_fenced: called with a peer that has fenced this boot, and the fence; the node has to
-            start again in a later boot.
-        journal: what was on this node's disk, and what has to be saved there; None: there is none.
-        sync_interval_ms: the interval of this node's comparisons of replicas; 0: it begins none.
-        machine: the memory of the process; None: the node shares one, or is simulated.
+        on_fenced: called with the peer and the fence when a peer has fenced this boot. The node
+            must then restart with a later boot id.
+        journal: tracks what was loaded from disk and what must be saved; None without a disk.
+        sync_interval_ms: the anti-entropy interval; 0 if this node starts no comparisons.
+        machine: measures the process's memory; None if the node is simulated or shares a process.
     """
 
     settings: Settings
@@ -52,7 +52,7 @@ class ReplicatorOptions:
 
 
 def buggified(settings: Settings, environment: Environment) -> Settings:
-    """Return the settings, with other limits where buggify chooses them for this boot."""
+    """Return the settings with any limits that buggify overrides for this boot."""
     changes: dict[str, Any] = {}
     if environment.buggify("replicator_resends_at_once"):
         changes["resend_first_s"] = BUGGIFIED_RESEND_S
@@ -73,6 +73,6 @@ def buggified(settings: Settings, environment: Environment) -> Settings:
 
 
 def _requests_max(usual: Settings, environment: Environment) -> int:
-    """Return the low limit of requests until its site is stopped, and then the usual one."""
+    """Return the low request limit while its buggify site is active, and the usual one after."""
     is_site_on = environment.buggify("replicator_takes_few_requests", 1.0)
     return BUGGIFIED_REQUESTS_MAX if is_site_on else usual.requests_max()

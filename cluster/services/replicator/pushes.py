@@ -1,8 +1,7 @@
-"""Deliveries of the replicator for other actors, and its reports to those that repair replicas.
+"""Sends records to peers on behalf of other actors, and reports writes that need repair.
 
-A part of the replicator's shell. `Deliver` requests a delivery, and `Delivered` reports its end.
-The actors that repair replicas are told which owners missed writes, and which writes ended without
-completing.
+`Deliver` requests a delivery, and `Delivered` reports its outcome. The hint queue and anti-entropy
+are told which owners missed writes. Anti-entropy is also told about writes with unknown outcomes.
 """
 
 from collections.abc import Sequence
@@ -21,7 +20,7 @@ from cluster.services.node_context import NodeContext
 
 
 def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> None:
-    """Add to the trace of each write the owners that have missed it."""
+    """Add the owners that missed a write to that write's trace."""
     what = "gives up writing to" if node.refs.hint_queue is None else "asks for a hint for"
     for owner, missed in output.missed.items():
         for chain in missed.chains:
@@ -31,7 +30,7 @@ def record_missed(node: NodeContext, ctx: Context[Never], output: Effects) -> No
 
 
 class Pushes:
-    """The deliveries under way, and the reports for actors that repair replicas."""
+    """Tracks deliveries in progress, and reports to the hint queue and anti-entropy."""
 
     def __init__(
         self,
@@ -46,10 +45,10 @@ class Pushes:
 
         Args:
             pusher: sends the records.
-            trace: the node's trace, which also makes the ids of deliveries.
-            partitions: number of partitions of the ring.
-            hint_queue: is told of missed writes; None: it is switched off.
-            anti_entropy: is told of those, and of writes that ended without completing.
+            trace: the node's trace, which also generates delivery ids.
+            partitions: number of partitions in the ring.
+            hint_queue: receives `Missed`; None if hints are disabled.
+            anti_entropy: receives `Missed` and `UncertainWrites`; None if it is disabled.
         """
         self._pusher: Final = pusher
         self._trace: Final = trace
@@ -58,11 +57,11 @@ class Pushes:
         self._anti_entropy: Final = anti_entropy
         self._under_way: dict[int, Deliver] = {}
         self.untold: dict[str, dict[NodeId, dict[int, None]]] = {}
-        """By actor that repairs replicas, then by node: partitions of which the node missed a write
-        that the actor's full mailbox did not take."""
+        """Partitions with missed writes that could not be reported because a mailbox was full, by
+        the receiving actor's path and then by the node that missed them."""
 
     def deliver(self, ctx: Context[Never], delivery: Deliver) -> None:
-        """Begin a delivery."""
+        """Start sending the requested records to a peer."""
         delivery_id = self._trace.new_id()
         if self._trace.hops:
             begin_delivery(self._trace.hops, ctx.path, delivery_id, delivery)
@@ -78,7 +77,7 @@ class Pushes:
         )
 
     def tell(self, output: Effects) -> None:
-        """Report ended deliveries, writes that owners missed, and failed (doubtful) writes."""
+        """Report finished deliveries, missed writes, and writes with unknown outcomes."""
         for done in output.delivered:
             self._tell_end(done)
         if self._hint_queue is not None:
@@ -90,7 +89,7 @@ class Pushes:
                 self._anti_entropy.tell_control(UncertainWrites(tuple(partitions)))
 
     def _tell_end(self, done: PendingRequest) -> None:
-        """Tell the requester of a delivery how it has ended; of failures, only the first."""
+        """Send a delivery's outcome to its requester. Only the first failure is included."""
         delivery = self._under_way.pop(done.request_id)
         failure = next(iter(done.failures.values())) if done.failures else None
         if self._trace.hops:
@@ -108,10 +107,10 @@ class Pushes:
         )
 
     def _tell_missed(self, actor: Ref[Missed], output: Effects) -> None:
-        """Report missed writes. If the mailbox is full, keep their partitions for the next time."""
+        """Report missed writes. If the mailbox is full, keep their partitions for a retry."""
         untold = self.untold.pop(actor.path, {})
         for node, missed in output.missed.items():
-            partitions = untold.pop(node, {})  # those of earlier reports go along
+            partitions = untold.pop(node, {})  # left over from earlier reports
             report = Missed(node, missed.keys, missed.records, tuple(partitions))
             if hops := self._trace.hops:
                 for subject in (*missed.chains, *write_ids(missed.records)):
@@ -119,7 +118,7 @@ class Pushes:
             if not actor.tell(report):
                 partitions.update(dict.fromkeys(self._partitions(missed.keys)))
                 untold[node] = partitions
-        # Try the earlier reports again for the nodes that have missed nothing new.
+        # Retry the earlier reports for nodes that have no new missed writes.
         for node in [each for each in untold if each not in output.missed]:
             report = Missed(node, keys=[], records=[], partitions=tuple(untold[node]))
             if actor.tell(report):

@@ -1,4 +1,4 @@
-"""Answers questions about a replicator's own records, and merges records that an owner has sent."""
+"""Answers queries about the local records, and merges records fetched by anti-entropy."""
 
 from typing import Final, Never
 
@@ -28,7 +28,7 @@ from cluster.services.replicator.digest_answers import DigestAnswers
 
 
 class RecordQueries:
-    """Answers questions of other actors of this node about the table; see the module."""
+    """Handles requests about the record table from this node's other actors."""
 
     def __init__(
         self,
@@ -50,7 +50,7 @@ class RecordQueries:
         self._counter: Final = KeyCounter(self._replicas.table)
 
     def get_record(self, ctx: Context[Never], message: GetRecord) -> None:
-        """Answer with the record of a key, if the table has one."""
+        """Answer with the key's record, or None."""
         ctx.answer(message, self._replicas.table.get(message.key))
 
     def scan_keys(self, ctx: Context[Never], message: ScanKeys) -> None:
@@ -66,17 +66,17 @@ class RecordQueries:
                 with_claims=message.with_claims,
             )
         except CoreError as error:
-            ctx.fail(error)  # a mistake of the sender, not of this actor
+            ctx.fail(error)  # an invalid request must not crash this actor
             return
         ctx.answer(message, RecordPage(page.keys, page.cursor, *self._state_of_replicas()))
 
     def count_keys(self, ctx: Context[Never], message: CountKeys) -> None:
-        """Answer with the number of keys in some partitions."""
+        """Answer with key counts for a slice of partitions, starting at the given one."""
         counts = self._counter.count(message.selection, message.partition, self._time.wall_ms)
         ctx.answer(message, CountedKeys(counts, *self._state_of_replicas()))
 
     def _state_of_replicas(self) -> tuple[int, bool, int]:
-        """The epoch of the ring, whether any replica is recovering, and the replicas that vote."""
+        """Return the ring epoch, whether any replica is recovering, and a bitmap of voting ones."""
         view = self._routes.view
         epoch = 0 if view is None else view.epoch
         recovering = self._voting.recovering_bits
@@ -84,7 +84,7 @@ class RecordQueries:
         return epoch, bool(recovering), voting
 
     def find_large_keys(self, ctx: Context[Never], message: FindLargeKeys) -> None:
-        """Answer with the largest records of some partitions."""
+        """Answer with the largest records in a slice of partitions, starting at the given one."""
         keys, next_partition = largest(
             self._replicas.table,
             partition=message.partition,
@@ -97,17 +97,17 @@ class RecordQueries:
     def merge_records(self, ctx: Context[Never], message: MergeRecords) -> None:
         """Merge records that anti-entropy has fetched from another owner."""
         view = self._routes.view
-        # The message names the digest of the ring that it was made for; None: any ring.
+        # `message.ring` is the digest of the comparison's ring; None accepts any ring.
         if view is None or message.ring not in {None, view.digest}:
             ctx.fail(OtherRingError("the ring has changed, so the comparison must restart"))
             return
         try:
             ctx.answer(message, self._replica.merge_requested(message.keys, message.records))
         except CoreError as error:
-            ctx.fail(error)  # a mistake of the peer, not of this actor
+            ctx.fail(error)  # invalid records from a peer must not crash this actor
 
     def statistics(self, ctx: Context[Never], message: GetReplicatorStatistics) -> None:
-        """Answer with the counters of all parts, and two of its own.
+        """Answer with the counters of all components, and the following.
 
         Returns:
             records: records in the table; further fields that begin with `records_`, such as

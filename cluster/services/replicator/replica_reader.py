@@ -1,8 +1,8 @@
-"""Lets the Redis port look at the replicator's records without a message.
+"""Lets the Redis port read the replicator's records without sending a message.
 
-A request costs ten times as much as the lookup. The replicator never waits in a handler, so other
-tasks never see half of a change. Nothing here changes a record. But a read counts in the metrics,
-and in the popularity by which the node evicts.
+A request would cost ten times as much as the lookup. Direct access is safe because the replicator's
+handlers never await, so other tasks cannot see a partial change. Reads modify no record, but they
+do update the metrics and the popularity counts that eviction uses.
 """
 
 from collections.abc import Sequence
@@ -16,7 +16,7 @@ from cluster.services.replicator.metrics import ReplicatorMetrics
 
 
 class ReplicaReader:
-    """Reads the replicas of this node."""
+    """Read-only access to this node's replicas."""
 
     def __init__(
         self, coordinator: Coordinator, metrics: ReplicatorMetrics, journal: JournalLedger | None
@@ -31,10 +31,10 @@ class ReplicaReader:
         return limit is not None and not limit.evicts
 
     def read(self, keys: Sequence[bytes]) -> Sequence[bytes | None] | None:
-        """Return the local records of keys for a client; None: it needs an ordinary request.
+        """Return the local records of keys, or None if the caller must send a normal request.
 
-        Like a reply, this reveals nothing that a strict disk (`--fsync-interval 0`) does not have
-        yet. It also needs a trusted clock, and a replica here that votes for each key.
+        A local read needs a trusted clock and a voting local replica of every key. Like a reply, it
+        exposes no unsaved data with `--fsync-interval 0`.
         """
         if not self._coordinator.is_clock_sure:
             return None
@@ -45,26 +45,26 @@ class ReplicaReader:
             return None
         for key in keys:
             route = self._coordinator.routes.of_key(key)
-            route = route.current_only or route  # during a ring change, without the target owners
+            route = route.current_only or route  # ignore the target owners of a ring change
             if not (route.local and route.votes and 0 < len(key) <= KEY_BYTES_MAX):
                 return None
         return self._coordinator.replicas.table.get_many(keys)
 
     def count(self, records: Sequence[bytes | None], wall_ms: int) -> None:
-        """Count records that a client has got as hits and misses."""
+        """Count records that were returned to a client as hits or misses."""
         self._metrics.read(records, wall_ms)
 
     def peek(self, key: bytes) -> bytes | None:
-        """Return the record of a key; that counts as no use of it."""
+        """Return a key's record without increasing its popularity."""
         return self._coordinator.replicas.table.get(key)
 
     def may_own(self, key: bytes) -> bool:
-        """Whether this node is a current or target owner of a key, or has no ring to tell."""
+        """Whether this node is a current or target owner of a key. True if it has no ring yet."""
         routes = self._coordinator.routes
         return routes.view is None or routes.of_key(key).local
 
     def is_first_owner(self, key: bytes) -> bool:
-        """Whether clients choose this node to coordinate a key that they share."""
+        """Whether this node is the key's primary. Always False during a ring change."""
         view = self._coordinator.routes.view
         own = self._coordinator.settings.node_id
         return view is not None and not view.is_changing and view.owners_of(key)[0] == own

@@ -1,15 +1,14 @@
-"""Recovers replicas: the part of the replicator's shell around `core.replicator.recovery.recovery`.
+"""Connects `core.replicator.recovery.recovery` to peers and to the other actors.
 
-The rebalancer requests merges of pages, and verdicts on pulled partitions. Other nodes request
-pages, and report which of their replicas are recovering. Reports to peers are sent when they are
-due. The ring keeper is told how many partitions each node still lacks for the target ring. The
-records of dropped replicas are removed in slices. The journal is asked to save whatever peers wait
-for.
+* The rebalancer submits pulled pages for merging, and asks whether partitions are complete.
+* Peers request pages, and exchange reports of their recovering replicas with this node.
+* The ring keeper is told how many partitions each node still lacks for the target ring.
+* The journal is asked to save any state that peers are waiting for.
 
-A replica is *recovering* from a restart until it is pulled again, and does not *vote* in quorums
-meanwhile. It is *unsynced* if this node will own it after a ring change, and still has to pull it.
-The *ceiling* is a clock reading that is saved ahead of time; the tokens of locks stay below it.
-*Buggify* makes unusual but legal choices, in simulations only.
+A replica is *recovering* after a restart until it has been pulled again, and does not *vote* in
+quorums until then. It is *unsynced* if this node will own it after a ring change and has yet to
+pull it. The *ceiling* is a clock reading, saved in advance, that lock tokens stay below. *Stray
+writes* are explained in `core.replicator.recovery.stray_writes`.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -55,11 +54,11 @@ BUGGIFIED_LATE_S: Final = 0.3
 
 
 FREED_SLICE: Final = 500
-"""Records of dropped replicas that are removed between two messages: less than 1 ms of work."""
+"""Records of dropped replicas that are freed per slice: less than 1 ms of work."""
 
 FREE_PAUSE_IDLE_S: Final = 0.001
 FREE_PAUSE_BUSY_S: Final = 0.01
-"""Pause after such a slice while there are no client requests, and while there are some."""
+"""Pause between those slices on an idle node, and on one that is serving clients."""
 
 
 _COUNTERS: Final = {
@@ -113,7 +112,7 @@ RecoveryTimer: TypeAlias = _CheckNeed | _News | _FreeDropped | _PassOnStrays | _
 
 
 class ReplicaRecovery:
-    """Recovers the replicas of one node; see the module."""
+    """Drives the recovery of this node's replicas, and frees dropped ones in slices."""
 
     def __init__(
         self,
@@ -127,11 +126,11 @@ class ReplicaRecovery:
         """Start without a ring.
 
         Args:
-            node: the node whose replicas these are.
-            dispatcher: has the cores of the node.
+            node: the node's context.
+            dispatcher: provides the coordinator and the recovery logic.
             mail: sends messages to peers.
-            on_change: called when the partitions that may vote have changed, here or at a peer.
-            journal: saves the states of the replicas; None: there is none.
+            on_change: called when the voting replicas of this node or a peer may have changed.
+            journal: saves the replica states; None without a disk.
         """
         self._journal: Final = journal
         coordinator = dispatcher.coordinator
@@ -151,13 +150,13 @@ class ReplicaRecovery:
         ).labels()
         self._show_loss()
         self._has_begun_wait = False
-        """Whether the wait for the other owners has begun."""
+        """Whether the wait of `MAJORITY_WAIT_S` for the other owners has started."""
         self._saved = SavedState()
-        """The state of the journal that peers and ring keeper were told of."""
+        """The saved state that was last reported to peers and the ring keeper."""
         self._view: RingView | None = None
         self._keeper: Final = node.refs.ring_keeper
         self._progress: Final[dict[str, TargetProgress]] = {}
-        """The last report of each node about how many partitions it lacks for a target ring."""
+        """Each node's latest count of the partitions that it lacks for a target ring."""
         self._table: Final = coordinator.replicas.table
         self._free_timer: Final = Timer(_FreeDropped())
         self._stray_timer: Final = Timer(_PassOnStrays())
@@ -166,11 +165,11 @@ class ReplicaRecovery:
         self._news_timer: Final = Timer(_News())
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
-        """Whether buggify is delaying reports to peers, once."""
+        """Whether buggify has delayed the next reports to peers."""
         self.decisions: Final = DecisionSums(node.trace)
 
     def _show_replicas(self) -> None:
-        """Register the metrics about the states of replicas."""
+        """Register the replica state metrics."""
         registry = self._node.registry
         registry.gauge(
             "hypercache_dist_partitions_recovering",
@@ -193,7 +192,7 @@ class ReplicaRecovery:
         registry.follow(self.recovery.counters, _COUNTERS)
 
     def _show_loss(self) -> None:
-        """Register the gauges for the time span of writes that may be lost."""
+        """Register the gauges for the window of possible data loss."""
         registry = self._node.registry
         judge = self.recovery.judge
         registry.gauge(
@@ -208,7 +207,7 @@ class ReplicaRecovery:
     # ------------------------------------------------------------------ the disk
 
     def on_saved(self) -> None:
-        """Use the saved ceiling, and report the states of replicas if the disk has new ones."""
+        """Apply the saved ceiling, and report any replica states that are newly on disk."""
         journal = self._journal
         assert journal is not None, "else nothing is saved"
         assert self.recovery.disk is not None, "it has the same journal"
@@ -224,12 +223,12 @@ class ReplicaRecovery:
             self.recovery.disk.save_awaited_state(self.recovery.attempt)
 
     def end_wait_for_owners(self) -> None:
-        """Note that the other owners have had their time to start."""
+        """Stop waiting for absent owners, so that a majority may continue without them."""
         assert self.recovery.disk is not None, "only a node with a disk waits"
         self.recovery.disk.replicas.end_wait()
 
     def _log_fences(self, ctx: Context[RecoveryTimer]) -> None:
-        """Report the absent owners that a majority has just fenced: it goes on without them."""
+        """Log the absent owners that a majority has just fenced."""
         disk = self.recovery.disk
         while disk is not None and disk.fenced:
             node = disk.fenced.pop()
@@ -250,13 +249,13 @@ class ReplicaRecovery:
         *,
         confirmed: bool,
     ) -> None:
-        """Work by this ring: drop the replicas that have moved away, and have missing ones pulled.
+        """Switch to a ring: drop replicas that have moved away, and request missing ones.
 
         Args:
-            ctx: context of the replicator.
-            view: the ring.
-            founding: by member, its boot when the cluster was bootstrapped, as far as known. A node
-                that is still in that boot has no replicas to recover.
+            ctx: the replicator's context.
+            view: the new ring.
+            founding: each member's boot when the cluster was bootstrapped, where known. A node that
+                is still in that boot has no replicas to recover.
             confirmed: whether it is certain that no earlier boot of this node used a later ring.
                 Until then, the node pulls nothing and its replicas do not vote.
         """
@@ -272,7 +271,7 @@ class ReplicaRecovery:
         if view.void:
             self._need_timer.restart(ctx, NEED_CHECK_S)
         if confirmed and self._journal is not None and not self._has_begun_wait:
-            # After this wait, a majority of the disks may go on without the absent owners.
+            # After this wait, a majority of the owners may continue without the absent ones.
             self._has_begun_wait = True
             self._wait_timer.restart(ctx, MAJORITY_WAIT_S)
         self._tell_rebalancer()
@@ -290,7 +289,7 @@ class ReplicaRecovery:
         self._node.announce(ctx, "warning", text, decision, kind="recovery")
 
     def release_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
-        """Pass on the records that are set aside: the cluster is older than this boot."""
+        """Forward the quarantined records, now that they are proven to be stray writes."""
         if count := len(self.recovery.stray_writes.aside):
             text = f"this node has run as a separate cluster, and is forwarding {count} records"
             decision = Decision("passes on stray writes", amount=count)
@@ -303,7 +302,7 @@ class ReplicaRecovery:
             self._stray_timer.set_after(ctx, self.recovery.stray_writes.pause_s)
 
     def pass_on_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
-        """Begin the next batch of stray writes, and plan the one after it."""
+        """Forward the next batch of stray writes, and schedule the one after it."""
         self._stray_timer.fired()
         are_unproven = bool(self.recovery.stray_writes.aside)
         given_up = self.recovery.stray_writes.advance()
@@ -314,7 +313,7 @@ class ReplicaRecovery:
         self._plan_stray_writes(ctx)
 
     def on_stop(self) -> None:
-        """Report the stray writes that this node has not passed on, since it stops."""
+        """Log the stray writes that remain unforwarded at shutdown."""
         if count := len(self.recovery.stray_writes.aside):
             self._log_unproven(count)
         elif count := len(self.recovery.stray_writes):
@@ -333,10 +332,10 @@ class ReplicaRecovery:
         self._node.log("error", f"{count} writes may be lost: {taken}, and {why}")
 
     def _repeat_progress(self, epoch: int) -> None:
-        """Send the ring keeper the known reports of progress for a ring that it now has.
+        """Resend the progress reports for this epoch to the ring keeper.
 
-        A peer's report may have come before the ring, and the ring keeper drops reports that are
-        not for its current epoch.
+        A peer's report may arrive before the ring, and the ring keeper drops reports that are not
+        for its current epoch.
         """
         for report in self._progress.values():
             if report.epoch == epoch:
@@ -348,7 +347,7 @@ class ReplicaRecovery:
             self._free_timer.set_after(ctx, pause_s)
 
     def free_dropped(self, ctx: Context[RecoveryTimer]) -> None:
-        """Remove one slice of the records of dropped replicas, and plan the next one."""
+        """Free one slice of the records of dropped replicas, and schedule the next."""
         self._free_timer.fired()
         self._table.free_dropped(FREED_SLICE)
         self._plan_freeing(ctx)
@@ -367,7 +366,7 @@ class ReplicaRecovery:
         )
 
     def _pass_on_progress(self, said: TargetProgress) -> None:
-        """Send the ring keeper the progress of a node, unless it is the same as before."""
+        """Send a node's progress to the ring keeper if it has changed."""
         if self._progress.get(said.node_id) != said:
             self._progress[said.node_id] = said
             self._keeper.tell_control(said)
@@ -378,7 +377,7 @@ class ReplicaRecovery:
         self._tell_rebalancer()
 
     def _tell_rebalancer(self) -> None:
-        """Send the rebalancer all partitions that are to be pulled now."""
+        """Send the rebalancer the full list of partitions to pull."""
         if self._rebalancer is not None and self._view is not None:
             partitions, moves, held = map(tuple, self.recovery.wanted())
             attempt, is_returning = self.recovery.attempt, bool(self.voting.returning)
@@ -393,7 +392,7 @@ class ReplicaRecovery:
         if (log := self._node.trace.keys) and not failure:
             page = message.page
             trace_records(log, "transfer", page.keys, page.records, by=message.node_id)
-        # The rebalancer gets the new digests, so that it does not pull what is equal already.
+        # The new digests let the rebalancer skip partitions that are already equal.
         roots = () if failure else tuple(self.recovery.receiver.roots(message.partitions))
         merged = PageMerged(
             token=message.token,
@@ -405,7 +404,7 @@ class ReplicaRecovery:
         message.reply_to.tell_control(merged)
 
     def look_up_roots(self, message: LookUpRoots) -> None:
-        """Tell the rebalancer the digests of local replicas, so that equal ones are not sent."""
+        """Send the rebalancer the local digests, so that it can skip equal replicas."""
         assert self._view is not None, "nothing is pulled without a ring"
         found = tuple(self.recovery.receiver.roots(message.partitions))
         answer = RootsFound(self._view.epoch, found, tuple(self.recovery.receiver.sums(found)))
@@ -414,7 +413,7 @@ class ReplicaRecovery:
     def judge_pulled(self, ctx: Context[RecoveryTimer], message: PartitionsPulled) -> None:
         """Decide which of the pulled replicas may vote, and tell the rebalancer."""
         if self._is_outdated(message):
-            return  # the rebalancer has been told which partitions to pull now
+            return  # the rebalancer has already been sent a new list
         pulled = [(each.partition, each.heard) for each in message.pulled]
         replicas_before = self.voting.replicas
         verdict = self.recovery.try_complete(pulled)
@@ -438,7 +437,7 @@ class ReplicaRecovery:
         return message.epoch != self._view.epoch or message.attempt != self.recovery.attempt
 
     def _record_verdict(self, ctx: Context[RecoveryTimer], verdict: PullVerdict) -> None:
-        """Write a verdict on pulled replicas into log, trace and metrics."""
+        """Record a verdict on pulled replicas in the log, trace and metrics."""
         self._log_fences(ctx)
         add = self.decisions.add
         add(ctx, "accepts pulled partitions as complete", peer="", amount=len(verdict.whole))
@@ -449,9 +448,10 @@ class ReplicaRecovery:
         self._lost.value += len(verdict.lost)
 
     def check_need(self, ctx: Context[RecoveryTimer]) -> None:
-        """Call the void members back if this owner is impaired, or does not reach another one.
+        """Ask void members to return if this node is impaired or cannot reach another member.
 
-        Quorums have no owner to spare while a member is void, and that member sees neither fault.
+        While a member is void, quorums cannot tolerate another failure, and the void member cannot
+        detect either condition itself.
         """
         view, routes, time = self._view, self._coordinator.routes, self._coordinator.time
         assert view is not None, "a ring has set the timer"
@@ -487,12 +487,12 @@ class ReplicaRecovery:
         )
 
     def _recovering_at_peers(self) -> dict[str, int]:
-        """Return how many partitions each peer still recovers, as last reported."""
+        """Return the number of recovering partitions that each peer last reported."""
         routes = self._coordinator.routes
         return {node: routes.recovering_of(node).bit_count() for node, _ in routes.boots()}
 
     def _without_quorum(self) -> int:
-        """Count the partitions whose keys cannot be used at `QUORUM` now, as this node sees it."""
+        """Count the partitions that are unavailable at `QUORUM`, as seen by this node."""
         if self._view is None:
             return 0
         routes = self._coordinator.routes
@@ -511,20 +511,20 @@ class ReplicaRecovery:
         *,
         same_ring: bool,
     ) -> Sequence[ToPeer]:
-        """Serve a peer's request for a page, or take its report. Returns the answers.
+        """Handle a peer's page request or recovery report, and return the answers.
 
-        In its report (`WarmBits`), a peer names its recovering and unsynced partitions.
+        A report (`WarmBits`) lists the peer's recovering and unsynced partitions.
         """
         sender = batch.sender
         if isinstance(message, TransferRead):
-            self._save_soon()  # the boot of the peer is saved before it gets a page
+            self._save_soon()  # the peer's boot must be saved before it gets a page
         attempt_before = self.recovery.attempt
         superseded_before = self.recovery.counters.copies_superseded
         answers = self._dispatcher.serve_recovery(sender, batch.boot, message, same_ring=same_ring)
         if isinstance(message, WarmBits):
             if same_ring:
                 self._tell_peer_has_ring(sender)
-            if self.recovery.attempt != attempt_before:  # it rises when replicas are discarded
+            if self.recovery.attempt != attempt_before:  # some replicas were discarded
                 if self.recovery.counters.copies_superseded != superseded_before:
                     self._report_superseded(ctx, sender)
                 else:
@@ -537,13 +537,13 @@ class ReplicaRecovery:
     def _tell_peer_has_ring(self, peer: str) -> None:
         """Tell the ring keeper that a peer has the current ring, so it stops asking that peer."""
         view = self._view
-        if view is not None and view.founded:  # a decided ring; a bootstrapped one is not tracked
+        if view is not None and view.founded:  # the bootstrap ring is not tracked
             self._keeper.tell(FrameObserved(peer, view.epoch, view.digest))
 
     def _take_peer_progress(self, batch: PeerBatch, report: WarmBits) -> None:
-        """Pass on how far a peer has come in a ring change, unless it has sent a newer report."""
+        """Forward a peer's ring change progress, unless a newer report has already arrived."""
         if not report.epoch:
-            return  # no ring change is under way there
+            return  # the peer knows of no ring change
         if self.recovery.peer_news.is_latest(batch.sender, batch.boot, report):
             unsynced = int.from_bytes(report.unsynced, "little").bit_count()
             waits_for_disk = any(each.holds_up_change for each in report.disk)
@@ -552,7 +552,7 @@ class ReplicaRecovery:
             )
 
     def _report_superseded(self, ctx: Context[RecoveryTimer], peer: str) -> None:
-        """Report that local replicas were discarded for those of a peer."""
+        """Log that local replicas were discarded in favour of a peer's."""
         text = (
             f"{peer} has continued without the last writes of this node: its replicas of these "
             "partitions are pulled again, so that those writes do not come back"
@@ -574,7 +574,7 @@ class ReplicaRecovery:
         self._plan_freeing(ctx)
 
     def settled(self, ctx: Context[RecoveryTimer]) -> None:
-        """Send new reports to peers, now or when they are due; called if there are any."""
+        """Send or schedule the reports to peers. Called after a batch if any are pending."""
         announcer = self.recovery.announcer
         announcer.refresh()
         self._save_soon()
@@ -583,9 +583,9 @@ class ReplicaRecovery:
             return
         timer_due = self._news_timer.due
         if timer_due is not None and timer_due <= due:
-            return  # the timer comes in time
+            return  # the timer already fires early enough
         if self._is_late:
-            return  # the timer is late on purpose
+            return  # buggify has delayed the timer
         self._is_late = self._environment.buggify("replicator_tells_warmth_late")
         if self._is_late:
             self._news_timer.set(ctx, due + BUGGIFIED_LATE_S)
@@ -595,7 +595,7 @@ class ReplicaRecovery:
             self._news_timer.set(ctx, due)
 
     def announce(self, ctx: Context[RecoveryTimer]) -> None:
-        """Send the reports to peers for which the timer was set."""
+        """Send the due reports to peers when the timer fires."""
         self._news_timer.fired()
         self._is_late = False
         self._send_reports(ctx)

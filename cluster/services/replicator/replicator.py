@@ -1,11 +1,11 @@
-"""The replicator: owns the record table, coordinates client operations, serves replica operations.
+"""The replicator: owns the record table, coordinates client requests and serves as a replica.
 
-A shell: it passes mail to `core.replicator.requests.coordinator` and `core.replicator.dispatch`,
-and sends their output. All output of one drained batch of mail leaves together, as one `Outgoing`
-per peer and one `Replies` per client session (`settled`).
+The actor is a thin shell around `core.replicator`. `receive` dispatches each message, and `settled`
+sends the output of a whole batch of messages together: one `Outgoing` per peer and one `Replies`
+per client session.
 
-All guarantees depend on the state of this actor, so if it crashes, the node exits: it is supervised
-without restarts.
+Every guarantee depends on this actor's state, so it is never restarted. If it crashes, the node
+exits.
 """
 
 from enum import Enum, auto
@@ -89,12 +89,12 @@ from cluster.services.replicator.replica_recovery import (
 
 
 class _Phase(Enum):
-    """How far a batch of mail has come. It moves down this list, and `settled` resets it."""
+    """The state of the current batch of messages. It only advances, until `settled` resets it."""
 
     IDLE = auto()
-    """No message has come yet, so the cores still have the time of the batch before."""
+    """No message has been handled yet, so `BatchTime` still refers to the previous batch."""
     READING = auto()
-    """The batch has served only direct reads, which leave nothing to do but to reply."""
+    """The batch has contained only direct reads, so `settled` only has to send their replies."""
     CHANGING = auto()
     """The batch may have changed something, so rounds, timers and reports may be due."""
 
@@ -103,13 +103,13 @@ _BATCHES: Final = (ClientBatch, PeerBatch)
 
 
 def weigh(message: object) -> int:
-    """Return how many bytes a message holds while it waits for the replicator."""
+    """Return the number of bytes that a message counts against the mailbox limit."""
     return message.size_bytes if isinstance(message, _BATCHES) else 0
 
 
 @attrs.frozen(kw_only=True)
 class ReplicatorParts:
-    """The parts of the shell, which `building` makes. A node without a disk has no `journal`."""
+    """The actor's components, created by `building`. `journal` is None on a node without a disk."""
 
     clients: ClientFrames
     peers: PeerFrames
@@ -145,13 +145,13 @@ _Context: TypeAlias = Context[ReplicatorMessage]
 
 
 class Replicator(Behaviour[ReplicatorMessage]):
-    """The actor that owns the records, and coordinates requests; see the module."""
+    """The actor that owns the records and coordinates requests."""
 
     batch_s = FINISHING_S / IDLE_WAITS
-    """The ports begin a cycle of new work after that many passes of the event loop at most. Within
-    these, the replicator has either finished the last cycle, or has taken so long that the next one
-    shrinks. With shorter batches, a flood would pile up in its mailbox, ahead of the peers.
-    """
+    """The ports start a new cycle of client work after at most `IDLE_WAITS` passes of the event
+    loop. With batches of this length, the replicator has by then either finished the previous
+    cycle, or taken so long that the next one shrinks. With shorter batches, a flood of client
+    requests would pile up in its mailbox, ahead of peer messages."""
 
     def __init__(self, node: NodeContext, coordinator: Coordinator, parts: ReplicatorParts) -> None:
         self._node: Final = node
@@ -167,31 +167,31 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._known_boots: Final = self._routes.known_boots
         self._boots_told = self._known_boots.as_rows()
         self._positions_told = self._known_boots.journals.as_rows()
-        """The boots of peers that the front door knows of."""
+        """The peer boots and journal positions that the front door has been sent."""
         self._idle_waiters: list[Reply[None]] = []
-        """The callers that wait until every request is answered, for a clean shutdown."""
+        """Pending `WaitIdle` requests, with which a clean shutdown waits for all replies."""
 
     async def started(self, ctx: _Context) -> None:
-        """Restore the state that the disk has, if there is one, and ask for peers and ring."""
+        """Restore the saved state, if any, and request the current peers and ring."""
         if self._parts.journal is not None:
             self._restore(ctx, self._parts.journal)
         self._parts.mail.peers.catch_up(ctx, self._node.refs)
         self._parts.mail.ring.catch_up(ctx, self._node.refs)
 
     def receive(self, ctx: _Context, message: ReplicatorMessage) -> None:  # noqa: PLR0915 - one case for each message
-        """Pass a message to the part that handles it; the output leaves in `settled`."""
+        """Dispatch a message to its handler. The output is sent in `settled`."""
         if self._phase is _Phase.IDLE:
             # The clocks are read once for the whole batch.
             self._phase = _Phase.READING
             now = ctx.now()
             self._time.now = now
             self._time.wall_ms = self._node.environment.wall_ms(now)
-        # A client's batch may have only direct reads; if not, `serve` calls `_before_change`.
+        # Direct reads change nothing, so for a `ClientBatch`, `serve` calls this only if needed.
         if type(message) is not ClientBatch:
             self._before_change()
         parts = self._parts
         match message:
-            # Clients and peers. These two are nearly all mail, so they come first.
+            # Clients and peers. The two batch types are by far the most frequent, so they go first.
             case ClientBatch():
                 began = ctx.now() if self._time.load.is_measured else None
                 parts.clients.serve(ctx, message, self._before_change)
@@ -219,7 +219,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case VoteCast():
                 self._journal.save_vote(message)
             case RootsChanged():
-                if parts.journal is not None:  # cluster ids come here only to be saved
+                if parts.journal is not None:  # cluster ids are only needed for saving
                     parts.journal.note_cluster_ids(message)
 
             # Peers and ring.
@@ -292,7 +292,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case _Gone():
                 parts.followers.on_gone(message)
 
-            # People who look in, and the clean shutdown.
+            # Inspection, statistics and clean shutdown.
             case GetRecord():
                 parts.queries.get_record(ctx, message)
             case ScanKeys():
@@ -323,8 +323,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 assert_never(message)
 
     def settled(self, ctx: _Context) -> None:
-        """Send all output of the last batch of mail, one item per receiver."""
-        self._time.now = ctx.now()  # includes the time that the mail took
+        """Send the output of the batch that has just ended, combined per receiver."""
+        self._time.now = ctx.now()  # includes the time spent on the batch
         reached = self._phase
         self._phase = _Phase.IDLE
         if reached is not _Phase.CHANGING:
@@ -333,23 +333,23 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 self._parts.journal.answer_question(ctx)
             return
         while self._coordinator.flush():  # true while large writes remain to be applied here
-            self._parts.outbox.flush(ctx)  # the other owners work on them meanwhile
+            self._parts.outbox.flush(ctx)  # so that the other owners apply them in parallel
         if self._idle_waiters:
-            self._coordinator.send_background_work()  # the node shuts down: delay nothing
+            self._coordinator.send_background_work()  # the node is shutting down
         self._parts.outbox.flush(ctx)
         if self._checks_invariants:  # only in simulations
             self._coordinator.check_invariants()
         self._follow_changes(ctx)
 
     async def stopping(self, ctx: _Context) -> None:  # noqa: ARG002 - the signature of `Behaviour`
-        """Log the writes that only the memory of this node has."""
+        """Log any stray writes that have not been forwarded."""
         self._parts.recovering.on_stop()
 
     def _restore(self, ctx: _Context, journal: JournalExchange) -> None:
-        """Begin with the ring that this node used last, as if the ring keeper had sent it.
+        """Restore the last saved ring, as if the ring keeper had sent it.
 
-        By comparing that with the next ring that it gets, the node finds out which of the replicas
-        from its disk belong there. The journal may save only after this.
+        The node compares it with the next ring that it receives to determine which replicas on its
+        disk are still valid. The journal must not save anything before this.
         """
         last_ring = journal.last_ring()
         if last_ring is not None:
@@ -359,7 +359,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         journal.allow_flushes()
 
     def _before_change(self) -> None:
-        """Enter the phase CHANGING, with a memory limit that is up to date."""
+        """Enter the CHANGING phase, and first update the memory limit if that is due."""
         if self._phase is _Phase.CHANGING:
             return
         self._phase = _Phase.CHANGING
@@ -375,12 +375,12 @@ class Replicator(Behaviour[ReplicatorMessage]):
         return self._parts.journal
 
     def _follow_changes(self, ctx: _Context) -> None:
-        """Tell other actors what a batch has changed, and plan the work that follows from it."""
+        """Notify other actors of the batch's changes, and schedule the resulting work."""
         if self._announcer.has_news:
             self._parts.recovering.settled(ctx)
         if self._parts.journal is not None:
             self._parts.journal.answer_question(ctx)
-        # The rows stay the same objects until they change.
+        # `as_rows` returns the same object until the rows change, so identity checks suffice.
         known = self._known_boots
         if (
             known.as_rows() is not self._boots_told
@@ -397,7 +397,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             self._reply_if_idle()
 
     def _tell_new_boots(self) -> None:
-        """Send the front door the boots and journal positions of peers that have changed."""
+        """Send new peer boots and journal positions to the front door."""
         before = self._boots_told, *self._positions_told
         self._boots_told = self._known_boots.as_rows()
         self._positions_told = self._known_boots.journals.as_rows()
@@ -408,7 +408,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._node.refs.front_door.tell_control(BootsKnown(*news))
 
     def _reply_if_idle(self) -> None:
-        """Answer `WaitIdle` if no request is under way and no reply waits for the disk."""
+        """Answer `WaitIdle` if no request is pending and no reply is waiting for the disk."""
         if self._coordinator.pending or self._parts.outbox.waits_for_disk:
             return
         waiters = self._idle_waiters

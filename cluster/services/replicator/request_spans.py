@@ -1,12 +1,13 @@
-"""Spans of the requests that a replicator works on.
+"""OpenTelemetry spans for the replicator's requests.
 
-A traced request is a span (`Set`, `Get`, `Delete` ...) from when it is read to when it is answered.
-Below it is one span for each other owner that is sent something (`ReplicaFanout`), and below that
-the spans of that owner's work. So each span of kind `SERVER` has one of kind `CLIENT` for each
-node, by which tracing backends see which node calls which. The context travels with the messages.
+A traced request has one span (`Set`, `Get`, `Delete` ...) from its arrival to its reply. That has a
+`ReplicaFanout` child for each other owner contacted, whose children are the spans of that owner's
+work. Pairing `CLIENT` and `SERVER` spans in this way lets tracing backends show which node calls
+which.
 
-A *context* is the id of a trace followed by the id of a span. A *chain* is the id of a client's
-request on all nodes; a message between nodes lists the chains of the requests that it serves.
+A *context* is an OpenTelemetry trace id followed by a span id, and is passed along in messages. A
+*chain* identifies a client's request on all nodes; each message between nodes lists the chains of
+the requests that it serves.
 """
 
 from collections.abc import Iterable, Mapping
@@ -45,26 +46,26 @@ from cluster.core.values import Level
 from cluster.services.spans import Spans
 
 OPEN_MAX: Final = 10_000
-"""Traced requests that are followed at a time; further ones get no spans."""
+"""Maximum number of open request spans. Further requests get none."""
 
 SYSTEM: Final = "hypercache"
-"""The value of OpenTelemetry's attribute for the kind of a database."""
+"""The value of OpenTelemetry's `db.system.name` attribute."""
 
 
 @attrs.define
 class _Open:
-    """A traced request that is not answered yet."""
+    """A traced request that has not been answered yet."""
 
     request: ClientRequest
     context: bytes
     parent: bytes
     started: float
     calls: dict[str, tuple[bytes, float]] = attrs.field(factory=dict)
-    """By node that was sent something: the id and the start of its span."""
+    """The span id and start time for each node that was contacted."""
 
 
 class RequestSpans:
-    """Follows traced requests by their chains."""
+    """Tracks the spans of open requests by chain."""
 
     def __init__(self, spans: Spans) -> None:
         self._spans: Final = spans
@@ -73,13 +74,13 @@ class RequestSpans:
     def received(
         self, session_id: int, requests: Iterable[ClientRequest | AboutRequests], now: float
     ) -> None:
-        """Begin spans for requests that a client has sent; retries of open requests are ignored."""
+        """Start spans for a client's requests. Retries of open requests are ignored."""
         for request in requests:
             if isinstance(request, AboutRequests):
                 continue
             given = checked(request.trace)  # the client's context; empty if missing or invalid
             if not given and not self._spans.is_chosen():
-                continue  # the client does not trace it, and it is not sampled here
+                continue  # neither traced by the client nor sampled here
             chain = chain_of(session_id, request.request_id)
             if chain in self._open or len(self._open) >= OPEN_MAX:
                 continue
@@ -88,10 +89,9 @@ class RequestSpans:
             self._open[chain] = _Open(request, context, parent=given[TRACE_ID_BYTES:], started=now)
 
     def sent(self, sends: Mapping[str, list[NodeRequest]], now: float) -> None:
-        """Begin spans for messages to other nodes, and put the contexts into the messages.
+        """Start spans for messages to other nodes, and add their contexts to the messages.
 
-        Several nodes may be sent one and the same message object, so a traced message is replaced
-        by a copy.
+        One message object may be addressed to several nodes, so traced messages are copied.
         """
         if not self._open:
             return
@@ -103,7 +103,10 @@ class RequestSpans:
                     messages[at] = attrs.evolve(message, traces=traces)
 
     def _context_of_call(self, request: _Open | None, node: str, now: float) -> bytes:
-        """Return the context of a request's span for a node, begun if new; empty if not traced."""
+        """Return the context of a request's span for a node, starting it if needed.
+
+        The context is empty if the request is not traced.
+        """
         if request is None:
             return b""
         if node not in request.calls:
@@ -114,7 +117,7 @@ class RequestSpans:
     def served(
         self, message: NodeRequest, sender: str, started: float, ended: float, outcome: str
     ) -> None:
-        """Emit the spans of a message from another node that was processed here."""
+        """Emit the spans for a peer's message that this node has handled."""
         for chain, context in zip(message.chains, message.traces, strict=False):
             if not checked(context):
                 continue
@@ -143,9 +146,9 @@ class RequestSpans:
             return
         for reply in replies:
             if isinstance(reply, ReplicaReply):
-                continue  # requests that a client sends to owners itself are not traced
+                continue  # direct requests have no spans
             if isinstance(reply, EarlyWriteReply):
-                continue  # the reply for all its keys follows
+                continue  # the final reply ends the span
             chain = chain_of(session_id, reply.request_id)
             done = self._open.pop(chain, None)
             if done is not None:
@@ -158,7 +161,7 @@ class RequestSpans:
             self._end(chain, self._open.pop(chain), "client_gone", now)
 
     def _end(self, chain: int, done: _Open, error: str, now: float) -> None:
-        """Emit the span of a request, and one below it for each node that it has called."""
+        """Emit a request's span, and a child span for each node that it contacted."""
         trace_id = done.context[:TRACE_ID_BYTES]
         request_span_id = done.context[-SPAN_ID_BYTES:]
         name = _name_of(done.request)
@@ -194,14 +197,14 @@ class RequestSpans:
 
 
 def _size_of(message: ClientRequest | NodeRequest) -> dict[str, int]:
-    """Return the number of keys. By the conventions, a single operation is not a batch."""
+    """Return the key count attributes. OpenTelemetry omits the batch size for a single key."""
     count = len(message.keys)
     size = {"hypercache.keys": count}
     return size if count == 1 else {**size, "db.operation.batch.size": count}
 
 
 def _name_of(request: ClientRequest) -> str:
-    """Return the name for the span of a request."""
+    """Return a request's span name."""
     if isinstance(request, Atomic):
         return _ATOMIC_NAMES.get(request.kind, "Atomic")
     return _NAMES.get(type(request), type(request).__name__)

@@ -1,7 +1,7 @@
-"""Replies go to the newest connection of a session, and to none that has ended.
+"""Replies go to a session's newest connection, and never to a closed one.
 
-`heard` and `gone` take a session and the number of its connection; a newer one has a higher number.
-`heard` returns whether the frame counts, and `gone` whether the session is left without connection.
+`heard` and `gone` take a session id and a connection number; newer connections have higher numbers.
+`heard` returns whether the frame counts, and `gone` whether the session is now disconnected.
 """
 
 from cluster.services.replicator.mail import ENDED_MAX, ReplyRoutes

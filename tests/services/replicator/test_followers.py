@@ -31,7 +31,7 @@ class Session:
 
 
 class Shell:
-    """A replicator with followers, whose timers fire when the test decides."""
+    """A minimal replicator with followers, whose timer is fired by `tick`."""
 
     def __init__(self):
         self.table = RecordTable(16)

@@ -11,14 +11,14 @@ from cluster.services.replicator.held_replies import HELD_MAX_S, HeldReplies
 
 
 class Journal:
-    """A journal that saves when the test says so."""
+    """A fake journal whose flushes are driven by the test."""
 
     def __init__(self):
         self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
 
     @property
     def is_answered_now(self):
-        """Whether a flush is wanted, so that the journal's question is answered early."""
+        """Whether a flush has been requested, so that `BeginTurn` is answered immediately."""
         return not self.ledger.answer_at(BeginTurn(due_at=9.0, answer_by=9.0))
 
     def begin(self):

@@ -1,4 +1,4 @@
-"""How often a node looks at the memory of its machine."""
+"""How often a node measures its machine's memory."""
 
 import pytest
 

@@ -61,7 +61,7 @@ def output(**fields):
 
 
 def done(delivery_id, keys=(b"k",), failed=""):
-    """Return a delivery that has ended; `failed` is the text of its timeout, if it had one."""
+    """Return a finished delivery. If `failed` is given, it timed out with that message."""
     pending = PendingRequest(
         op=DELIVER,
         session_id=0,

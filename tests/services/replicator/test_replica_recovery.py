@@ -1,4 +1,4 @@
-"""What a node reports of the replicas of a cluster."""
+"""How a node reports partitions without a quorum."""
 
 import pytest
 import trio

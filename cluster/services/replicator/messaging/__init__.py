@@ -1,1 +1,1 @@
-"""How the replicator deals with clients, peers, the journal, the ring keeper and its timers."""
+"""The replicator's message handling for clients, peers, the journal, the ring and timers."""

@@ -1,4 +1,4 @@
-"""Takes the frames of clients, for this node as a coordinator or as an owner on the direct path."""
+"""Handles client frames, either as the coordinator or as an owner on the direct path."""
 
 from collections.abc import Callable
 from typing import Final, Never
@@ -29,7 +29,7 @@ from cluster.services.replicator.request_spans import RequestSpans
 
 
 class ClientFrames:
-    """Passes the requests of clients to the cores, and notes where the replies have to go."""
+    """Passes client requests to the core, and records where to send the replies."""
 
     def __init__(
         self,
@@ -56,14 +56,14 @@ class ClientFrames:
     def serve(
         self, ctx: Context[Never], batch: ClientBatch, before_change: Callable[[], None]
     ) -> None:
-        """Serve the direct requests of a frame at once, and then submit the others together.
+        """Serve a frame's direct requests immediately, and then submit the others together.
 
-        A direct request asks only for this node's replica: the client collects the quorum itself.
+        A direct request involves only this node's replica: the client collects the quorum itself.
         `before_change` is called before the first request that is not a direct read.
         """
         session_id = batch.session_id
         if not self._reply_routes.heard(session_id, batch.connection, batch.reply_to):
-            return  # the connection has ended: an answer would not arrive
+            return  # the connection is closed or replaced, so no reply could be delivered
         is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
         # Without a trusted clock, direct requests are refused like those for another ring.
         same_ring = is_clock_sure and batch.header.digest == self._mail.ring.header.digest
@@ -99,11 +99,11 @@ class ClientFrames:
         *,
         same_ring: bool,
     ) -> bool:
-        """Answer a request on the direct path; returns False if it came too late for that."""
+        """Answer a direct request. Return False, without answering, if its deadline has passed."""
         reply = self._direct.serve(session_id, request, same_ring=same_ring)
         chain = chain_of(session_id, request.request_id)
         name = type(request).__name__
-        # In the trace of a request, the field `bytes` has the number of keys.
+        # For requests, the trace field `bytes` holds the number of keys.
         ctx.note(name, chain=chain, cause=chain, outcome=outcome_of(reply), bytes=len(request.keys))
         if self._trace.keys:
             trace_direct(self._trace.keys, chain, request, reply, self._time.wall_ms)
@@ -117,9 +117,9 @@ class ClientFrames:
     def _submit(
         self, ctx: Context[Never], batch: ClientBatch, requests: list[ClientRequest | AboutRequests]
     ) -> int:
-        """Give requests to the coordinator. Returns how many will get no reply of their own."""
+        """Submit requests to the coordinator. Return how many will get no reply of their own."""
         session_id = batch.session_id
-        # The trace of each request begins here; its chain is the id under which it is found.
+        # Each request's trace starts here, with its chain as the trace id.
         chains = [
             chain_of(session_id, request.request_id)
             for request in requests
@@ -133,7 +133,7 @@ class ClientFrames:
         )
 
     def on_gone(self, message: ClientGone) -> None:
-        """Note that a client has left, unless it is back already by a newer connection."""
+        """Handle a closed connection, unless its client has already reconnected."""
         if self._reply_routes.gone(message.session_id, message.connection):
             self._coordinator.client_gone(message.session_id)
             if self._spans is not None:

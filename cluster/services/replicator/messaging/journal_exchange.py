@@ -1,7 +1,7 @@
-"""The replicator's side of its exchange with the journal; a node without a disk has none.
+"""The replicator's side of the journal protocol, used only on nodes with a disk.
 
-The journal asks for changes, and reports when they are saved (`core.journal.flushes`). Ring, vote
-and cluster ids belong to other actors, and pass through here to be saved together with the records.
+The journal requests changes, and reports when they are saved (`core.journal.flushes`). The ring,
+vote and cluster ids belong to other actors, but pass through here to be saved with the records.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ from cluster.services.timer import Timer
 
 @attrs.frozen
 class _OpenQuestion:
-    """A question of the journal, and the id of its message."""
+    """An unanswered request from the journal, and its message id."""
 
     question: JournalQuestion
     message_id: int
@@ -39,7 +39,7 @@ class _AnswerDue:
 
 
 class JournalExchange:
-    """Answers the journal's questions, and releases what has waited for its reports."""
+    """Answers the journal's requests, and releases held replies once their changes are saved."""
 
     def __init__(
         self,
@@ -52,16 +52,17 @@ class JournalExchange:
         on_saved: Callable[[], None],
         send_released: Callable[[Context[Never], ReplyBatch, float], None],
     ) -> None:
-        """Start without a question.
+        """Start without a pending request.
 
         Args:
-            answers: has the ledger, and answers from it.
+            answers: builds the answers from the ledger.
             journal: the actor that writes to the disk.
-            held: the replies that wait for the disk.
-            time: the clocks of the current batch of mail.
+            held: the replies that are waiting for the disk.
+            time: the time of the current batch.
             trace: the node's trace.
-            on_saved: called when the ledger has taken a report, before any reply leaves.
-            send_released: sends replies whose wait is over; it also gets `ChangesSaved.disk_s`.
+            on_saved: called after the ledger has recorded a `ChangesSaved`, before replies are
+                sent.
+            send_released: sends released replies. Its last argument is `ChangesSaved.disk_s`.
         """
         self._answers: Final = answers
         self._ledger: Final = answers.ledger
@@ -70,16 +71,16 @@ class JournalExchange:
         self._time: Final = time
         self._trace: Final = trace
         self._flush = 0
-        """The flush that has begun last."""
+        """The number of the most recently started flush."""
         self._timer: Final = Timer(_AnswerDue())
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
 
-    # ------------------------------------------------------------------ the start
+    # ------------------------------------------------------------------ startup
 
     def last_ring(self) -> RingChanged | None:
-        """Return the ring that the disk has from an earlier boot; None if it has none."""
+        """Return the ring that an earlier boot saved, or None."""
         ring = self._ledger.found.ring
         if ring is None:
             return None
@@ -87,21 +88,21 @@ class JournalExchange:
 
     @property
     def was_found_whole(self) -> bool:
-        """Whether the disk had a journal of an earlier boot, and that was undamaged."""
+        """Whether an undamaged journal from an earlier boot was found."""
         return self._ledger.found.is_whole
 
     def allow_flushes(self) -> None:
-        """Note that the replicator has taken over all that was found, so that it may be saved."""
+        """Allow flushes, once the replicator has restored all saved state."""
         self._answers.open()
 
     # ------------------------------------------------------------------ flushes
 
     def keep_question(self, ctx: Context[Never], question: JournalQuestion) -> None:
-        """Keep a question until the batch of mail ends, so the journal never sees half of one."""
+        """Defer a request until the batch ends, so that the journal never sees a partial batch."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
     def answer_question(self, ctx: Context[_AnswerDue]) -> None:
-        """Answer the journal at the end of a batch of mail, or set the timer if that can wait."""
+        """Answer the pending request at the end of a batch, or set the timer if it is not due."""
         asked = self._open_question
         if asked is None:
             return
@@ -118,15 +119,15 @@ class JournalExchange:
         self._journal.tell_control(answer, cause=asked.message_id)
 
     def on_timer(self) -> None:
-        """Note that the timer has fired; `answer_question` follows."""
+        """Mark the timer as fired. `answer_question` runs at the end of the batch."""
         self._timer.fired()
 
     def on_saved(self, ctx: Context[Never], report: ChangesSaved) -> None:
-        """Note what the journal has saved, and send the replies that waited for it."""
+        """Record a completed save, and send the replies that waited for it."""
         self._ledger.note_saved(report)
         self._on_saved()
         if self._ledger.is_strict:
-            # The disk can work on the next changes while these replies leave.
+            # Start the next flush now, so that it overlaps with sending these replies.
             self._ledger.await_flush(self._ledger.next_saved)
         for batch in self._held.release(report.flush):
             self._send_released(ctx, batch, report.disk_s)
@@ -134,13 +135,13 @@ class JournalExchange:
     # ------------------------------------------------------------------ the state of other actors
 
     def note_ring(self, message: RingChanged) -> None:
-        """Have a ring and its founding saved with the next flush."""
+        """Save a ring and its founders' boots with the next flush."""
         self._ledger.note_ring(message.view, message.founding)
 
     def note_cluster_ids(self, message: RootsChanged) -> None:
-        """Have the cluster ids of this node saved with the next flush."""
+        """Save this node's cluster ids with the next flush."""
         self._ledger.note_cluster_ids(message.address, message.cluster_ids)
 
     def save_vote(self, vote: VoteCast) -> None:
-        """Have a vote on the next ring saved at once, since the ring keeper waits for that."""
+        """Save a vote on the next ring immediately, because the ring keeper is waiting for that."""
         self._ledger.note_vote(vote.row)

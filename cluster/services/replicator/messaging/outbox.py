@@ -1,4 +1,4 @@
-"""Sends the output of the replicator's cores: one `Outgoing` per peer, one `Replies` per session.
+"""Sends the output of the replicator's core: one `Outgoing` per peer, one `Replies` per session.
 
 Requests go to peers, answers to the peers that asked, and replies to clients. Answers and replies
 may have to wait for the disk (`held_replies`); requests never do.
@@ -24,17 +24,17 @@ from cluster.wire.client_messages import FrameHeader
 
 
 def outcome_of(answer: NodeReply | None) -> str:
-    """Return the word for an answer in the trace; None stands for a request that came too late."""
+    """Return an answer's outcome for the trace. None means that the request had expired."""
     if answer is None:
         return "expired"
     if answer.refused:
         return "refused"
-    # The answer to a write lists in `higher` the keys for which the owner has something newer.
+    # In the answer to a write, `higher` lists the keys for which the owner has a newer stamp.
     return "newer" if getattr(answer, "higher", None) else "ok"
 
 
 class ReplicatorOutbox:
-    """Sends what a batch of mail has produced, and traces it."""
+    """Sends and traces the output of each batch of messages."""
 
     def __init__(
         self,
@@ -50,9 +50,10 @@ class ReplicatorOutbox:
         held: HeldReplies | None,
         reserved: ReservedReplies | None,
     ) -> None:
-        """Send the output that gathers in `output` and `mail`.
+        """Send the output that accumulates in `output` and `mail`.
 
-        A node with a disk has `held`. All its replies wait there, unless `reserved` picks some.
+        A node with a disk passes `held`, where all replies wait. If `reserved` is also given, only
+        the replies that it selects wait.
         """
         assert reserved is None or held is not None, "replies wait only for a disk"
         self._node: Final = node
@@ -73,13 +74,13 @@ class ReplicatorOutbox:
         return bool(self._held)
 
     def answer_peer(self, node: str, request: NodeRequest, answer: NodeReply) -> None:
-        """Queue the answer to a peer for `flush`, unless it waits for a reserved key's save."""
+        """Queue an answer to a peer for `flush`, or hold it until its reserved keys are saved."""
         reserved = self._reserved
         if reserved is None or not reserved.hold_answer(node, request, answer, self._time.now):
             self._mail.answer(node, answer)
 
     def flush(self, ctx: Context[Never]) -> None:
-        """Send all output that has gathered, except for that which has to wait for the disk."""
+        """Send all accumulated output, except what must wait for the disk."""
         mail = self._mail
         output = self._output.take_effects()
         answers = mail.answers
@@ -89,23 +90,23 @@ class ReplicatorOutbox:
         mail.answers = {}
         self._output.replies = {}
         if output is None and self._pushes.untold:
-            output = Effects()  # so that reports which met a full mailbox are tried again
+            output = Effects()  # retry the reports that a full mailbox refused
         if self._reserved is not None:  # only replies about reserved keys wait for the disk
             if self._reserved.sessions:
-                self._reserved.hold_own(output, replies, self._time.now)  # takes them out
+                self._reserved.hold_own(output, replies, self._time.now)  # modifies `replies`
         elif self._held is not None and self._held.hold_all(answers, replies, self._time.now):
-            # All wait for the disk; `send_released` sends them later.
+            # Everything is held; `send_released` sends it later.
             answers = {}
             replies = {}
         header = mail.header()
-        # Requests and replies leave before the reports, for which no client waits.
+        # Send requests and replies first, because no client is waiting for the reports.
         if output is not None:
             self._send_requests(ctx, output, answers, header)
         if replies:
             self._send_replies(header, replies)
         if output is not None:
             self._report(ctx, output)
-        for node, remaining in answers.items():  # those that did not go along with requests
+        for node, remaining in answers.items():  # answers that shared no frame with requests
             mail.peers.send(node, Outgoing(header, remaining))
 
     def send_released(self, ctx: Context[Never], batch: ReplyBatch, disk_s: float) -> None:
@@ -124,8 +125,8 @@ class ReplicatorOutbox:
         answers: AnswersByNode,
         header: FrameHeader,
     ) -> None:
-        """Send each peer its requests. Its answers go along, and are taken out of `answers`."""
-        # The trace shows first how long requests have waited for others on the same register.
+        """Send each peer its requests together with its answers, removing those from `answers`."""
+        # First trace how long requests waited for others on the same register.
         for chain, took_s in output.contention.items():
             self._trace.add("wait", ctx.path, "contention", chain=chain, cause=chain, took=took_s)
         if self._spans is not None:
@@ -140,7 +141,7 @@ class ReplicatorOutbox:
     def _send_replies(
         self, header: FrameHeader, by_session: RepliesBySession, disk_s: float = 0.0
     ) -> None:
-        """Hand each connected session its replies, which have waited `disk_s` for the disk."""
+        """Pass replies to each connected session. `disk_s` is how long they waited for the disk."""
         for session_id, replies in by_session.items():
             session = self._reply_routes.get(session_id)
             if self._trace.hops and session is not None:
@@ -156,7 +157,7 @@ class ReplicatorOutbox:
                 self._spans.answered(session_id, replies, self._time.now)
 
     def _report(self, ctx: Context[Never], output: Effects) -> None:
-        """Tell the actors that repair replicas what they need, and count finished requests."""
+        """Report deliveries and writes that need repair, and count and trace finished requests."""
         if output.delivered or output.missed or output.doubtful or self._pushes.untold:
             self._pushes.tell(output)
             record_missed(self._node, ctx, output)

@@ -1,4 +1,4 @@
-"""Takes the frames of peers, and the notices of which peers are reachable."""
+"""Handles frames from peers, and notifications that peers are up or down."""
 
 from typing import Final
 
@@ -42,7 +42,7 @@ _REPLIES: Final = (ReplicaWriteReply, ReplicaReadReply, RegisterPromise, Registe
 
 
 class PeerFrames:
-    """Passes each message of a peer to the part that serves it, and queues the answer."""
+    """Dispatches each message from a peer, and queues the answer."""
 
     def __init__(
         self,
@@ -70,7 +70,7 @@ class PeerFrames:
         self._spans: Final = spans
 
     def serve(self, ctx: Context[DigestTimer | RecoveryTimer], batch: PeerBatch) -> None:
-        """Take boot, clock and ring from the header of a frame, and then serve its messages."""
+        """Process the boot, clock reading and ring in a frame's header, and then its messages."""
         dispatcher = self._dispatcher
         sender = batch.sender
         header = batch.header
@@ -82,7 +82,7 @@ class PeerFrames:
             observed = FrameObserved(sender, header.epoch, header.digest)
             self._node.refs.ring_keeper.tell(observed)
         if not does_count:
-            return  # the sender is fenced: the other owners have gone on without its writes
+            return  # the sender is fenced: the other owners have continued without its writes
         for message in batch.messages:
             if isinstance(message, _REPLIES):
                 ctx.note(type(message).__name__, cause=message.round_id, outcome=sender)
@@ -107,7 +107,7 @@ class PeerFrames:
         *,
         same_ring: bool,
     ) -> None:
-        """Serve the read, write, prepare or accept of another coordinator, and trace it."""
+        """Serve and trace a read, write, prepare or accept from another coordinator."""
         began = ctx.now() if self._load.is_measured else None
         answer = self._dispatcher.serve(sender, request, same_ring=same_ring)
         if answer is not None:
@@ -131,7 +131,7 @@ class PeerFrames:
         *,
         same_ring: bool,
     ) -> None:
-        """Take a peer's report of writes that an owner missed, or its question for digests."""
+        """Handle a peer's report of missed writes, or its anti-entropy query."""
         if isinstance(message, DirectMissed):
             records = self._dispatcher.direct.report_missed(message, same_ring=same_ring)
             work_on_missed(self._node.trace.hops, ctx.path, records)
@@ -141,7 +141,7 @@ class PeerFrames:
     def _take_relayed(
         self, ctx: Context[DigestTimer | RecoveryTimer], sender: str, message: RelayedMessage
     ) -> None:
-        """Take a part of a pull that goes around a broken link, at its relay or at its end."""
+        """Handle a message of a pull that bypasses a broken link, as its relay or its receiver."""
         receiver = message.source if isinstance(message, RelayedRead) else message.puller
         if receiver != self._node.node_id:
             self._relay(receiver, message)
@@ -151,7 +151,7 @@ class PeerFrames:
             self._node.refs.rebalancer.tell(TransferHeard(message.source, message.reply))
 
     def _relay(self, receiver: str, message: RelayedMessage) -> None:
-        """Pass a message on if its receiver can take it. If not, the puller asks again."""
+        """Forward a message if its receiver is up and supports it. Otherwise the puller retries."""
         peer = self._mail.peers.up.get(receiver)
         if peer is not None and peer.knows_relayed_pulls:
             self._dispatcher.recovery.counters.transfer_relayed += 1
@@ -172,7 +172,7 @@ class PeerFrames:
             self._mail.answer(relay, RelayedReply(read.puller, read.source, reply, *journal))
 
     def peer_up(self, peer: PeerUp) -> None:
-        """Use the link to a peer that has become reachable; it may complete a quorum."""
+        """Add a peer that has become reachable, which may make this node ready."""
         self._mail.peers.add(peer)
         self._dispatcher.peer_up(peer.node_id, peer.boot)
         self._readiness.check()

@@ -1,7 +1,7 @@
-"""Tells other owners which keys have become popular at this node, and takes their reports.
+"""Exchanges reports of popular keys with the other owners.
 
-A read at `ONE` reaches one owner, and one at `QUORUM` often two. So the owner that decides what to
-evict may never see the reads of a key. A report is only a hint for eviction: none is acknowledged.
+A read reaches one owner at `ONE`, and often two at `QUORUM`, so the owner that decides what to
+evict may never see a key's reads. Reports only guide eviction, and are not acknowledged.
 """
 
 from typing import Final
@@ -21,10 +21,10 @@ from cluster.services.timer import Timer
 from cluster.wire.handshake import POPULAR_KEYS_TAG
 
 REPORT_S: Final = 0.25
-"""Pause between two reports, while keys are used."""
+"""Interval between reports while keys are in use."""
 
 KEYS_MAX: Final = 1_000
-"""Most keys of one report; a peer takes about 1 ms for them."""
+"""Maximum number of keys per report, which a peer processes in about 1 ms."""
 
 
 @attrs.frozen
@@ -33,7 +33,7 @@ class _Report:
 
 
 class PopularityReports:
-    """The reports of one node; one that does not evict sends none, and ignores those of others."""
+    """Sends and receives popularity reports. A node that does not evict does neither."""
 
     def __init__(
         self, node: NodeContext, table: RecordTable, routes: Routes, mail: PeerMail
@@ -58,7 +58,7 @@ class PopularityReports:
             self._timer.set_after(ctx, REPORT_S)
 
     def take(self, report: PopularKeys) -> None:
-        """Take the report of a peer."""
+        """Merge a peer's report into the local popularity counts."""
         if self._popularity is not None:
             self._popularity.learn(report.hashes[:KEYS_MAX], report.counts)
 
@@ -73,5 +73,5 @@ class PopularityReports:
         header = self._mail.header()
         for node, report in reports_for(self._routes.view, risen).items():
             peer = self._mail.peers.up.get(node)
-            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:  # its release knows reports
+            if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:  # older releases lack it
                 self._mail.peers.send(node, Outgoing(header, [report]))

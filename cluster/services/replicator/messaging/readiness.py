@@ -1,4 +1,4 @@
-"""Reports the moment from which a node that has started can serve every key."""
+"""Detects when a newly started node can first serve every key."""
 
 from collections.abc import Callable
 from typing import Final
@@ -8,7 +8,7 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 
 
 class Readiness:
-    """Calls `on_serving` once in a boot, even if the node loses its quorums again."""
+    """Calls `on_serving` at most once per boot, even if quorums are later lost and regained."""
 
     def __init__(
         self, coordinator: Coordinator, voting: VotingReplicas, on_serving: Callable[[], None]
@@ -19,12 +19,12 @@ class Readiness:
         self._has_reported = False
 
     def check(self) -> None:
-        """Report once that a quorum is reachable for every key and no local replica is missing."""
+        """Call `on_serving` if every key has a quorum and no local replica is recovering."""
         if self._has_reported or self._voting.recovering_bits:
             return
         view = self._coordinator.view
         if view is not None and self._coordinator.settings.node_id in view.void:
-            return  # this node was away for so long that its replicas no longer count
+            return  # excluded after a long absence, so its replicas do not count
         if self._coordinator.serving:
             self._has_reported = True
             self._on_serving()

@@ -1,4 +1,4 @@
-"""The replicator's exchange with the ring keeper: all its parts change their ring in one step."""
+"""Receives rings from the ring keeper, and switches all components to each one in a single step."""
 
 from typing import Final
 
@@ -14,7 +14,7 @@ from cluster.services.replicator.replica_recovery import RecoveryTimer, ReplicaR
 
 
 class RingFollower:
-    """Gives each new ring to the parts that depend on it."""
+    """Passes each new ring to the components that depend on it."""
 
     def __init__(
         self,
@@ -34,7 +34,7 @@ class RingFollower:
         self._founding: tuple[tuple[str, int], ...] = ()
 
     def enter(self, ctx: Context[RecoveryTimer], message: RingChanged) -> None:
-        """Use a new ring for the disk, frame headers, routes, digests and the local replicas."""
+        """Apply a new ring to the journal, frame headers, routes, digests and local replicas."""
         if self._journal is not None:
             self._journal.note_ring(message)
         self._founding = message.founding
@@ -49,7 +49,7 @@ class RingFollower:
         self._readiness.check()
 
     def republish(self, message: Republish[RingHeard]) -> None:
-        """Send the current ring to the ring keeper, which has lost its own in a restart."""
+        """Send the current ring to the ring keeper, which loses its state when it restarts."""
         view = self._coordinator.view
         if view is not None:
             node_id = self._coordinator.settings.node_id

@@ -17,14 +17,14 @@ from cluster.services.timer import Timer
 
 EXPIRE_INTERVAL_S: Final = 0.5
 EXPIRE_INTERVAL_MAX_S: Final = 5.0
-"""How long an expired value may be kept, at most: the next sweep may have been planned when all
-records expired later."""
+"""Minimum and maximum intervals between sweeps. The maximum limits how long an expired value is
+kept, since a new record may expire before the sweep that is already scheduled."""
 
 EXPIRE_SLICE: Final = 500
-"""Records checked between two messages while the values of expired records are removed."""
+"""Records checked per slice of an expiry sweep."""
 
 BUGGIFIED_LATE_S: Final = 0.05
-"""How late a timer fires, or how soon expired values are swept, when buggify chooses so."""
+"""Under buggify, the extra delay of a tick, and the shortened interval between sweeps."""
 
 
 @attrs.frozen
@@ -59,7 +59,7 @@ class ReplicatorTimers:
         self._sweep: Final = Timer(_Expire())
 
     def arm(self, ctx: Context[_Tick | _Expire | Evict | _Report]) -> None:
-        """Set the timers that the changes of a batch of mail have made necessary."""
+        """Set the timers that are needed after a batch of changes."""
         wanted = self._coordinator.wake_at
         if wanted is not None:
             self._tick.set_by(ctx, wanted)
@@ -74,7 +74,7 @@ class ReplicatorTimers:
         return BUGGIFIED_LATE_S if is_late else 0.0
 
     def tick(self) -> None:
-        """Run the coordinator's deadlines and resends, and have silent peers probed."""
+        """Run the coordinator's deadlines and resends, and report peers that needed a resend."""
         self._tick.fired()
         self._coordinator.tick()
         detector = self._node.refs.failure_detector
@@ -85,7 +85,7 @@ class ReplicatorTimers:
                 self._node.refs.peers.tell(ReplyOverdue(node))
 
     def sweep_expired(self, ctx: Context[_Expire]) -> None:
-        """Remove some expired values, and plan the next slice, unless no record expires."""
+        """Remove one slice of expired values, and schedule the next if any record has an expiry."""
         self._sweep.fired()
         if not self._clock.is_trusted:
             # A clock that is ahead would remove values that are still valid.
@@ -100,6 +100,6 @@ class ReplicatorTimers:
         wait_s = (due_ms - wall_ms) / MS_PER_S
         if self._node.environment.buggify("replicator_sweeps_at_once"):
             wait_s = BUGGIFIED_LATE_S
-        elif wait_s > 0.0:  # else more values are due, and the next slice follows at once
+        elif wait_s > 0.0:  # otherwise more values are due, and the next slice runs immediately
             wait_s = min(max(wait_s, EXPIRE_INTERVAL_S), EXPIRE_INTERVAL_MAX_S)
         self._sweep.set_after(ctx, wait_s)

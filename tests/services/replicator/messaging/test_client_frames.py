@@ -1,4 +1,4 @@
-"""The frames of clients, with stand-ins for the cores that serve them."""
+"""Handling of client frames, with the core mocked."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock, call
@@ -30,7 +30,7 @@ REPLY = ReplicaWriteReply(2, 1, [])
 
 
 class Door:
-    """Passes frames of one session in. `cores` notes the calls of the cores."""
+    """Submits the frames of one session. `cores` records the resulting calls."""
 
     def __init__(self):
         self.cores = Mock()

@@ -1,4 +1,4 @@
-"""The replicator keeps the journal's question, `BeginTurn`, until a flush or an answer is due."""
+"""The replicator defers the journal's `BeginTurn` until a flush or an answer is due."""
 
 from types import SimpleNamespace
 
@@ -16,11 +16,11 @@ from cluster.services.replicator.messaging.journal_exchange import JournalExchan
 
 CEILING = 77
 VOTE = (7,)
-"""Stand-ins, which the exchange only passes on."""
+"""Placeholders that the exchange only forwards."""
 
 
 class Journal:
-    """Plays the journal for an exchange, and notes all that the exchange does."""
+    """Acts as the journal, and records everything that the exchange does."""
 
     def __init__(self):
         self.ledger = JournalLedger(FoundJournal(), RecordTable(256), HybridClock())
@@ -47,7 +47,7 @@ class Journal:
         self.mail.append((message, cause))
 
     def end_batch(self, now):
-        """Let a batch of mail end at this time. Returns the time for which it sets the timer."""
+        """End a batch of messages at this time, and return the time for which the timer is set."""
         self.time.now, self.time.wall_ms = now, int(1000 * now)
         delays = []
         ctx = SimpleNamespace(now=lambda: now, set_timer=lambda _, s, __: delays.append(s))

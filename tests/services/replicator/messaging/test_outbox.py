@@ -1,4 +1,4 @@
-"""The replicator's messages to a peer leave together, unless some have to wait for the disk."""
+"""Messages to a peer share a frame, unless some must wait for the disk."""
 
 from itertools import count
 from types import SimpleNamespace

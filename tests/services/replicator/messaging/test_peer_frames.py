@@ -1,4 +1,4 @@
-"""The frames of peers, with stand-ins for the parts that serve them."""
+"""Handling of peer frames, with the other components mocked."""
 
 from types import SimpleNamespace
 from unittest.mock import ANY, Mock, call
@@ -26,7 +26,7 @@ ACK = ReplicaWriteReply(1, 5, [])
 
 
 class Peers:
-    """Plays the peers of a node. `parts` notes the calls of the parts, in their order."""
+    """Acts as a node's peers. `parts` records the calls to the components, in order."""
 
     def __init__(self):
         self.ctx, self.parts, self.ring_keeper = Mock(), Mock(), Mock()

@@ -1,4 +1,4 @@
-"""A node is ready once it has quorums, recovers no replica, and is not void in the ring."""
+"""A node is ready once it has quorums, has no recovering replica, and is not void."""
 
 from types import SimpleNamespace
 

@@ -1,4 +1,4 @@
-"""The replicator's exchange with the ring keeper, with stand-ins for the parts that use rings."""
+"""The replicator's exchange with the ring keeper, with the other components mocked."""
 
 from types import SimpleNamespace
 from unittest.mock import Mock, call

@@ -1,4 +1,4 @@
-"""When the replicator sets its timers for the coordinator's tick and for sweeps of expiry."""
+"""When the replicator schedules the coordinator's tick and expiry sweeps."""
 
 from types import SimpleNamespace
 
@@ -6,7 +6,7 @@ from cluster.services.replicator.messaging.timers import EXPIRE_INTERVAL_S, Repl
 
 
 class World:
-    """Plays the actor's context and the table for its timers."""
+    """Acts as the actor context and the record table for the timers."""
 
     def __init__(self, *, expiring):
         self.expiring = expiring
