@@ -114,7 +114,7 @@ class BuggifySites:
         self._streams.pop(site, None)
 
 
-class _Seeded:
+class _BaseEnvironment:
     """The common part of real and simulated environments.
 
     Attributes:
@@ -180,7 +180,7 @@ def _wall_clock() -> Callable[[], int]:
     return lambda: start_ns + elapsed_ns()
 
 
-class RealEnvironment(_Seeded):
+class RealEnvironment(_BaseEnvironment):
     """The production environment: system clocks, and a random seed unless one is given.
 
     Args:
@@ -225,7 +225,7 @@ def _idle_waiter() -> Callable[[], Awaitable[None]]:
     return wait_all_tasks_blocked
 
 
-class SimulatedEnvironment(_Seeded):
+class SimulatedEnvironment(_BaseEnvironment):
     """The environment of one simulated node: virtual time, seeded randomness and clock skew."""
 
     def __init__(

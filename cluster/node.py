@@ -40,20 +40,20 @@ from cluster.core.storage.memory.sizing import MIB
 from cluster.environment import MachineClock
 from cluster.errors import ClusterError, ConfigError
 from cluster.gateway.access.exposed_files import exposure
-from cluster.process.cpu_time import show_cpu_time
+from cluster.process.cpu_time import add_cpu_metrics
 from cluster.process.descriptors import make_budget
-from cluster.process.gc_pauses import collect_rarely_under_load, collector_watched, leave_alone
+from cluster.process.gc_pauses import collect_and_freeze, collect_rarely_under_load, tuned_collector
 from cluster.process.huge_pages import use_huge_pages
 from cluster.process.log import set_up_logging
 from cluster.process.memory import (
     MACHINE,
     SystemLimit,
     SystemMemory,
+    add_memory_metrics,
     release_free_memory,
-    show_memory,
 )
 from cluster.process.otlp import check_exporter
-from cluster.process.output import count_dropped, output_in_threads
+from cluster.process.output import add_output_metrics, output_in_threads
 from cluster.process.service_manager import EXIT_UNSAVED, READY, STOPPING, notify
 from cluster.process.signals import follow_signals, receive_signals
 from cluster.process.stall_detector import StallDetector
@@ -99,10 +99,15 @@ def _configure(arguments: Sequence[str]) -> Config:
     if config.otlp is not None:
         check_exporter()
     exposed = [exposure("--config", each, is_secret=False) for each in files]
-    misfit = _misfit(config, limit)
-    doubts = (config.doubt(), config.openness(), config.plainness(), misfit, *exposed)
-    for doubt in filter(None, doubts):
-        logger.warning("{}", doubt)
+    warnings = (
+        config.advertise_warning(),
+        config.open_access_warning(),
+        config.plaintext_warning(),
+        _memory_limit_warning(config, limit),
+        *exposed,
+    )
+    for warning in filter(None, warnings):
+        logger.warning("{}", warning)
     return config
 
 
@@ -114,7 +119,7 @@ async def serve(config: Config) -> int:
     budget = make_budget(has_transport=config.transport is not None)
     boots = await Boots.open(config, budget, memory.for_node(config.memory_max_in))
     with contextlib.closing(boots), receive_signals() as signals:
-        node = await boots.run(partial(_as_process, boots, signals, memory))
+        node = await boots.run(partial(_process_tasks, boots, signals, memory))
     if node.unsaved:
         logger.error("{}", node.unsaved)
         return EXIT_UNSAVED
@@ -122,7 +127,7 @@ async def serve(config: Config) -> int:
 
 
 @contextlib.asynccontextmanager
-async def _as_process(
+async def _process_tasks(
     boots: Boots, signals: AsyncIterator[int], memory: SystemMemory, node: Node
 ) -> AsyncIterator[trio.Nursery]:
     """Run the process-wide tasks for one boot: signals, monitoring and garbage collection."""
@@ -132,13 +137,13 @@ async def _as_process(
         await shut_down(node)
 
     machine = memory.for_node(node.config.memory_max_in)
-    count_dropped(node.registry)
-    show_cpu_time(node.registry)
-    show_memory(node.registry, machine.container_bytes)
+    add_output_metrics(node.registry)
+    add_cpu_metrics(node.registry)
+    add_memory_metrics(node.registry, machine.container_bytes)
     node.registry.counter(
         "hypercache_dist_read_loop_reads_total", "Always 0; kept for existing dashboards."
     ).labels()
-    with collector_watched(node.registry):
+    with tuned_collector(node.registry):
         async with trio.open_nursery() as nursery:
             nursery.start_soon(follow_signals, signals, stop, node.system.stop, boots.reload)
             nursery.start_soon(StallDetector(node.system.trace).run)
@@ -150,10 +155,12 @@ async def _as_process(
             yield nursery
 
 
-def _misfit(config: Config, limit: SystemLimit) -> str:
+def _memory_limit_warning(config: Config, limit: SystemLimit) -> str:
     """Return a warning if `--memory-max` does not suit the system's limit, or an empty string."""
     applied = attrs.evolve(config, memory_max_bytes=config.memory_max_in(limit.size_bytes))
-    return applied.misfit(limit.name, limit.size_bytes, is_machine=limit.name == MACHINE)
+    return applied.memory_limit_warning(
+        limit.name, limit.size_bytes, is_machine=limit.name == MACHINE
+    )
 
 
 def _log_resize(config: Config, limit: SystemLimit) -> None:
@@ -161,8 +168,8 @@ def _log_resize(config: Config, limit: SystemLimit) -> None:
     if config.is_memory_max_derived:
         text += f", and --memory-max {config.memory_max_in(limit.size_bytes) // MIB}MiB"
     logger.info("{}", text)
-    if misfit := _misfit(config, limit):
-        logger.warning("{}", misfit)
+    if warning := _memory_limit_warning(config, limit):
+        logger.warning("{}", warning)
 
 
 async def _stop_if_drained(node: Node, stop: Callable[[], Awaitable[None]]) -> None:
@@ -183,7 +190,7 @@ async def _announce(node: Node, first: bool) -> None:
         resp = "".join(f" {kind}={address}" for kind, address in node.resp_addresses.items())
         print(f"listening node={name} ws={node.address} http={http}{resp}", flush=True)  # noqa: T201
     await node.serving.wait()
-    leave_alone()  # pause for a full collection now, before clients arrive
+    collect_and_freeze()  # pause for a full collection now, before clients arrive
     print(f"ready node={name}", flush=True)  # noqa: T201
     await notify(READY)
 

@@ -43,7 +43,7 @@ from cluster.net.tls.certificates import Certificates
 from cluster.net.tls.files import TlsFiles
 from cluster.net.websocket.transport import LinkTransport
 from cluster.process.descriptors import ConnectionBudget
-from cluster.process.loop_steps import steps_watched
+from cluster.process.loop_steps import timed_steps
 from cluster.process.otlp import exported
 from cluster.process.reloaded_files import ReloadedFiles
 from cluster.redis.port.parsing import check_parser
@@ -56,7 +56,7 @@ from cluster.wire.formats.limits import offered
 BOOTS_MAX: Final = 4
 """Maximum number of boots that a process tries while peers know a higher boot id."""
 
-Attend: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio.Nursery]]
+OpenNursery: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio.Nursery]]
 """Opens the nursery for one boot. The caller's own tasks in it are cancelled when the boot ends."""
 
 
@@ -158,7 +158,7 @@ class Boots:
         self._identities.authority.ask_again()
         return self._files.reload()
 
-    async def run(self, attend: Attend) -> Node:
+    async def run(self, open_nursery: OpenNursery) -> Node:
         """Run the node until it is stopped, and return the `Node` of its last boot.
 
         If the wall clock was ahead in an earlier run, peers may know a higher boot id for this
@@ -175,7 +175,7 @@ class Boots:
         async with exported(config.otlp, config.node_id, config.cluster_name) as emit_span:
             while True:
                 node = await self._new_boot(emit_span)
-                failure = await self._run_boot(node, attend)
+                failure = await self._run_boot(node, open_nursery)
                 if failure is None:
                     return node
                 self._above = above = node.outdated_by
@@ -222,10 +222,10 @@ class Boots:
         rng = environment.random(f"faults of {kind}")
         return _FaultyPort(self._resp[kind], self._config.node_id, self.faults.table, rng)
 
-    async def _run_boot(self, node: Node, attend: Attend) -> NodeFailed | None:
+    async def _run_boot(self, node: Node, open_nursery: OpenNursery) -> NodeFailed | None:
         """Run one boot to completion. Returns its error if it failed."""
         failure = None
-        async with attend(node) as nursery:
+        async with open_nursery(node) as nursery:
             nursery.start_soon(self._files.run, partial(node.happened, "file"))
             if node.config.watch_steps:
                 nursery.start_soon(_watch_steps, node)
@@ -257,7 +257,7 @@ def leaves_of(error: BaseException) -> Iterator[BaseException]:
 async def _prepare_restart(config: Config, node: Node, failure: NodeFailed, boots_left: int) -> int:
     """Quarantine an outdated journal after a failed boot. Returns the number of boots left."""
     if node.has_old_journal and node.journal is not None:
-        await _set_aside(config, node.journal)
+        await _quarantine_journal(config, node.journal)
     if node.is_fenced or node.is_rolled_back:
         logger.warning("{}", failure)
         return boots_left
@@ -285,11 +285,11 @@ async def _load(config: Config, directory: Directory) -> LoadedJournal:
     if loaded is not None:
         took_s = trio.current_time() - began
         logger.info("{} records loaded from {} in {:.1f} s", len(loaded), config.data_dir, took_s)
-        _warn_of_excess(config, journal.found)
+        _warn_if_over_limit(config, journal.found)
     return journal
 
 
-def _warn_of_excess(config: Config, found: FoundJournal) -> None:
+def _warn_if_over_limit(config: Config, found: FoundJournal) -> None:
     """Warn if the journal held more records than fit in `--memory-max`."""
     assert found.replay is not None, "records were loaded"
     assert found.records is not None, "the replicator has yet to take them"
@@ -310,7 +310,7 @@ def _warn_of_excess(config: Config, found: FoundJournal) -> None:
         )
 
 
-async def _set_aside(config: Config, journal: LoadedJournal) -> None:
+async def _quarantine_journal(config: Config, journal: LoadedJournal) -> None:
     """Quarantine a journal that a peer reported as outdated, so the next boot starts empty."""
     try:
         await set_journal_aside(journal)
@@ -343,18 +343,18 @@ def _certificates(config: Config) -> Certificates | None:
     certificates = Certificates(files, config.tls_client_auth, takes_plain=takes_plain)
     if certificates.current.why_rejected:
         logger.warning("{}", certificates.current.why_rejected)
-    _warn_of_exposure(files)
+    _warn_if_exposed(files)
     return certificates
 
 
 def _read_certificates(certificates: Certificates) -> Callable[[], None]:
     """Reload the certificate files; see `Certificates.read`."""
-    put_in_force = certificates.read()
-    _warn_of_exposure(certificates.files)
-    return put_in_force
+    activate = certificates.read()
+    _warn_if_exposed(certificates.files)
+    return activate
 
 
-def _warn_of_exposure(files: TlsFiles) -> None:
+def _warn_if_exposed(files: TlsFiles) -> None:
     """Warn if other local users can read the private key or modify any of the TLS files."""
     # Without `--tls-key`, the certificate file contains the private key.
     for option, path, is_secret in (
@@ -402,15 +402,15 @@ def _environment(
         limits=limits,
         dialled=given.dialled,
     )
-    broken = RealEnvironment(environment.seed, faulty, now)
+    with_faults = RealEnvironment(environment.seed, faulty, now)
     logger.warning(
         "--chaos: anyone who can reach this node can inject faults; use it for tests only"
     )
-    return broken, NodeFaults(table, names_by_address, broken)
+    return with_faults, NodeFaults(table, names_by_address, with_faults)
 
 
 async def _watch_steps(node: Node) -> None:
     """Time the event loop's steps once the node is serving. Slow startup steps do not matter."""
     await node.serving.wait()
-    with steps_watched(node.registry):
+    with timed_steps(node.registry):
         await trio.sleep_forever()

@@ -42,7 +42,7 @@ class ClientBudget:
         self._now: Final = now
         self._held_bytes: Final = held_bytes
         self._kept_bytes: Final = kept_bytes
-        self._spared_bytes = 0
+        self._measured_bytes = 0
         self._measure_at = -inf
 
     def size_bytes(self) -> int:
@@ -54,16 +54,16 @@ class ClientBudget:
         if config.client_memory_max_bytes:
             return config.client_memory_max_bytes
         if machine is None and config.memory_max_bytes:
-            return self._left_of(planned_bytes(config.memory_max_bytes))
+            return self._left_after_records(planned_bytes(config.memory_max_bytes))
         if machine is None:
             return BUDGET_BYTES_MAX
         if config.memory_max_bytes:
-            return self._left_of(machine.planned_bytes())
+            return self._left_after_records(machine.planned_bytes())
         now = self._now()
         if now >= self._measure_at:
             self._measure_at = now + MEASURED_S
-            self._spared_bytes = spared_for_clients(machine.spare(), self._kept_bytes())
-        return min(self._left_of(machine.planned_bytes()), self._spared_bytes)
+            self._measured_bytes = spared_for_clients(machine.spare(), self._kept_bytes())
+        return min(self._left_after_records(machine.planned_bytes()), self._measured_bytes)
 
     def reserve_bytes(self) -> int:
         """Return how many bytes workers may currently add to an ordered database that is full."""
@@ -71,5 +71,5 @@ class ClientBudget:
         memory_max = config.memory_max_bytes if machine is None else machine.memory_max()
         return left_for_workers(memory_max, self._held_bytes()) or config.value_max_bytes
 
-    def _left_of(self, planned: int) -> int:
+    def _left_after_records(self, planned: int) -> int:
         return min(left_for_clients(planned, self._held_bytes()), BUDGET_BYTES_MAX)

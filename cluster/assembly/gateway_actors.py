@@ -54,7 +54,7 @@ from cluster.services.replicator.replica_reader import ReplicaReader
 from cluster.services.ring_tenders.absence_tender import ABSENCE_TENDER, AbsenceTender
 from cluster.services.ring_tenders.automation import RING_TENDER, RingAutomation
 
-TOPICS: Final = MailboxSpec(capacity=16_384)
+CONTROL_MAILBOX: Final = MailboxSpec(capacity=16_384)
 REQUEST_VALUES: Final = 256
 """The Redis request size limit always allows at least this many values of maximum size."""
 
@@ -104,7 +104,7 @@ def gateway_spec(wiring: Wiring, gateway: GatewayParts, saved: KnownBoots | None
     tickets = LastTickets()
     specs = [
         ordered_spec(wiring, gateway.bind, gateway.client_environment),
-        ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=TOPICS),
+        ChildSpec("control", lambda: ControlActor(gateway.control()), mailbox=CONTROL_MAILBOX),
         ChildSpec("front_door", lambda: _front_door(wiring, gateway, boots, tickets)),
     ]
     if "history" not in wiring.absent:

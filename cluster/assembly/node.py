@@ -134,7 +134,7 @@ class Node:
         """
         found = None if journal is None else journal.found
         if found is not None and found.records is not None:
-            config.check_held(found.records.longest_value_bytes(config.value_max_bytes))
+            config.check_loaded_value(found.records.longest_value_bytes(config.value_max_bytes))
         if found is not None and found.replay is not None:
             above = max(above, found.replay.boot)
         rng = environment.random(f"node/{config.node_id}")
@@ -180,8 +180,8 @@ class Node:
         """Whether the loaded journal could resurrect purged keys and must be quarantined."""
         self.is_rolled_back = False
         """Whether the journal was rolled back; see `FoundJournal.note_rolled_back`."""
-        self._outdated = ""
-        self._told_to_stop = False
+        self._failure = ""
+        self._stop_requested = False
         self._faults: Final = faults
         self.bound: Final = trio.Event()
         self.serving: Final = trio.Event()
@@ -263,14 +263,14 @@ class Node:
                 trace.add(Kind.DECISION.value, f"/{config.node_id}", "starts")
                 await self.system.run(task_status=task_status)
         except (StartFailed, RestartLimit) as error:
-            raise NodeFailed(_why(error)) from error
-        if self._outdated and not self._told_to_stop:
+            raise NodeFailed(_failure_message(error)) from error
+        if self._failure and not self._stop_requested:
             text = (
                 "peers no longer accept this boot, so the node has to restart: "
                 if self.outdated_by
                 else ""
             )
-            raise NodeFailed(text + self._outdated)
+            raise NodeFailed(text + self._failure)
 
     @property
     def is_fenced(self) -> bool:
@@ -311,25 +311,27 @@ class Node:
         A step that times out is abandoned. Time during which the process is stalled does not count,
         except while delivering hints. Repeated calls return immediately.
         """
-        if self._told_to_stop:
+        if self._stop_requested:
             return
-        self._told_to_stop = True
+        self._stop_requested = True
         self.events.end()
         refs = self._wiring.node.refs
         if refs.resp is not None:
-            await self._asked(refs.resp, Drain(), REDIS_TIMEOUT_S)
-        drained = await self._asked(refs.front_door, Drain(), DRAIN_TIMEOUT_S)
-        await self._asked(refs.ordered, Drain(), DRAIN_TIMEOUT_S)
-        idle = await self._asked(refs.replicator, WaitIdle(), DRAIN_TIMEOUT_S)
-        await self._asked(refs.front_door, DisconnectClients(idle=drained and idle), PART_TIMEOUT_S)
+            await self._stop_step(refs.resp, Drain(), REDIS_TIMEOUT_S)
+        drained = await self._stop_step(refs.front_door, Drain(), DRAIN_TIMEOUT_S)
+        await self._stop_step(refs.ordered, Drain(), DRAIN_TIMEOUT_S)
+        idle = await self._stop_step(refs.replicator, WaitIdle(), DRAIN_TIMEOUT_S)
+        await self._stop_step(
+            refs.front_door, DisconnectClients(idle=drained and idle), PART_TIMEOUT_S
+        )
         if refs.hint_queue is not None:
-            await self._hand_over_hints(refs.hint_queue)
-        await self._asked(refs.ring_keeper, WaitRingHeard(), RING_TIMEOUT_S)
+            await self._deliver_hints(refs.hint_queue)
+        await self._stop_step(refs.ring_keeper, WaitRingHeard(), RING_TIMEOUT_S)
         if refs.failure_detector is not None:
-            await self._asked(refs.failure_detector, Leave(), LEAVE_TIMEOUT_S)
+            await self._stop_step(refs.failure_detector, Leave(), LEAVE_TIMEOUT_S)
         self.system.stop()
 
-    async def _hand_over_hints(self, hint_queue: Ref[ToHintQueue]) -> None:
+    async def _deliver_hints(self, hint_queue: Ref[ToHintQueue]) -> None:
         """Wait briefly for hints to be delivered to reachable peers. Other hints are lost."""
         with trio.move_on_after(HINTS_TIMEOUT_S):
             try:
@@ -342,14 +344,14 @@ class Node:
                 return
             for each in members:
                 if each.state == STATE_ALIVE and each.id in hints.targets:
-                    await self._asked(hint_queue, WaitDrained(each.id), HINTS_TIMEOUT_S)
+                    await self._stop_step(hint_queue, WaitDrained(each.id), HINTS_TIMEOUT_S)
 
-    async def _asked(self, asked: Ref[M], request: Askable[M, None], timeout_s: float) -> bool:
+    async def _stop_step(self, actor: Ref[M], request: Askable[M, None], timeout_s: float) -> bool:
         """Ask an actor to perform one shutdown step. Returns whether it completed in time."""
         try:
-            why = f"no answer from {asked.path} within {timeout_s:g} s"
+            why = f"no answer from {actor.path} within {timeout_s:g} s"
             async with move_on_after_running(timeout_s):
-                await asked.ask(request, timeout_s=math.inf)
+                await actor.ask(request, timeout_s=math.inf)
                 return True
         except AskError as error:  # the node may already be stopping
             why = str(error)
@@ -443,7 +445,7 @@ class Node:
             self.outdated_by = max(known, self.boot, self.outdated_by)
             self.has_old_journal |= known < self.boot
             self.is_rolled_back |= known == self.boot
-        self._outdated = reason
+        self._failure = reason
         self.system.stop()
 
     def _on_fenced(self, peer: str, known: BootId) -> None:
@@ -461,8 +463,8 @@ class Node:
             self._on_outdated(fence_above(known), why)
 
     def _on_crash(self, report: CrashReport) -> None:
-        at_the_door = report.path == self._wiring.node.refs.front_door.path
-        if at_the_door and isinstance(report.error, OSError) and not self.bound.is_set():
+        is_front_door = report.path == self._wiring.node.refs.front_door.path
+        if is_front_door and isinstance(report.error, OSError) and not self.bound.is_set():
             return  # a bind error needs no traceback; `NodeFailed` reports it in one line
         lines = last_lines(report, self.system.trace)
         log = self._log.bind(operation=report.message_type) if report.message_type else self._log
@@ -475,7 +477,7 @@ class Node:
         self._wiring.say("warning", text, about=f"{slow.path} is slow to handle {slow.type}")
 
 
-def _why(error: StartFailed | RestartLimit) -> str:
+def _failure_message(error: StartFailed | RestartLimit) -> str:
     """Describe a failure: the OS error at startup, or the innermost failed group and its cause."""
     while isinstance(error.__cause__, RestartLimit):
         error = error.__cause__

@@ -11,8 +11,8 @@ from cluster.services.anti_entropy.anti_entropy import AntiEntropy, AntiEntropyO
 from cluster.services.hint_queue.hint_queue import HintQueue, weigh
 from cluster.services.rebalancer.rebalancer import Rebalancer, RebalancerOptions
 
-HINT_MISSES: Final = 4096
-HINT_MISSES_BYTES: Final = 32 << 20
+HINT_MAILBOX_CAPACITY: Final = 4096
+HINT_MAILBOX_BYTES: Final = 32 << 20
 """Limits of the hint queue's mailbox. Missed writes that do not fit are left to anti-entropy."""
 
 
@@ -25,10 +25,10 @@ def repair_spec(wiring: Wiring) -> SupervisorSpec:
         specs.append(ChildSpec("anti_entropy", lambda: _anti_entropy(wiring)))
     if not config.no_hints:
         mailbox = MailboxSpec(
-            capacity=HINT_MISSES,
+            capacity=HINT_MAILBOX_CAPACITY,
             overflow=Overflow.REJECT,
             weigh=weigh,
-            weight_max=HINT_MISSES_BYTES,
+            weight_max=HINT_MAILBOX_BYTES,
         )
         ledger = HintLedger()
         specs.append(ChildSpec("hint_queue", lambda: _hint_queue(wiring, ledger), mailbox=mailbox))

@@ -25,7 +25,7 @@ REPLICATOR_BATCHES: Final = 4096
 REPLICATOR_BYTES: Final = 64 << 20
 """Limits of the replicator's mailbox. Requests that do not fit are rejected with `OVERLOADED`."""
 
-LAST_SAVE_S: Final = 10.0
+FINAL_FLUSH_S: Final = 10.0
 """How long a clean shutdown waits for the final flush. This equals the actor system's timeout for
 stopping all actors, so a higher value would have no effect."""
 
@@ -63,7 +63,11 @@ def journal_spec(
     )
     return SupervisorSpec(
         "",
-        (ChildSpec("journal", lambda: Journal(wiring.node, upkeep, options), grace_s=LAST_SAVE_S),),
+        (
+            ChildSpec(
+                "journal", lambda: Journal(wiring.node, upkeep, options), grace_s=FINAL_FLUSH_S
+            ),
+        ),
     )
 
 

@@ -96,7 +96,7 @@ class Wiring:
         self._find_actor: Final = find_actor
         self.limits: Final = FrameLimits(frame_bytes_max=config.frame_max_bytes)
         self.log: Final = logger.bind(node=config.node_id)
-        self._lines: Final = LogThrottle(all_matter=True)
+        self._throttle: Final = LogThrottle(all_matter=True)
         self.environment: Final = NodeClock(
             environment, config.node_id, config.clock_offset_max_ms, self.registry, self.say
         )
@@ -213,7 +213,7 @@ class Wiring:
         Returns:
             True if the message was logged, False if it was suppressed as a repeat.
         """
-        suffix = self._lines.suffix(f"{level} {about or text}", self.environment.now())
+        suffix = self._throttle.suffix(f"{level} {about or text}", self.environment.now())
         if suffix is not None:
             log = self.log.bind(peer=peer) if peer else self.log
             log.opt(depth=depth).log(level.upper(), "{}{}", text, suffix)
@@ -221,7 +221,7 @@ class Wiring:
 
     def say_held(self) -> None:
         """Log the suppressed counts of messages that have stopped repeating. Runs every minute."""
-        for line, suffix in self._lines.held(self.environment.now()):
+        for line, suffix in self._throttle.held(self.environment.now()):
             level, _, text = line.partition(" ")
             self.log.log(level.upper(), "{}{}", text, suffix)
 

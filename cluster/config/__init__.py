@@ -141,7 +141,7 @@ class Config(
             default = min(default, left_for_hints(self.memory_max_bytes))
         return bool(getattr(self, field) == default)
 
-    def check_held(self, value_bytes: int) -> None:
+    def check_loaded_value(self, value_bytes: int) -> None:
         """Check that frames have room for the longest value that this node has loaded.
 
         Raises:
@@ -170,8 +170,8 @@ class Config(
                     f"{option}: {address} is the address of {other_option}; choose another port"
                 )
 
-    def doubt(self) -> str:
-        """Return a warning about an allowed setting that is probably a mistake; empty: none."""
+    def advertise_warning(self) -> str:
+        """Return a warning if remote seeds cannot reach this node, or an empty string."""
         own = self.advertise or self.bind
         remote = [seed for seed in self.seeds if not is_local(seed)]
         if not (is_local(own) and remote):
@@ -182,7 +182,7 @@ class Config(
             f"remote; set {option} to an address at which it can reach this node"
         )
 
-    def openness(self) -> str:
+    def open_access_warning(self) -> str:
         """Return a warning about open access that `--insecure` has not confirmed; empty: none."""
         exposed = [each for each in self.ports.values() if not is_local(each)]
         is_encrypted = self.tls_cert is not None and self.tls_mode == "require"
@@ -208,6 +208,9 @@ class Config(
             "nodes: add access control with --auth-file, or confirm with --insecure that the "
             "network is trusted"
         )
+
+    doubt = advertise_warning
+    openness = open_access_warning
 
     def as_json(self) -> dict[str, Any]:
         """Return every option by its TOML key, as plain data with the unit in the field's name."""

@@ -67,7 +67,7 @@ class EncryptionOptions:
     """With `prefer`, all ports also accept plaintext, and peer connections fall back to it. A
     network attacker can then read and modify data, so use it only during a migration."""
 
-    def plainness(self) -> str:
+    def plaintext_warning(self) -> str:
         """A warning if this node has TLS, but also accepts connections without; empty otherwise."""
         if self.tls_mode == "require":
             return ""
@@ -75,6 +75,8 @@ class EncryptionOptions:
             "connections without TLS are still accepted and can be read in transit: start this "
             "node without --tls-mode prefer once all others, and all clients, use TLS"
         )
+
+    plainness = plaintext_warning
 
     def check_encryption(self) -> None:
         """Check the relations between these options.

@@ -55,7 +55,7 @@ class MemoryOptions:
         """`--memory-max` if the node evicts records at that limit, else 0."""
         return 0 if self.eviction == "none" else self.memory_max_bytes
 
-    def misfit(self, name: str, limit_bytes: int, *, is_machine: bool) -> str:
+    def memory_limit_warning(self, name: str, limit_bytes: int, *, is_machine: bool) -> str:
         """Return a warning if `--memory-max` does not suit a system limit; empty: it does."""
         fitting_mib = memory_max_within(limit_bytes) // MIB
         limit = f"{name} is {limit_bytes // MIB} MiB"

@@ -23,7 +23,7 @@ BUSY_SECONDS: Final = "hypercache_dist_busy_seconds_total"
 ROOT: Final = Path("/")
 
 
-def show_cpu_time(registry: Registry) -> None:
+def add_cpu_metrics(registry: Registry) -> None:
     """Publish the CPU time and the busy time in the metrics of a node."""
     registry.counter(CPU_SECONDS, "Process CPU time across all threads.").follow(time.process_time)
     registry.counter(

@@ -71,7 +71,7 @@ class FullCollections:
         gc.set_threshold(young, middle, oldest)
 
 
-def leave_alone() -> None:
+def collect_and_freeze() -> None:
     """Collect garbage now, and exclude all remaining objects from later collections."""
     gc.collect()
     gc.freeze()
@@ -80,8 +80,11 @@ def leave_alone() -> None:
     gc.collect()
 
 
+leave_alone: Final = collect_and_freeze
+
+
 @contextlib.contextmanager
-def collector_watched(registry: Registry) -> Iterator[None]:
+def tuned_collector(registry: Registry) -> Iterator[None]:
     """In the block, collections skip existing objects and are timed, and full ones are rare."""
     longest = registry.gauge(PAUSE_MAX, "Longest garbage collection pause.").labels()
     began_s = 0.0
@@ -97,7 +100,7 @@ def collector_watched(registry: Registry) -> Iterator[None]:
         elif now_s - began_s > longest.value:
             longest.set(now_s - began_s)
 
-    leave_alone()
+    collect_and_freeze()
     before, *others = gc.get_threshold()
     gc.set_threshold(min(before, YOUNG_MAX), *others)
     gc.callbacks.append(note)

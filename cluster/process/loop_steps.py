@@ -24,7 +24,7 @@ LONG_S: Final = 0.001
 
 
 @contextlib.contextmanager
-def steps_watched(registry: Registry) -> Iterator[None]:
+def timed_steps(registry: Registry) -> Iterator[None]:
     """Record the longest steps of this trio run while the block runs."""
     watch = _StepWatch(registry)
     trio.lowlevel.add_instrument(watch)

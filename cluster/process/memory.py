@@ -204,7 +204,7 @@ async def release_free_memory(machine: MachineMemory) -> None:
             await trio.sleep(took_s * RELEASE_PAUSES)
 
 
-def show_memory(registry: Registry, container_bytes: Callable[[], int]) -> None:
+def add_memory_metrics(registry: Registry, container_bytes: Callable[[], int]) -> None:
     """Publish the resident memory and the container's limit in the metrics of a node."""
     registry.gauge(RESIDENT_BYTES, "Resident memory of the process.").follow(resident_bytes)
     registry.gauge(

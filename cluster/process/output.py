@@ -197,7 +197,7 @@ def output_in_threads() -> Iterator[None]:
             each.end(END_TIMEOUT_S)
 
 
-def count_dropped(registry: Registry) -> None:
+def add_output_metrics(registry: Registry) -> None:
     """Count the lost output lines of this process in the metrics of a node."""
     family = registry.counter(
         DROPPED,

@@ -9,7 +9,7 @@ from cluster.core.slices import Steps
 
 T = TypeVar("T")
 
-REST_FACTOR: Final = 4.0
+PAUSE_FACTOR: Final = 4.0
 """The pause after each step, as a multiple of the step's duration. All nodes compute a new ring at
 the same time, so each must leave most of its CPU time to clients."""
 
@@ -23,6 +23,6 @@ async def run_in_slices(steps: Steps[T]) -> T:
         except StopIteration as end:
             result: T = end.value
             break
-        await trio.sleep((trio.current_time() - began_s) * REST_FACTOR)
+        await trio.sleep((trio.current_time() - began_s) * PAUSE_FACTOR)
     await trio.lowlevel.checkpoint()  # the last step may have been long, too
     return result

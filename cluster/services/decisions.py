@@ -18,7 +18,7 @@ from cluster.services.timer import Timer
 NO_PEER: Final = ""
 """The peer argument for a decision that involves no peer."""
 
-SUM_S: Final = 1.0
+SUM_INTERVAL_S: Final = 1.0
 """The interval over which repeats of a decision are aggregated into one trace record."""
 
 
@@ -76,7 +76,7 @@ class DecisionSums:
             repeats.last_at = ctx.now()
             return
         if not self._sums:
-            self._timer.restart(ctx, SUM_S)
+            self._timer.restart(ctx, SUM_INTERVAL_S)
         self._sums[what, peer] = _Sum()
         record_decision(self._trace, ctx, what, [peer], amount)
 
@@ -86,7 +86,7 @@ class DecisionSums:
             del self._sums[key]
         self.flush(ctx)
         if self._sums:
-            self._timer.restart(ctx, SUM_S)
+            self._timer.restart(ctx, SUM_INTERVAL_S)
 
     def flush(self, ctx: Context[Never]) -> None:
         """Trace the sums immediately, for example when the work that they count has finished."""

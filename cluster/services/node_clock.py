@@ -18,7 +18,7 @@ RIGHT_SHARE: Final = 0.4
 """Fractions of the allowed offset. The local clock is reported as wrong above the first, and as
 correct again below the second. The gap prevents repeated reports for a clock near the limit."""
 
-SURE_AFTER_S: Final = 5.0
+MAJORITY_WAIT_S: Final = 5.0
 """How long to wait for a majority before logging that two clocks differ."""
 
 
@@ -31,7 +31,7 @@ class NodeClock:
         own: NodeId,
         offset_max_ms: int,
         registry: Registry,
-        say: Callable[[str, str], object],
+        log: Callable[[str, str], object],
     ) -> None:
         """Start with no readings from other members.
 
@@ -40,7 +40,7 @@ class NodeClock:
             own: id of this node.
             offset_max_ms: the maximum allowed difference between two clocks.
             registry: where to register the clock offset gauge.
-            say: logs a message, given its level and text.
+            log: logs a message, given its level and text.
         """
         self.transport: Final = environment.transport
         self.is_buggified: Final = environment.is_buggified
@@ -58,7 +58,7 @@ class NodeClock:
         self.why_unsure: Final = self._time.why_unsure
         self.is_learned: Final = self._time.is_learned
         self._offset_max_ms: Final = offset_max_ms
-        self._say: Final = say
+        self._log: Final = log
         self._is_wrong = False
         self._unsure_since: float | None = None
         registry.gauge(
@@ -72,19 +72,19 @@ class NodeClock:
     def set_members(self, members: Iterable[NodeId]) -> None:
         """Set the members of the ring."""
         self._time.set_members(members)
-        self._log_wrong_or_right()
+        self._log_clock_state()
 
     def answered(self, node: NodeId, number: int, their_ms: int) -> None:
         """Record the clock reading in a reply to the request that was registered with `asked`."""
         self._time.answered(node, number, their_ms)
-        self._log_wrong_or_right()
+        self._log_clock_state()
 
     def on_reading(self, node: NodeId, their_ms: int, sent_at: float) -> None:
         """Record a member's clock reading from its reply to a message sent at `sent_at`."""
         self._time.on_reading(node, their_ms, sent_at)
-        self._log_wrong_or_right()
+        self._log_clock_state()
 
-    def _log_wrong_or_right(self) -> None:
+    def _log_clock_state(self) -> None:
         """Log when the local clock becomes wrong, and when it is correct again."""
         ahead_ms = self._time.ahead_ms()
         share = RIGHT_SHARE if self._is_wrong else WRONG_SHARE
@@ -92,12 +92,12 @@ class NodeClock:
             self._unsure_since = None
             if self._is_wrong and self._time.has_majority():  # else it may just be the lowest
                 self._is_wrong = False
-                self._say("info", "the clock of this machine agrees with the other clocks again")
+                self._log("info", "the clock of this machine agrees with the other clocks again")
         elif not self._is_wrong and self._is_sure():
             self._is_wrong = True
             where = "ahead of" if ahead_ms > 0 else "behind"
             whom = "those of most members" if self._time.has_majority() else "that of another one"
-            self._say(
+            self._log(
                 "warning",
                 f"the clock of this machine is {abs(ahead_ms) / 1000:.1f} s {where} {whom}, which "
                 "this node follows instead; run a time service (chrony, ntpd) on all machines",
@@ -108,4 +108,4 @@ class NodeClock:
         now = self.now()
         if self._unsure_since is None:
             self._unsure_since = now
-        return self._time.has_majority() or now - self._unsure_since >= SURE_AFTER_S
+        return self._time.has_majority() or now - self._unsure_since >= MAJORITY_WAIT_S

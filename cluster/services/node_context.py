@@ -16,7 +16,7 @@ from cluster.services.node_clock import NodeClock
 from cluster.services.spans import Spans
 
 
-class SayLine(Protocol):
+class LogFunction(Protocol):
     """Writes a message to the node's log. Returns False if it was suppressed as a repeat."""
 
     def __call__(self, level: str, text: str, *, peer: str = "", depth: int = 1) -> bool: ...  # noqa: D102
@@ -55,7 +55,7 @@ class NodeContext:
     refs: NodeRefs
     new_id: Callable[[], int]
     trace: TraceLog
-    log: SayLine
+    log: LogFunction
     happened: Callable[[str, str, str], None]
     spans: Spans | None = None
     token: Callable[[], str | None] = lambda: None

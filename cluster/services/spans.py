@@ -26,7 +26,7 @@ class Spans:
     def __init__(self, emit: Callable[[EndedSpan], None], rng: random.Random, share: float) -> None:
         self.emit: Final = emit
         self._rng: Final = rng
-        self._chains: Final = share * (1 << SHARE_BITS)
+        self._threshold: Final = share * (1 << SHARE_BITS)
 
     def new_id(self) -> bytes:
         """Return a new span id."""
@@ -38,7 +38,7 @@ class Spans:
 
     def is_chosen(self) -> bool:
         """Decide at random whether a request without a trace context starts a new trace."""
-        return self._rng.getrandbits(SHARE_BITS) < self._chains
+        return self._rng.getrandbits(SHARE_BITS) < self._threshold
 
     def work(
         self,

@@ -234,7 +234,7 @@ def test_a_bad_value_is_refused_in_one_line_that_names_the_option(option, text, 
 )
 def test_a_node_that_is_open_to_others_says_so_until_that_is_confirmed(arguments, part):
     """`part` is a part of the warning; "": there is no warning."""
-    said = load(arguments, {}).openness()
+    said = load(arguments, {}).open_access_warning()
     assert part in said
     assert bool(said) == bool(part)
 
@@ -274,7 +274,7 @@ def test_other_refusals(arguments, part):
 
 
 @pytest.mark.parametrize(
-    ("arguments", "doubted"),
+    ("arguments", "expected"),
     [
         (["--seed", "node2:7946"], "--bind 127.0.0.1:7946"),
         (["--seed", "localhost:1", "--seed", "10.0.0.2:7946"], "10.0.0.2:7946 appears"),
@@ -286,9 +286,9 @@ def test_other_refusals(arguments, part):
         ([], None),
     ],
 )
-def test_a_node_that_other_machines_cannot_reach_is_doubted(arguments, doubted):
-    doubt = load(arguments, {}).doubt()
-    assert (doubted in doubt) if doubted else not doubt
+def test_a_node_that_other_machines_cannot_reach_is_doubted(arguments, expected):
+    warning = load(arguments, {}).advertise_warning()
+    assert (expected in warning) if expected else not warning
 
 
 def test_one_start_tells_the_first_five_mistakes_and_where_each_was_made(tmp_path):

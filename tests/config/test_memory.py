@@ -50,12 +50,12 @@ def test_a_file_cannot_call_a_limit_derived(tmp_path):
 
 
 def test_a_limit_that_is_missing_or_too_high_gets_a_warning_with_the_remedy():
-    def misfit(line, *, is_machine=False):
-        return loaded(line).misfit("the limit", 500 * MIB, is_machine=is_machine)
+    def warning(line, *, is_machine=False):
+        return loaded(line).memory_limit_warning("the limit", 500 * MIB, is_machine=is_machine)
 
-    assert misfit("--memory-max 200MiB") == misfit("", is_machine=True) == ""
-    assert "no --memory-max: writes are refused" in misfit("")
-    assert misfit("--memory-max 201MiB") == (
+    assert warning("--memory-max 200MiB") == warning("", is_machine=True) == ""
+    assert "no --memory-max: writes are refused" in warning("")
+    assert warning("--memory-max 201MiB") == (
         "--memory-max needs 502 MiB, and the limit is 500 MiB: the node may be killed when it "
         "fills up; set --memory-max 200MiB, or give it more memory"
     )

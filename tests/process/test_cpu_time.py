@@ -6,7 +6,13 @@ import time
 import pytest
 
 from cluster.core.telemetry.metrics import Registry
-from cluster.process.cpu_time import BUSY_SECONDS, CPU_SECONDS, BusyTime, quota_cores, show_cpu_time
+from cluster.process.cpu_time import (
+    BUSY_SECONDS,
+    CPU_SECONDS,
+    BusyTime,
+    add_cpu_metrics,
+    quota_cores,
+)
 
 
 def write(root, files):
@@ -102,7 +108,7 @@ def test_without_the_files_of_linux_the_busy_time_is_the_cpu_time(tmp_path):
 
 def test_the_metrics_follow_this_process():
     registry = Registry()
-    show_cpu_time(registry)
+    add_cpu_metrics(registry)
     before_s = time.process_time()
     assert before_s <= registry.find(CPU_SECONDS).labels().value <= time.process_time()
     assert registry.find(BUSY_SECONDS).labels().value > 0

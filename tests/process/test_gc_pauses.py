@@ -19,9 +19,9 @@ from cluster.process.gc_pauses import (
     PAUSE_MAX,
     YOUNG_MAX,
     FullCollections,
+    collect_and_freeze,
     collect_rarely_under_load,
-    collector_watched,
-    leave_alone,
+    tuned_collector,
 )
 
 
@@ -39,7 +39,7 @@ def longest_s(registry):
 
 @pytest.mark.slow
 def test_the_longest_collection_is_kept(registry):
-    with collector_watched(registry):
+    with tuned_collector(registry):
         assert gc.get_freeze_count() > 0
         assert longest_s(registry) == 0
         circles = [[] for _ in range(20_000)]
@@ -56,7 +56,7 @@ def test_the_longest_collection_is_kept(registry):
 @pytest.mark.slow
 def test_all_is_as_before_after_the_block(registry):
     before, threshold = list(gc.callbacks), gc.get_threshold()
-    with collector_watched(registry):
+    with tuned_collector(registry):
         assert len(gc.callbacks) == len(before) + 1
         assert 0 < gc.get_threshold()[0] <= YOUNG_MAX
     assert gc.callbacks == before
@@ -65,13 +65,13 @@ def test_all_is_as_before_after_the_block(registry):
 
 @pytest.mark.slow
 def test_live_objects_are_frozen_and_no_garbage_remains(registry):
-    with collector_watched(registry):
+    with tuned_collector(registry):
         before = gc.get_freeze_count()
         built = [[] for _ in range(1_000)]
         circle = []
         circle.append(circle)
         del circle
-        leave_alone()
+        collect_and_freeze()
         assert gc.get_freeze_count() >= before + len(built)
         assert gc.collect() == 0
 
@@ -90,7 +90,7 @@ def test_the_next_full_collection_does_not_wait_for_a_part_of_what_is_left_alone
         if phase == "start" and details["generation"] == 2:
             built_at_full.append(len(built))
 
-    with collector_watched(registry):
+    with tuned_collector(registry):
         built = []
         gc.callbacks.append(note)
         try:
@@ -111,7 +111,7 @@ async def collect(times, clock, every_s):
 
 @pytest.mark.slow
 async def test_collections_are_rare_only_for_a_while_after_frequent_ones(registry, mock_clock):
-    with collector_watched(registry):
+    with tuned_collector(registry):
         quiet, callbacks = gc.get_threshold(), list(gc.callbacks)
         async with trio.open_nursery() as nursery:
             nursery.start_soon(collect_rarely_under_load)

@@ -7,7 +7,7 @@ import trio
 
 from cluster.core.telemetry.metrics import Registry
 from cluster.process import loop_steps
-from cluster.process.loop_steps import STEP_CPU_MAX, STEP_MAX, steps_watched
+from cluster.process.loop_steps import STEP_CPU_MAX, STEP_MAX, timed_steps
 
 BURN_S = 0.03
 
@@ -49,7 +49,7 @@ def value(registry, name):
 
 async def test_a_step_that_burns_time_shows_in_both_figures():
     registry = Registry()
-    with steps_watched(registry):
+    with timed_steps(registry):
         await trio.lowlevel.checkpoint()
         end_s = time.thread_time() + BURN_S
         while time.thread_time() < end_s:
@@ -61,7 +61,7 @@ async def test_a_step_that_burns_time_shows_in_both_figures():
 
 async def test_a_step_that_is_kept_from_working_shows_in_wall_time_only(clocks):
     registry = Registry()
-    with steps_watched(registry):
+    with timed_steps(registry):
         await clocks.burn(0.25)
         await clocks.block(4.0)
         await clocks.burn(0.125)
@@ -72,7 +72,7 @@ async def test_a_step_that_is_kept_from_working_shows_in_wall_time_only(clocks):
 async def test_the_step_in_which_the_watch_begins_and_those_after_it_do_not_count(clocks):
     registry = Registry()
     clocks.wall_s += 1.0
-    with steps_watched(registry):
+    with timed_steps(registry):
         clocks.wall_s += 1.0
         await trio.lowlevel.checkpoint()
     await clocks.block(1.0)

@@ -19,9 +19,9 @@ from cluster.process.memory import (
     FOLLOW_S,
     RESIDENT_BYTES,
     SystemMemory,
+    add_memory_metrics,
     release_free_memory,
     resident_bytes,
-    show_memory,
     system_limits,
 )
 
@@ -199,7 +199,7 @@ def test_a_system_without_these_files_has_the_memory_of_its_machine(tmp_path, rl
 def test_the_gauges_show_the_resident_memory_and_the_limit(tmp_path):
     assert resident_bytes(write(tmp_path, {})) == 200 * PAGE
     registry = Registry()
-    show_memory(registry, lambda: 300 * MIB)
+    add_memory_metrics(registry, lambda: 300 * MIB)
     assert registry.find(CONTAINER_BYTES).labels().value == 300 * MIB
     assert 10 * MIB < registry.find(RESIDENT_BYTES).labels().value < MACHINE
 

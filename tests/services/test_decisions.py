@@ -7,7 +7,7 @@ import trio
 
 from actors import ActorSystem, Behaviour, ChildSpec, SupervisorSpec
 from actors.testing import virtual
-from cluster.services.decisions import SUM_S, DecisionSums, SumsDue
+from cluster.services.decisions import SUM_INTERVAL_S, DecisionSums, SumsDue
 
 
 class Deciding(Behaviour):
@@ -38,11 +38,11 @@ async def test_amounts_add_up_in_few_records_and_the_timer_ends(seed):
             system.ref("queue").tell((peer, amount))
             await trio.sleep(3 if rng.random() < 0.02 else 0.02)
         end_s = trio.current_time()
-        await trio.sleep(10 * SUM_S)
+        await trio.sleep(10 * SUM_INTERVAL_S)
         system.stop()
     for peer, amount in amounts.items():
         records = [each for each in system.trace.where(kind="decision") if each.outcome == peer]
         assert sum(each.bytes for each in records) == amount
-        assert len(records) <= end_s / SUM_S + 3
+        assert len(records) <= end_s / SUM_INTERVAL_S + 3
         assert records[-1].at - records[-1].waited <= end_s
-    assert system.trace.where(kind="timer")[-1].at <= end_s + 2 * SUM_S
+    assert system.trace.where(kind="timer")[-1].at <= end_s + 2 * SUM_INTERVAL_S
