@@ -400,3 +400,36 @@ async def test_a_large_message_crosses_slow_links_once_and_disconnects_no_subscr
             assert await say("PUBLISH news", message) == 1
         assert await heard(far) == [[b"message", b"news", each] for each in messages]
         assert cluster["n1"].counter("hypercache_dist_resp_resent_batches_total") == 0
+
+
+@asynccontextmanager
+async def writing_large_values(cluster):
+    """Keep the links of n1 busy, so that they report progress throughout the block."""
+
+    async def write(cache):
+        while True:
+            await cache.set("large", bytes(100_000))
+            await trio.sleep(0.3)
+
+    cluster.network.faults.slow_link(cluster.names, cluster.names, 1_000_000)
+    async with cluster.only("n1") as cache, trio.open_nursery() as nursery:
+        nursery.start_soon(write, cache)
+        await trio.sleep(1)
+        yield
+        nursery.cancel_scope.cancel()
+
+
+@pytest.mark.slow
+@pytest.mark.parametrize(("size", "within_s"), [(1, 0.5), (100_000, 5)])
+@virtual()
+async def test_other_large_messages_do_not_hide_a_lost_batch(size, within_s):
+    async with listening_at_n3() as (cluster, _, listener), writing_large_values(cluster):
+        say = await talker(cluster)
+        await listener("SUBSCRIBE news")
+        async with trio.open_nursery() as nursery:
+            stop_losing = lose_messages_to_n3(cluster)
+            nursery.start_soon(say, "PUBLISH news", b"x" * size)
+            await trio.sleep(0.1)
+            stop_losing()
+            with trio.fail_after(within_s):
+                assert await listener.receive() == [b"message", b"news", b"x" * size]

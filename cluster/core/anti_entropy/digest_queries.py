@@ -87,7 +87,6 @@ class DigestQuery:
     repair: MergeHere | PushThere | None = None
     own: Answer | None = None
     theirs: Answer | None = None
-    sent_at: float = 0.0
     is_done: bool = False
 
     def actions(self) -> list[Action]:

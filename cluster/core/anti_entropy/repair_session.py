@@ -19,6 +19,7 @@ from cluster.core.anti_entropy.comparison import Comparison, Limits, SessionResu
 from cluster.core.anti_entropy.differences import PurgeAges
 from cluster.core.anti_entropy.digest_queries import (
     Action,
+    AskPeer,
     DigestQuery,
     Geometry,
     InvalidAnswerError,
@@ -26,11 +27,12 @@ from cluster.core.anti_entropy.digest_queries import (
 )
 from cluster.core.messages.digests import (
     Answer,
+    Question,
     RecordsReply,
     RecordsRequest,
 )
 from cluster.core.messages.operations import FailureCode
-from cluster.core.progress import STALL_S
+from cluster.core.progress import ResendTimer
 from cluster.core.values import BootId, NodeId
 
 RESEND_S: Final = 1.0
@@ -41,6 +43,10 @@ YIELD_S: Final = 0.3
 """If both nodes begin at once, one waits this much longer, to notice a transfer of the other."""
 WINDOW: Final = 4
 """Most questions under way at the same time."""
+DIGESTS_BYTES: Final = 2 << 20
+RECORDS_BYTES: Final = 7_000_000
+"""Transfer sizes for which progress postpones the timer. Records have an unknown size, so they get
+about half of `SESSION_S` on the slowest supported link."""
 
 
 class RepairSession:
@@ -96,7 +102,9 @@ class RepairSession:
         self._step: list[DigestQuery] = []
         self._waiting: deque[DigestQuery] = deque()
         self._open: dict[int, DigestQuery] = {}
-        self._rest_until: float | None = None
+        self._is_pausing = False
+        self._timer = ResendTimer()
+        """When the pause ends, or else when the unanswered requests are resent."""
         self._yield_s: Final = YIELD_S if yields else 0.0
 
     # ------------------------------------------------------------------ the shell's side
@@ -109,11 +117,9 @@ class RepairSession:
     @property
     def wake_at(self) -> float:
         """When to call `tick` next."""
-        times = [self._began + SESSION_S]
-        if self._rest_until is not None:
-            times.append(self._rest_until)
-        times += [p.sent_at + RESEND_S for p in self._open.values() if p.ask_peer and not p.theirs]
-        return min(times)
+        deadline = self._began + SESSION_S
+        is_waiting = self._is_pausing or self._unanswered()
+        return min(deadline, self._timer.due_at) if is_waiting else deadline
 
     def start(self) -> list[Action]:
         """Begin the session."""
@@ -127,26 +133,21 @@ class RepairSession:
         if now >= self._began + SESSION_S:
             self.end("timeout", f"{self.peer}: not done within {SESSION_S:g} s")
             return []
-        if self._rest_until is not None and now >= self._rest_until:
-            self._rest_until = None
+        if now < self._timer.due_at:
+            return []
+        if self._is_pausing:
+            self._is_pausing = False
             return self._advance([])
-        actions: list[Action] = []
-        for part in self._open.values():
-            if part.ask_peer and part.theirs is None and now >= part.sent_at + RESEND_S:
-                part.sent_at = now
-                actions += part.actions()[:1]  # only the question to the peer
-        return actions
+        self._restart_timer()
+        return [AskPeer(request) for request in self._unanswered()]
 
     def progressed(self, now: float) -> None:
-        """Postpone resends while a large message to or from the peer makes progress.
+        """Postpone resends for a limited time, since a large message makes progress on the link.
 
-        The second look waits too, for up to half of `SESSION_S`: it would find the records of that
-        message missing, and transfer them again.
+        The second pass waits too. It would find that message's records missing and send them again.
         """
-        if self._rest_until is not None and now < self._rest_until < self._now + SESSION_S / 2:
-            self._rest_until = max(self._rest_until, now + STALL_S)
-        for part in self._open.values():
-            part.sent_at = now
+        self._now = now
+        self._timer.note_progress(now)
 
     def on_own(self, answer: Answer) -> list[Action]:
         """Take an answer of this node's replicator."""
@@ -245,10 +246,20 @@ class RepairSession:
         actions: list[Action] = []
         while self._waiting and len(self._open) < WINDOW:
             part = self._waiting.popleft()
-            part.sent_at = self._now
             self._open[part.exchange_id] = part
             actions += part.actions()
+        self._restart_timer()  # the remaining answers may have been queued behind the last one
         return actions
+
+    def _unanswered(self) -> list[Question]:
+        """Return the requests that the peer has not answered yet."""
+        awaited = (each for each in self._open.values() if each.ask_peer and each.theirs is None)
+        return [each.request for each in awaited if each.request is not None]
+
+    def _restart_timer(self) -> None:
+        wants_records = any(isinstance(each, RecordsRequest) for each in self._unanswered())
+        self._timer.due_at = self._now + RESEND_S
+        self._timer.allow(self._now, RECORDS_BYTES if wants_records else DIGESTS_BYTES)
 
     def _advance(self, done: list[DigestQuery] | None) -> list[Action]:
         """Give the comparison its answered parts (None at the start), and begin its next step."""
@@ -258,7 +269,11 @@ class RepairSession:
             self.end(self._comparison.outcome, self.result.reason)
             return []
         if isinstance(step, float):
-            self._rest_until = self._now + (step + self._yield_s if step else 0.0)
+            self._is_pausing = True
+            self._timer = ResendTimer(self._now)
+            if step:
+                self._timer.due_at += step + self._yield_s
+                self._timer.allow(self._now, RECORDS_BYTES)
             return []
         self._step = step
         self._waiting.extend(step)

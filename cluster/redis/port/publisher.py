@@ -18,7 +18,7 @@ import trio
 from actors import Ref
 from cluster.core.messages.channels import Published
 from cluster.core.messages.operations import FailureDetail
-from cluster.core.progress import STALL_S
+from cluster.core.progress import STALL_S, ResendTimer
 from cluster.core.values import quorum
 from cluster.errors import ClusterError, Effect, InvalidValue, Timeout, Unavailable
 from cluster.redis.channels import (
@@ -57,6 +57,9 @@ BATCH_BYTES: Final = 40 * 1024
 """Most bytes of a batch, unless a single message has more: in base64 it fits any frame limit."""
 MESSAGE_BYTES: Final = 256
 """Each message counts as so many more, which limits their number."""
+SLOW_LINK_FACTOR: Final = 10
+"""A batch may take this many times longer than on the slowest supported link before it is resent.
+A needless copy would delay later messages, and could disconnect their subscribers."""
 
 NOT_BEGUN: Final = "a message needs a majority of the nodes: nothing was done"
 NO_MAJORITY: Final = "this node reaches too few others to get all channel messages"
@@ -93,7 +96,7 @@ class _Peer:
 
     queued: dict[_Publishing, None] = attrs.field(factory=dict)
     sent: list[_Publishing] = attrs.field(factory=list)
-    resend_at: float = inf
+    timer: ResendTimer = attrs.field(factory=ResendTimer)
 
 
 def _fitting(sizes: Iterable[int]) -> int:
@@ -166,7 +169,9 @@ class Publisher:
             self._owners = {each.id for each in mail.members if each.is_owner}
             self._progress_at = {x: at for x, at in self._progress_at.items() if x in self._up}
         elif isinstance(mail, PeerProgress):
-            self._progress_at[mail.node_id] = trio.current_time()
+            self._progress_at[mail.node_id] = now = trio.current_time()
+            if (peer := self._peers.get(mail.node_id)) is not None:
+                peer.timer.note_progress(now)
         elif isinstance(mail.message, Published):
             self.channels.take(mail)
         elif mail.message.boot == self._node.boot:
@@ -242,10 +247,13 @@ class Publisher:
                 del peer.queued[own]
             self._send(node, peer)
 
-    def _send(self, node: str, peer: _Peer) -> None:
+    def _send(self, node: str, peer: _Peer, *, is_resend: bool = False) -> None:
         """Send or resend the batch of a peer: by its link, or by a control topic if it is old."""
-        is_large = peer.sent[0].size_bytes > BATCH_BYTES  # its first receipt may take a while
-        peer.resend_at = trio.current_time() + (STALL_S if is_large else RESEND_S)
+        now, size_bytes = trio.current_time(), peer.sent[0].size_bytes
+        is_large = size_bytes > BATCH_BYTES  # its first receipt may take a while
+        peer.timer = ResendTimer(now + (STALL_S if is_large else RESEND_S))
+        if is_large or is_resend:  # a small batch needs one resend within `PUBLISH_S`
+            peer.timer.allow(now, SLOW_LINK_FACTOR * size_bytes)
         if (up := self._up.get(node)) is None:
             return
         rows = [row for own in peer.sent for row in own.rows]
@@ -255,7 +263,7 @@ class Publisher:
         if up.tag_max:
             up.link.hand_over(Outgoing(FrameHeader(0, 0, 0), [batch]))
         else:
-            peer.resend_at = inf
+            peer.timer.due_at = inf
             self._nursery.start_soon(self._send_by_topic, node, batch)
 
     async def _send_by_topic(self, node: str, batch: Published) -> None:
@@ -318,9 +326,9 @@ class Publisher:
             if self._under_way.keys().isdisjoint(peer.sent):
                 peer.sent = []
                 self._send_next(node)
-            elif peer.resend_at <= now and not self._is_in_transit([node], peer.resend_at):
+            elif peer.timer.due_at <= now:
                 self._resent.add()
-                self._send(node, peer)
+                self._send(node, peer, is_resend=True)
 
     def _is_in_transit(self, nodes: Iterable[str], since: float) -> bool:
         """Whether to continue a wait, because the link to one of these nodes makes progress."""

@@ -35,6 +35,18 @@ async def test_a_value_is_not_resent_while_it_travels(method):
         assert total(cluster, "frame_bytes_total", "out") // len(value) == 2, "once to each peer"
 
 
+@pytest.mark.nightly
+@virtual()
+async def test_values_are_not_resent_while_they_queue_behind_each_other():
+    values = {f"k{number}": bytes(900_000) for number in range(12)}
+    async with memory_cluster(2, no_anti_entropy=True) as cluster, cluster.only("n1") as cache:
+        cluster.network.faults.slow_link(cluster.names, cluster.names, 600_000)
+        await cache.set_many(values, ttl=600, timeout=40)
+        await trio.sleep(5)
+        copies = total(cluster, "frame_bytes_total", "out") // 900_000
+        assert copies == 12
+
+
 @pytest.mark.slow
 @virtual()
 async def test_a_node_with_the_old_limit_keeps_its_links_and_gets_the_value_later():

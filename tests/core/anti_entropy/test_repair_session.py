@@ -10,7 +10,7 @@ from hypothesis import strategies as st
 
 from cluster.core.anti_entropy.comparison import AT_ONCE, SECOND_LOOK_S, Limits
 from cluster.core.anti_entropy.repair_session import SESSION_S
-from cluster.core.messages.digests import DigestRequest
+from cluster.core.messages.digests import DigestRequest, RecordsRequest
 from cluster.core.messages.operations import FailureCode
 from cluster.core.storage import record as rec
 from cluster.core.storage.clock import ballot, stamp
@@ -249,6 +249,29 @@ def test_questions_that_are_lost_are_asked_again(seed):
     result = Pair(here, there, lose=lambda _: rng.random() < 0.3).run()
     if result.outcome != "timeout":
         assert versions(here.table) == versions(there.table)
+
+
+@pytest.mark.parametrize(
+    ("kind", "seconds"), [(DigestRequest, range(4, 8)), (RecordsRequest, range(13, 17))]
+)
+def test_progress_of_other_messages_postpones_a_resend_for_a_limited_time(kind, seconds):
+    here, there = owners()
+    there.put(b"key", value(1))
+    sent_at = []
+
+    def lose_the_first(request):
+        if isinstance(request, kind):
+            sent_at.append(pair.now)
+        return isinstance(request, kind) and len(sent_at) == 1
+
+    def keep_the_link_busy():
+        while len(sent_at) == 1 and pair.now + 0.1 < pair.session.wake_at:
+            pair.now += 0.1
+            pair.session.progressed(pair.now)
+
+    pair = Pair(here, there, lose=lose_the_first)
+    assert pair.run(keep_the_link_busy).outcome == "repaired"
+    assert int(sent_at[1] - sent_at[0]) in seconds
 
 
 def test_a_peer_that_never_answers_ends_it_at_its_deadline():

@@ -107,7 +107,9 @@ class Rounds:
         self.unresponsive: Final[dict[NodeId, None]] = {}
         """Nodes that needed a resend, until `Coordinator.take_unresponsive` is called."""
         self.progress_at: Final[dict[NodeId, float]] = {}
-        """When a large message to or from each peer last made progress."""
+        """When a large message to or from each peer last made progress. That postpones resends up
+        to a round's deadline. A `ResendTimer` would expire too early: any number of rounds can
+        queue on one link, and their copies would only lengthen that queue."""
         self._resend_timeouts: Final = ResendTimeouts(self._first_s, ANSWER_MAX_S)
         self._slow_s: Final = self._first_s * QUICK_PART
         """Answers within this time are not measured while no resend timeout is raised."""
