@@ -121,9 +121,9 @@ class Swim:
         self._next_sync = now + rng.random() * SYNC_INTERVAL_S
         self._next_gossip = now
         self._quiet_until = now
-        self._farewells: dict[int, float] | None = None
+        self._leave_pings: dict[int, float] | None = None
         """Deadlines of unanswered leave pings, by sequence number; None until this node leaves."""
-        self._reactions: Final[dict[type, Callable[[KnownMember, Any, float, int], None]]] = {
+        self._handlers: Final[dict[type, Callable[[KnownMember, Any, float, int], None]]] = {
             Ping: self._on_ping,
             Ack: self._on_ack,
             PingRequest: self._on_request,
@@ -197,13 +197,13 @@ class Swim:
         `has_left` is set once each of them has acknowledged it or timed out.
         """
         own_now = self._time(now)
-        if self._farewells is None:
+        if self._leave_pings is None:
             self.members.leave()
-            self._farewells = {}
+            self._leave_pings = {}
             for member in self.members.known.values():
                 if member.linked and not member.gone:
                     seq = self._sender.next_seq()
-                    self._farewells[seq] = own_now + LEAVE_TIMEOUT_S
+                    self._leave_pings[seq] = own_now + LEAVE_TIMEOUT_S
                     self._sender.ping(member, seq)
         return self._output(own_now)
 
@@ -212,8 +212,8 @@ class Swim:
         own_now = self._time(now)
         for indirect in self._indirect_probes.due_nacks(own_now):
             self._sender.send(indirect.requester, Nack(indirect.their_seq))
-        if self._farewells is not None:
-            self._farewells = {seq: at for seq, at in self._farewells.items() if at > own_now}
+        if self._leave_pings is not None:
+            self._leave_pings = {seq: at for seq, at in self._leave_pings.items() if at > own_now}
         else:
             self._run(own_now)
         return self._output(own_now)
@@ -240,9 +240,9 @@ class Swim:
         if member is not None:
             for each in news:
                 self.members.hear(each, sender, own_now, wall_ms)
-            react = self._reactions.get(type(message))
-            if react is not None:
-                react(member, message, own_now, wall_ms)
+            handler = self._handlers.get(type(message))
+            if handler is not None:
+                handler(member, message, own_now, wall_ms)
             if not self.members.leaving:
                 self._prober.probe_suspects(own_now)
         return self._output(own_now)
@@ -261,8 +261,8 @@ class Swim:
 
     def _on_ack(self, member: KnownMember, ack: Ack, own_now: float, _wall_ms: int) -> None:
         """Handle the ack of a leave ping, a direct probe or an indirect probe."""
-        if self._farewells is not None:  # this node is leaving
-            self._farewells.pop(ack.seq, None)
+        if self._leave_pings is not None:  # this node is leaving
+            self._leave_pings.pop(ack.seq, None)
             return
         member.is_degraded = ack.is_degraded
         indirect = self._indirect_probes.done(ack.seq, member.node_id)
@@ -357,8 +357,8 @@ class Swim:
 
     def _wake_at(self, own_now: float) -> float:
         """Return the next deadline, in `OwnTime`."""
-        if self._farewells is not None:
-            return min((*self._farewells.values(), own_now + SYNC_INTERVAL_S))
+        if self._leave_pings is not None:
+            return min((*self._leave_pings.values(), own_now + SYNC_INTERVAL_S))
         times = [self._next_probe]
         if self.members.gossip_queue:
             times.append(self._next_gossip)
@@ -377,7 +377,7 @@ class Swim:
         late, self._prober.late = self._prober.late, []
         queued, self._prober.queued = self._prober.queued, []
         overdue, self._prober.overdue = self._prober.overdue, []
-        has_left = self._farewells is not None and not self._farewells
+        has_left = self._leave_pings is not None and not self._leave_pings
         is_degraded = own_now < self._prober.degraded_until
         distant = self._prober.distant
         sends = self._sender.take()

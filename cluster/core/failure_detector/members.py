@@ -273,12 +273,12 @@ class Members:
     def answered(self, member: KnownMember) -> None:
         """Note that a member has answered this node's probe."""
         member.answers = True
-        self._tell(member)
+        self._add_verdict(member)
 
     def unanswered(self, member: KnownMember) -> None:
         """Note that a member did not answer this node, though other nodes can reach it."""
         member.answers = False
-        self._tell(member)
+        self._add_verdict(member)
 
     def declare_suspect(self, member: KnownMember, now: float) -> None:
         """Suspect a member that neither this node nor its helpers could reach."""
@@ -311,13 +311,13 @@ class Members:
     def hear(self, news: SwimUpdate, sender: NodeId, now: float, wall_ms: int) -> None:
         """Apply an update about a member that `sender` passed on, if it is plausible and newer."""
         if news.node_id == self.node_id:
-            self._hear_of_myself(news)
+            self._on_own_update(news)
             return
         member = self.known.get(news.node_id)
         if member is None:
             self.counters.news_unknown += 1
             return
-        if not self._credible(news, member, sender, wall_ms):
+        if not self._is_plausible(news, member, sender, wall_ms):
             self.counters.news_refused += 1
             return
         if news.state is MemberState.SUSPECT and not news.by:
@@ -329,7 +329,7 @@ class Members:
         elif precedence(news) == precedence(member.news()):
             self._confirm(member, news)
 
-    def _credible(
+    def _is_plausible(
         self, news: SwimUpdate, member: KnownMember, sender: NodeId, wall_ms: int
     ) -> bool:
         """Return whether an update about another member is plausible; see the module docstring."""
@@ -348,7 +348,7 @@ class Members:
     def _is_member(self, node_id: NodeId) -> bool:
         return node_id == self.node_id or node_id in self.known
 
-    def _hear_of_myself(self, news: SwimUpdate) -> None:
+    def _on_own_update(self, news: SwimUpdate) -> None:
         """Handle an update about this node, and refute it if it is a current accusation."""
         if news.boot > self.boot or news.counter >= COUNTER_MAX:
             self.counters.news_refused += 1  # a boot or count that this node never had
@@ -398,12 +398,12 @@ class Members:
         self.version += 1
         if state is MemberState.ALIVE:
             self.gossip_queue.add(member.news())
-        self._tell(member)
+        self._add_verdict(member)
 
-    def _tell(self, member: KnownMember) -> None:
+    def _add_verdict(self, member: KnownMember) -> None:
         """Add a verdict if the member's boot or state has changed since the last verdict."""
-        standing = member.observed_state
-        if member.told != (member.boot, standing):
-            member.told = (member.boot, standing)
-            verdict = MemberChange(member.node_id, member.boot, member.counter, standing)
+        observed = member.observed_state
+        if member.told != (member.boot, observed):
+            member.told = (member.boot, observed)
+            verdict = MemberChange(member.node_id, member.boot, member.counter, observed)
             self.verdicts[member.node_id] = verdict

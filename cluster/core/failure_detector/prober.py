@@ -21,7 +21,7 @@ HELPERS: Final = 3
 WATCHED_MAX: Final = 3
 """Maximum number of unresponsive members to probe per interval, besides the regular probe."""
 
-LOOKERS: Final = 8
+SUSPECT_PROBERS: Final = 8
 """Approximate number of nodes that probe a suspect after hearing of the suspicion."""
 
 REPROBE_AFTER_S: Final = 0.2
@@ -46,9 +46,9 @@ class Prober:
         self._probes: Final = Probes()
         self._answered_at: dict[NodeId, float] = {}
         self._answered_in: dict[NodeId, BootId] = {}
-        self._turn = 0
-        self._turn_gone = 0
-        self._turn_watched = 0
+        self._regular_index = 0
+        self._gone_index = 0
+        self._watched_index = 0
         self.times_s: list[tuple[NodeId, float]] = []
         """The response time of each probe answered since the last output."""
         self.late: list[NodeId] = []
@@ -91,8 +91,8 @@ class Prober:
             picked = self._rng.sample(there, min(self._settings.sample, len(there)))
             return [known[node] for node in picked]
         for _ in order:
-            self._turn = (self._turn + 1) % len(order)
-            member = known[order[self._turn]]
+            self._regular_index = (self._regular_index + 1) % len(order)
+            member = known[order[self._regular_index]]
             if not member.gone and self._probes.of(member.node_id) is None:
                 return [member]
         return []
@@ -105,8 +105,8 @@ class Prober:
             if not (each.answers or each.gone) and self._probes.of(each.node_id) is None
         ]
         if len(silent) > WATCHED_MAX:
-            self._turn_watched += WATCHED_MAX
-            begin = self._turn_watched % len(silent)
+            self._watched_index += WATCHED_MAX
+            begin = self._watched_index % len(silent)
             silent = [*silent[begin:], *silent[:begin]][:WATCHED_MAX]
         return silent
 
@@ -118,8 +118,8 @@ class Prober:
         dead = [each for each in self._members.gone.values() if each.linked]
         if not dead:
             return []
-        self._turn_gone += 1
-        return [dead[self._turn_gone % len(dead)]]
+        self._gone_index += 1
+        return [dead[self._gone_index % len(dead)]]
 
     def on_request(self, member: KnownMember, own_now: float) -> None:
         """Probe a member now, unless it has answered within `REPROBE_AFTER_S`."""
@@ -152,10 +152,10 @@ class Prober:
             self._probes.end(under_way)
 
     def probe_suspects(self, own_now: float) -> None:
-        """Probe newly accused members at random, so that about `LOOKERS` nodes probe each."""
+        """Randomly probe newly accused members, so that about `SUSPECT_PROBERS` nodes do."""
         accused, self._members.accused = self._members.accused, []
         for node in accused:
-            if self._rng.random() * self._members.count < LOOKERS:
+            if self._rng.random() * self._members.count < SUSPECT_PROBERS:
                 self.probe(self._members.known[node], own_now)
 
     def probe(self, member: KnownMember, own_now: float) -> None:

@@ -57,7 +57,7 @@ CRASHED: Final = "crashed"
 
 _ALL_PEERS: Final = ""
 
-_FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
+_PERMANENT_FAILURES: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 """Permanent rejections: resending the same hints would fail again."""
 
 
@@ -291,7 +291,7 @@ class HintedHandoff:
         pace = self._paces.get(node)
         if failure:
             self._output.counts.failed[node] += 1
-            if failure in _FOR_GOOD:
+            if failure in _PERMANENT_FAILURES:
                 self._count_dropped(node, REFUSED, self._store.done(node, taken))
                 self._mark(node, taken.hints)
             if pace is not None:
@@ -300,7 +300,7 @@ class HintedHandoff:
             self._on_acked(node, taken, keys)
             if pace is not None:
                 pace.done(taken.count, took_s, now, self._store.count_of(node))
-        self._look_if_drained(node)
+        self._check_drained(node)
         return node
 
     def _on_acked(self, node: NodeId, taken: HintBatch, keys: int) -> None:
@@ -395,7 +395,7 @@ class HintedHandoff:
         self._count_dropped(node, reason, count)
         if marks:
             self._mark(node, (partition,))
-        self._look_if_drained(node)
+        self._check_drained(node)
         return count
 
     def _mark(self, node: NodeId, partitions: Iterable[int]) -> None:
@@ -408,7 +408,7 @@ class HintedHandoff:
     def _count_dropped(self, node: NodeId, reason: str, count: int) -> None:
         self._output.counts.dropped_for[node, reason] += count
 
-    def _look_if_drained(self, node: NodeId) -> None:
+    def _check_drained(self, node: NodeId) -> None:
         if node not in self._store:
             self._output.drained = True
 

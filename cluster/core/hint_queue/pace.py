@@ -39,7 +39,7 @@ REST_MAX_S: Final = 0.1
 """Upper limit for the pause derived from a batch's duration. A batch needs only a few milliseconds
 of work, so a much slower one was delayed by other load, and a longer pause would not help."""
 
-EASY_MAX_S: Final = 0.2
+SPREAD_MAX_S: Final = 0.2
 """Upper limit for the pause that spreads out a replay, so that a few hints still arrive soon."""
 
 BACKOFF: Final = ExponentialBackoff(0.5, 8.0)
@@ -79,8 +79,8 @@ class ReplayPace:
         elif count >= self.window:
             self.window = min(self.window + WINDOW_STEP, self.window_max)
         # With this pause after each batch, the last hint would be sent at `_drained_by`.
-        easy_s = (self._drained_by - now) * count / left if left else 0.0
-        rest_s = max(min(took_s * REST_FACTOR, REST_MAX_S), min(easy_s, EASY_MAX_S))
+        spread_s = (self._drained_by - now) * count / left if left else 0.0
+        rest_s = max(min(took_s * REST_FACTOR, REST_MAX_S), min(spread_s, SPREAD_MAX_S))
         self.next_at = now + rest_s
         each_s = (took_s + rest_s) / count
         if self.hint_s:

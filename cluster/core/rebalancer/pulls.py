@@ -293,7 +293,7 @@ class Pulls:
         if not self._wanted.urgent:
             self._end_relays()  # moves wait for the direct link, as the change's writes do
         self._ask_again(now)
-        free_places = self._free_places()
+        free_slots = self._free_slots()
         requests: list[tuple[NodeId, TransferRead]] = []
         for node in sorted(self._sources, key=lambda node: self._sources[node].timer.due_at):
             source = self._sources[node]
@@ -302,25 +302,25 @@ class Pulls:
             if isinstance(source.state, AwaitingPage):
                 self.counters.retries += 1
                 requests.append((node, source.resend(now)))
-            elif free_places > 0 and self._may_be_asked(source):
-                free_places -= 1
+            elif free_slots > 0 and self._may_be_asked(source):
+                free_slots -= 1
                 requests.append((node, self._ask(source, now)))
         return requests
 
     @property
     def wake_at(self) -> float | None:
         """When the next request, lookup or report is due; None if none is scheduled."""
-        has_place = self._free_places() > 0
+        has_slot = self._free_slots() > 0
         times = [self._wanted.report_at]
         for source in self._sources.values():
             times.append(source.queue.ask_again_at)
-            if isinstance(source.state, AwaitingPage) or (has_place and self._may_be_asked(source)):
+            if isinstance(source.state, AwaitingPage) or (has_slot and self._may_be_asked(source)):
                 times.append(source.timer.due_at)
         if self._digests.held and self._digests.look_up_at < inf:
             times.append(self._digests.look_up_at)
         return min((each for each in times if each is not None), default=None)
 
-    def _free_places(self) -> int:
+    def _free_slots(self) -> int:
         """Return how many more sources may be asked at the same time."""
         return self._sources_max - sum(each.is_busy for each in self._sources.values())
 
@@ -387,11 +387,11 @@ class Pulls:
         """Requeue, after a delay, partitions that a source withheld or may answer differently."""
         absent = self._absent()
         for node, source in self._sources.items():
-            among = self._may_return_to(source)
+            among = self._retry_candidates(source)
             unsettled = self._wanted.worth_asking_again(node, among, source.queue.withheld, absent)
             source.queue.ask_again_later(unsettled, now)
 
-    def _may_return_to(self, source: RemoteSource) -> Iterable[int]:
+    def _retry_candidates(self, source: RemoteSource) -> Iterable[int]:
         """Return the partitions that may be requested from a source again, given its other work.
 
         A move waits until the source has no other work. An urgent partition waits only for other
@@ -418,7 +418,7 @@ class Pulls:
             # The source restarted partway through a partition, which must start over.
             source.rest_until(now)
             return None
-        if reply.refused or not _makes_sense(request, reply):
+        if reply.refused or not _is_valid_reply(request, reply):
             self.counters.failures += 1
             source.fail(now)
             return None
@@ -528,7 +528,7 @@ class Pulls:
         )
 
 
-def _makes_sense(asked: TransferRead, reply: TransferReply) -> bool:
+def _is_valid_reply(asked: TransferRead, reply: TransferReply) -> bool:
     """Return whether a reply matches its request, is within the limits and makes progress."""
     return (
         reply.done <= len(asked.partitions)

@@ -190,7 +190,7 @@ class RemoteSource:
         assert isinstance(self.state, NoRequest), "a source has one request at a time"
         assert request.partitions, "a source is asked only if it has something to send"
         self.state = AwaitingPage(request, now)
-        self._plan_resend(now)
+        self._schedule_resend(now)
 
     def resend(self, now: float) -> TransferRead:
         """Count the open request as unanswered, and return it for resending."""
@@ -201,10 +201,10 @@ class RemoteSource:
             self.bytes_max = max(PAGE_BYTES_MIN, self.bytes_max // 2)
         request = attrs.evolve(self.state.request, bytes_max=self.bytes_max)
         self.state = AwaitingPage(request, self.state.asked_at)
-        self._plan_resend(now)
+        self._schedule_resend(now)
         return request
 
-    def _plan_resend(self, now: float) -> None:
+    def _schedule_resend(self, now: float) -> None:
         assert self.is_up, "only a reachable source is asked"
         backoff = SILENT if self._contact is _Contact.PROVEN else GREETING
         self.timer.due_at = now + backoff.pause_s(self._failures)

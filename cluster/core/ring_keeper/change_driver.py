@@ -55,14 +55,14 @@ class ChangeDriver:
         self._began_at = 0.0
         self._due_since = inf
         """When the change became ready to finish or cancel; infinite if it is not ready."""
-        self._told: Final[dict[NodeId, tuple[BootId, int]]] = {}
+        self._reports: Final[dict[NodeId, tuple[BootId, int]]] = {}
         """Each target member's last report: its boot and the number of missing partitions."""
         self._saving_since: Final[dict[NodeId, float]] = {}
 
     def enter(self, ring: RingSpec, proposer: NodeId, now: float) -> None:
         """Adopt a ring. If the ring begins a change, `proposer` is the node that got it decided."""
         if self._ring is None or ring.epoch != self._ring.epoch:
-            self._told.clear()
+            self._reports.clear()
             self._saving_since.clear()
             self._began_at, self._due_since = now, inf
             self.proposer = proposer
@@ -80,7 +80,7 @@ class ChangeDriver:
     def progress(self, epoch: int, node: NodeId, boot: BootId, unsynced: int) -> None:
         """Note how many partitions a target member still has to pull."""
         if self._ring is not None and epoch == self._ring.epoch:
-            self._told[node] = (boot, unsynced)
+            self._reports[node] = (boot, unsynced)
 
     def note_saving(self, node: NodeId, now: float, *, is_saving: bool) -> None:
         """Note whether a target member has pulled all its replicas but is still saving them."""
@@ -92,7 +92,7 @@ class ChangeDriver:
     def waits_for_disks(self, now: float) -> tuple[NodeId, ...]:
         """Return the reachable target members whose disks are delaying the change."""
         slow = (node for node, since in self._saving_since.items() if now - since >= SAVING_S)
-        return tuple(sorted(filter(self._is_there, slow)))
+        return tuple(sorted(filter(self._is_reachable, slow)))
 
     def unsynced(self) -> dict[NodeId, int]:
         """Return how many partitions each target member still has to pull.
@@ -100,11 +100,11 @@ class ChangeDriver:
         The value is `NOT_REPORTED` for a member that has not reported in its current boot.
         """
         target = () if self._ring is None else self._ring.target
-        return {each.id: 0 if each.is_void else self._left(each.id) for each in target}
+        return {each.id: 0 if each.is_void else self._missing(each.id) for each in target}
 
-    def _left(self, node: NodeId) -> int:
+    def _missing(self, node: NodeId) -> int:
         """Return how many partitions a node lacks in its current boot, or `NOT_REPORTED`."""
-        boot, unsynced = self._told.get(node, (0, NOT_REPORTED))
+        boot, unsynced = self._reports.get(node, (0, NOT_REPORTED))
         known = self._peers.get(node)
         return NOT_REPORTED if known is not None and boot < known.boot else unsynced
 
@@ -120,13 +120,13 @@ class ChangeDriver:
             return ()
         needed = {each.owner_id for each in ring.members}.difference(ring.removed)
         needed.update(node for node, left in unsynced.items() if left)
-        return tuple(sorted(node for node in needed if not self._is_there(node)))
+        return tuple(sorted(node for node in needed if not self._is_reachable(node)))
 
-    def _is_there(self, node: NodeId) -> bool:
+    def _is_reachable(self, node: NodeId) -> bool:
         known = self._peers.get(node)
         return known is not None and known.away_since is None
 
-    def _is_gone(self, node: NodeId, now: float) -> bool:
+    def _has_timed_out(self, node: NodeId, now: float) -> bool:
         """Return whether a node has been unreachable for `AWAY_S` during this ring change.
 
         A node that was never reachable counts as unreachable since the change began.
@@ -140,27 +140,31 @@ class ChangeDriver:
         ring = self._ring
         if ring is None or not ring.is_changing:
             return ""
-        return self._deputy(ring) if self._is_gone(self.proposer, now) else self.proposer
+        return (
+            self._fallback_driver(ring)
+            if self._has_timed_out(self.proposer, now)
+            else self.proposer
+        )
 
-    def _deputy(self, ring: RingSpec) -> NodeId:
+    def _fallback_driver(self, ring: RingSpec) -> NodeId:
         """Return the reachable member with the lowest id, except removed ones; empty if none."""
         # Void members are candidates too: one may be running, and be the only node that cannot
         # reach the driver.
         holders = (each.id for each in ring.members if each.owner_id not in ring.removed)
-        return min(filter(self._is_there, holders), default="")
+        return min(filter(self._is_reachable, holders), default="")
 
     def next_ring(self, now: float) -> RingSpec | None:
         """Return the ring that ends the change if this node should propose it now, else None."""
         ring = self._ring
         if ring is None or not ring.is_changing:
             return None
-        if self._own not in (driver := self.driver(now), self._deputy(ring)):
+        if self._own not in (driver := self.driver(now), self._fallback_driver(ring)):
             return None
-        ending = self._ending(ring, now)
+        ending = self._final_ring(ring, now)
         self._due_since = inf if ending is None else min(self._due_since, now)
         return ending if driver == self._own or now - self._due_since >= AWAY_S else None
 
-    def _ending(self, ring: RingSpec, now: float) -> RingSpec | None:
+    def _final_ring(self, ring: RingSpec, now: float) -> RingSpec | None:
         """Return the ring that cancels or finishes the change; None if the change must continue."""
         watched = {each.id for each in ring.target if not each.is_void}
         is_about_absence = any(each.is_void or each.id in ring.void for each in ring.target)
@@ -168,6 +172,6 @@ class ChangeDriver:
             watched.difference_update(each.id for each in ring.members)
         elif any(now - since >= STUCK_DISK_S for since in self._saving_since.values()):
             return cancel(ring)
-        if any(self._is_gone(node, now) for node in watched):
+        if any(self._has_timed_out(node, now) for node in watched):
             return cancel(ring)
         return None if any(self.unsynced().values()) else finish(ring)

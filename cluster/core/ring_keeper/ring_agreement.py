@@ -133,12 +133,12 @@ class RingAgreement:
         """The error from the journal's last save; empty if it succeeded."""
         self._unanswered: dict[NodeId, PeerVote] = {}
         """Each node's last question whose answer must wait until the vote is saved."""
-        self._vote_cast: Sequence[Any] | None = None
+        self._last_vote_row: Sequence[Any] | None = None
         """The row of the last `SaveVote`."""
         self._asked: OpenQuestion | None = None
         """The last question that was sent to voters."""
         self._pending_change: _PendingChange | None = None
-        self._pauses: Final = RetryDelays(PREEMPTED_FIRST_S, PREEMPTED_MAX_S, rng)
+        self._backoff: Final = RetryDelays(PREEMPTED_FIRST_S, PREEMPTED_MAX_S, rng)
         self._preempted_ballot = NO_BALLOT
         """This node's last ballot that was preempted by a higher one."""
         self._decided_at: float | None = None
@@ -159,9 +159,9 @@ class RingAgreement:
         if _was_decided(ring) and news is not None:
             self._send(ring, self._peers, news)
         self.consensus.enter(ring, founded=founded)
-        self._pauses.reset()
+        self._backoff.reset()
         self._answer_if_decided(ring)
-        self._go_on()
+        self._advance()
 
     # ------------------------------------------------------------------ peers
 
@@ -174,7 +174,7 @@ class RingAgreement:
         if ring is not None and _was_decided(ring) and news is not None:
             self._send(ring, [node], news)
         self._ask(only=node)
-        self._go_on()
+        self._advance()
 
     def on_peer_down(self, node: NodeId) -> None:
         """Stop waiting for a peer that is no longer reachable."""
@@ -212,15 +212,15 @@ class RingAgreement:
                 self._unanswered[message.sender] = message  # `on_saved` answers it again
         else:
             consensus.on_answer(message.sender, said)
-        self._go_on()
+        self._advance()
 
     def save_vote(self) -> None:
         """Emit `SaveVote` if this node has a journal and its vote has changed."""
         if not self.consensus.has_journal:
             return
         row = self.consensus.vote_row()
-        if row != self._vote_cast:
-            self._vote_cast = row
+        if row != self._last_vote_row:
+            self._last_vote_row = row
             self._emit(SaveVote(row))
 
     def on_saved(self, row: Sequence[Any], failure: str) -> None:
@@ -231,14 +231,14 @@ class RingAgreement:
         self._unanswered = {}
         for message in waiting.values():
             self.on_vote(message)
-        self._go_on()
+        self._advance()
 
     def on_startup_wait_over(self) -> None:
         """Note that other nodes have had time to send a later ring."""
         self.consensus.end_startup_wait()
-        self._go_on()
+        self._advance()
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Adopt the next ring if it is decided; otherwise send any new question."""
         consensus = self.consensus
         self._count_old_releases()
@@ -250,7 +250,7 @@ class RingAgreement:
         if consensus.question != self._asked:
             self._asked = consensus.question
             self._ask()
-        self._plan_tick()
+        self._schedule_tick()
 
     def _count_old_releases(self) -> None:
         """While reading votes, count an empty vote for each peer that is too old to be asked.
@@ -291,7 +291,7 @@ class RingAgreement:
             if only is None or node == only:
                 self._send(ring, [node], question)
 
-    def _plan_tick(self) -> None:
+    def _schedule_tick(self) -> None:
         """Schedule `tick` if anything is pending. Incoming messages do not postpone it.
 
         The backoff after a preempted ballot is random, so that two proposers stop colliding.
@@ -300,7 +300,7 @@ class RingAgreement:
         is_preempted = self.consensus.is_preempted
         if proposal is not None and is_preempted and proposal.ballot != self._preempted_ballot:
             self._preempted_ballot = proposal.ballot
-            self.wake_at = self._now() + self._pauses.next_delay()
+            self.wake_at = self._now() + self._backoff.next_delay()
         elif self.wake_at is None and self._is_waiting():
             self.wake_at = self._now() + ASK_AGAIN_S
 
@@ -321,7 +321,7 @@ class RingAgreement:
             self._give_up_change()
         if consensus.is_preempted and consensus.decided is None:
             consensus.retry()
-        if consensus.question == self._asked:  # a new question is sent by `_go_on`, below
+        if consensus.question == self._asked:  # a new question is sent by `_advance`, below
             self._ask()
         if consensus.ring is not None:
             # Query the peers that have not reported the current ring.
@@ -344,7 +344,7 @@ class RingAgreement:
             following = self.change_driver.next_ring(self._now())
             if following is not None:
                 consensus.propose(following)
-        self._go_on()
+        self._advance()
 
     # ------------------------------------------------------------------ requested changes
 
@@ -401,7 +401,7 @@ class RingAgreement:
     def _propose(self, wanted: RingSpec) -> None:
         self._pending_change = _PendingChange(wanted, self._now() + DECIDE_S)
         self.consensus.propose(wanted)
-        self._go_on()
+        self._advance()
 
     def _ring_to_change(self) -> RingSpec:
         """Return the current ring; raise `ChangeRefusedError` if no request can be accepted now."""

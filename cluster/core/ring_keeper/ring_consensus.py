@@ -164,7 +164,7 @@ class RingConsensus:
             InvalidRingError: The saved vote is malformed.
         """
         self.has_journal: Final = saved is not None
-        self._found: Final = _read_row(saved) if saved else None
+        self._loaded: Final = _read_row(saved) if saved else None
         """The vote loaded from disk at startup, with its ring; None if there was none."""
         self._saved = Vote()
         """The vote that is on the disk, or was read from other members."""
@@ -199,18 +199,18 @@ class RingConsensus:
         self.ring = ring
         self.confirmed = self.has_read = self.confirmed or founded
         self.vote, self.proposal = Vote(), None
-        if self._found is not None and self._found.ring.digest == ring.digest:
-            self.vote = self._found.vote
+        if self._loaded is not None and self._loaded.ring.digest == ring.digest:
+            self.vote = self._loaded.vote
             self.highest = max(self.highest, self.vote.promised)
         self._saved = self.vote
         self.reported_votes.clear()
         self.boots = {node: self.boots[node] for node in self._everyone() if node in self.boots}
-        self._go_on()
+        self._advance()
 
     def end_startup_wait(self) -> None:
         """Note that this node has run for a while, so that any later ring would have reached it."""
         self.has_waited = True
-        self._go_on()
+        self._advance()
 
     def mark_restarted(self) -> None:
         """Note that an earlier boot of this node may have voted in this cluster after all.
@@ -225,12 +225,12 @@ class RingConsensus:
     @property
     def ring_found(self) -> RingSpec | None:
         """The ring that was loaded from disk with the saved vote, if any."""
-        return None if self._found is None else self._found.ring
+        return None if self._loaded is None else self._loaded.ring
 
     @property
     def _saves_votes(self) -> bool:
         """Whether this node's votes must be saved to the journal before they count."""
-        return self.has_journal and (self.confirmed or self._found is not None)
+        return self.has_journal and (self.confirmed or self._loaded is not None)
 
     @property
     def _reported(self) -> Vote:
@@ -244,7 +244,7 @@ class RingConsensus:
 
     def vote_row(self) -> Sequence[Any]:
         """Return the ring and this node's vote, for saving; empty if the vote may be incomplete."""
-        known = self._found if self.ring is None else (self.ring, self.vote)
+        known = self._loaded if self.ring is None else (self.ring, self.vote)
         if known is None or not self._saves_votes:
             return ()
         ring, vote = known
@@ -257,7 +257,7 @@ class RingConsensus:
             ring, vote = _read_row(row)
             if ring.digest == self.ring.digest:
                 self._saved = latest((self._saved, vote))
-                self._go_on()
+                self._advance()
 
     def unsaved_members(self) -> list[NodeId]:
         """Return the members that have answered the proposal but not saved their promise yet."""
@@ -320,7 +320,7 @@ class RingConsensus:
                 self.vote = self.vote.promise(ballot)
             vote = self._reported
             knows_own_votes = self.votes or (
-                self._found is not None and self.own in self._members()
+                self._loaded is not None and self.own in self._members()
             )
             accepted = [] if vote.ring is None else list(vote.ring.as_wire())
             return RingPromise(
@@ -359,7 +359,7 @@ class RingConsensus:
         """Propose `wanted` as the next ring. A different ring may be decided instead."""
         self.highest = ballot_above(self.highest, self.boot)
         self.proposal = RingProposal(wanted, self.highest)
-        self._go_on()
+        self._advance()
 
     def abandon(self) -> None:
         """Stop proposing, if this node is confirmed. An accepted ring may still be decided."""
@@ -441,18 +441,18 @@ class RingConsensus:
             self.highest = max(self.highest, _checked(answer.against))
         elif self.proposal is not None and answer.ballot == self.proposal.ballot:
             self.proposal.accepted[sender] = answer.boot
-        self._go_on()
+        self._advance()
 
     def note_old_release(self, node: NodeId, boot: BootId) -> None:
         """Count an empty vote for a member whose release does not support ring changes."""
         if self.ring is not None and not self.ring.founded:
             self.note_boot(node, boot)
             self.reported_votes[node] = ReportedVote(boot, votes=True, vote=Vote())
-            self._go_on()
+            self._advance()
 
     # ------------------------------------------------------------------ making progress
 
-    def _go_on(self) -> None:
+    def _advance(self) -> None:
         """Restore this node's vote, then promise and accept, as far as the answers allow."""
         if not self.has_read:
             self._read()
@@ -500,13 +500,13 @@ class RingConsensus:
             if each != self.own and each in self.reported_votes
         ]
         votes = [told.vote for told in others if told.votes]
-        knows_own = self._found is not None and self.has_waited and self.own in members
+        knows_own = self._loaded is not None and self.has_waited and self.own in members
         is_enough = len(votes) + knows_own > len(members) - quorum(len(members))
         is_all = self.reported_votes.keys() >= set(self._everyone()) - {self.own}
         if not is_enough and not (is_all and self.has_waited):
             return
         self.vote, self.has_read = latest([self.vote, *votes]), True
-        if self._found is None:
+        if self._loaded is None:
             self._saved = self.vote
         if self.vote.ring is None:
             self.confirmed = True

@@ -260,11 +260,11 @@ class RingMachine:
         learned = self.tracker.learn(sender, news.ring, news.founding, news.skipped_epoch)
         self._apply(learned, sender, news.driver)
         if learned.doubt:
-            self._tell_other_founders()
+            self._send_evidence()
         if learned.proven and learned.changed is None:
             self._emit(ReleaseStrayWrites(self.publication()))
 
-    def _tell_other_founders(self) -> None:
+    def _send_evidence(self) -> None:
         """Send the new ring to the previous ring's members, as evidence of an earlier cluster."""
         proof = self.tracker.earlier_cluster
         assert proof is not None, "a doubt begins the proof"

@@ -22,7 +22,7 @@ class RingPropagation:
         """Start without a ring."""
         self._own: Final = own
         self._ring: RingSpec | None = None
-        self._heard: Final[dict[NodeId, int]] = {}
+        self._epochs: Final[dict[NodeId, int]] = {}
         """The last epoch that each reachable node reported."""
 
     def enter(self, ring: RingSpec) -> None:
@@ -31,18 +31,18 @@ class RingPropagation:
 
     def note_epoch(self, node: NodeId, epoch: int) -> None:
         """Note the epoch that a node has reported."""
-        self._heard[node] = epoch
+        self._epochs[node] = epoch
 
     def down(self, node: NodeId) -> None:
         """Forget the epoch of an unreachable node, which may restart without its ring."""
-        self._heard.pop(node, None)
+        self._epochs.pop(node, None)
 
     def lacking(self, reachable: Iterable[NodeId]) -> list[NodeId]:
         """Return the reachable nodes that have not reported the current ring."""
         ring = self._ring
         if ring is None or not ring.founded:
             return []
-        return [node for node in reachable if self._heard.get(node, NO_EPOCH) < ring.epoch]
+        return [node for node in reachable if self._epochs.get(node, NO_EPOCH) < ring.epoch]
 
     @property
     def may_end(self) -> bool:
@@ -55,5 +55,5 @@ class RingPropagation:
         ring = self._ring
         if ring is None or not ring.founded or ring.member(self._own) is not None:
             return True
-        informed = {node for node, epoch in self._heard.items() if epoch >= ring.epoch}
+        informed = {node for node, epoch in self._epochs.items() if epoch >= ring.epoch}
         return is_majority(ring, informed)

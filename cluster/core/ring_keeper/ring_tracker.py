@@ -36,7 +36,7 @@ from cluster.core.values import BootId, NodeId
 NO_EPOCH = 0
 """The epoch of a node that has no ring."""
 
-OTHERS_MAX = 16
+CONFLICTING_RINGS_MAX = 16
 """Maximum number of conflicting rings to remember."""
 
 
@@ -105,9 +105,9 @@ class RingTracker:
         """For this node and each node that it has met, the nodes that it last reported knowing."""
         self.view: RingView | None = None
         self._boots: dict[NodeId, BootId] = {own.id: boot}
-        self._apart: dict[NodeId, int] = {}
+        self._conflicting_digests: dict[NodeId, int] = {}
         """For each node with a conflicting ring, the digest of that ring."""
-        self._others: dict[int, RingSpec] = {}
+        self._conflicting_rings: dict[int, RingSpec] = {}
         """The conflicting rings that have been received, by digest."""
         self.founding: dict[NodeId, BootId] = {}
         """The boot of each founder at the bootstrap; empty if unknown."""
@@ -143,7 +143,11 @@ class RingTracker:
             return False
         own = frozenset(member.id for member in self.view.members)
         rank = (len(own), self.digest)
-        others = [self._others[each] for each in self._apart.values() if each in self._others]
+        others = [
+            self._conflicting_rings[each]
+            for each in self._conflicting_digests.values()
+            if each in self._conflicting_rings
+        ]
         return any(
             (len(other.members), other.digest) > rank
             and not own.isdisjoint(member.id for member in other.members)
@@ -152,7 +156,7 @@ class RingTracker:
 
     def peer_down(self, node: NodeId) -> None:
         """Forget the conflicting ring of a node that has become unreachable."""
-        self._apart.pop(node, None)
+        self._conflicting_digests.pop(node, None)
 
     @property
     def known(self) -> list[NodeId]:
@@ -233,10 +237,10 @@ class RingTracker:
             if known:
                 told, own = frozenset(known), self._known_to.get(self._own.id)
                 self._known_to[node] = own if own == told else told  # share equal sets
-        changed = self._bootstrap_if_complete() or self._readdressed()
+        changed = self._bootstrap_if_complete() or self._update_addresses()
         heard = self.compare_ring(member.id, epoch, digest)
         return attrs.evolve(
-            heard, changed=changed, conflict=heard.conflict or self._differs(member)
+            heard, changed=changed, conflict=heard.conflict or self._config_mismatch(member)
         )
 
     def compare_ring(self, sender: NodeId, epoch: int, digest: int) -> RingOutput:
@@ -244,20 +248,21 @@ class RingTracker:
 
         A different epoch alone is not a conflict: only the full ring reveals its lineage.
         """
-        may_conflict = epoch == self.epoch or digest in self._others
+        may_conflict = epoch == self.epoch or digest in self._conflicting_rings
         if self.view is not None and epoch != NO_EPOCH and digest != self.digest and may_conflict:
-            if sender in self._apart or len(self._apart) < MEMBERS_MAX:
-                self._apart[sender] = digest
+            if sender in self._conflicting_digests or len(self._conflicting_digests) < MEMBERS_MAX:
+                self._conflicting_digests[sender] = digest
             return RingOutput(
-                conflict=self._conflict_with(sender, epoch, digest), ask=digest not in self._others
+                conflict=self._conflict_with(sender, epoch, digest),
+                ask=digest not in self._conflicting_rings,
             )
-        self._apart.pop(sender, None)
+        self._conflicting_digests.pop(sender, None)
         return RingOutput(ask=epoch > self.epoch, tell=epoch < self.epoch)
 
     def would_adopt(self, sender: NodeId, ring: RingSpec) -> bool:
         """Return whether `learn` would adopt a ring. If not, the ring need not be placed."""
         if self.view is None:
-            return self._is_near(sender, ring) and not self._objection(sender, ring)
+            return self._is_candidate(sender, ring) and not self._rejection_reason(sender, ring)
         return follows(ring, self.view)
 
     def learn(
@@ -297,9 +302,9 @@ class RingTracker:
     ) -> RingOutput:
         """Adopt a first or later ring. `founded` holds its founders' boots, if known."""
         if self.view is None:
-            if not self._is_near(sender, ring):
+            if not self._is_candidate(sender, ring):
                 return RingOutput()
-            if objection := self._objection(sender, ring):
+            if objection := self._rejection_reason(sender, ring):
                 return RingOutput(conflict=objection)
         elif not follows(ring, self.view):
             return self._compare(sender, ring)
@@ -308,10 +313,12 @@ class RingTracker:
             self._begin_proof(ring)
         if founded or doubt:
             self.founding = founded
-        self._others = {d: each for d, each in self._others.items() if each.lineage != ring.lineage}
+        self._conflicting_rings = {
+            d: each for d, each in self._conflicting_rings.items() if each.lineage != ring.lineage
+        }
         before = self.view
         self.view = RingView.of(ring)
-        return RingOutput(changed=self._readdressed(before) or self.view, doubt=doubt)
+        return RingOutput(changed=self._update_addresses(before) or self.view, doubt=doubt)
 
     def _begin_proof(self, ring: RingSpec) -> None:
         """Start collecting evidence before switching to a ring of a possibly earlier cluster."""
@@ -343,12 +350,12 @@ class RingTracker:
         assert view is not None, "there is one to keep"
         is_rival_of_same_epoch = ring.epoch == view.epoch and ring.digest != view.digest
         if is_rival_of_same_epoch or ring.lineage != view.lineage:
-            if len(self._others) >= OTHERS_MAX:
-                del self._others[next(iter(self._others))]
-            self._others[ring.digest] = ring
+            if len(self._conflicting_rings) >= CONFLICTING_RINGS_MAX:
+                del self._conflicting_rings[next(iter(self._conflicting_rings))]
+            self._conflicting_rings[ring.digest] = ring
         return self.compare_ring(sender, ring.epoch, ring.digest)
 
-    def _is_near(self, sender: NodeId, ring: RingSpec) -> bool:
+    def _is_candidate(self, sender: NodeId, ring: RingSpec) -> bool:
         """Return whether a ring is a candidate for this node's first ring.
 
         It must contain the sender or this node, or come from this node itself. Rings from other
@@ -357,7 +364,7 @@ class RingTracker:
         own = self._own.id
         return sender == own or any(ring.member(each) is not None for each in (sender, own))
 
-    def _objection(self, sender: NodeId, ring: RingSpec) -> str:
+    def _rejection_reason(self, sender: NodeId, ring: RingSpec) -> str:
         """Return why a ring cannot become this node's first ring; empty if it can."""
         theirs = (ring.virtual_nodes, ring.replication_factor)
         ours = (self._virtual_nodes, self._replication_factor)
@@ -389,27 +396,27 @@ class RingTracker:
         self.founding = {member.id: self._boots[member.id] for member in members}
         return self.view
 
-    def _readdressed(self, before: RingView | None = None) -> RingView | None:
+    def _update_addresses(self, before: RingView | None = None) -> RingView | None:
         """Update the view with the addresses that members reported; return None if unchanged.
 
         Addresses that are still unknown are taken from the previous view, `before`.
         """
         if self.view is None:
             return None
-        members = tuple(self._at_its_address(each, before) for each in self.view.members)
-        target = tuple(self._at_its_address(each, before) for each in self.view.target)
+        members = tuple(self._with_address(each, before) for each in self.view.members)
+        target = tuple(self._with_address(each, before) for each in self.view.target)
         if (members, target) == (self.view.members, self.view.target):
             return None
         self.view = attrs.evolve(self.view, members=members, target=target)
         return self.view
 
-    def _at_its_address(self, member: RingMember, before: RingView | None) -> RingMember:
+    def _with_address(self, member: RingMember, before: RingView | None) -> RingMember:
         address = self._met.get(member.id, member).address
         if address == UNKNOWN_ADDRESS and before is not None:
             address = (before.member(member.id) or member).address
         return member if address == member.address else attrs.evolve(member, address=address)
 
-    def _differs(self, member: RingMember) -> str | None:
+    def _config_mismatch(self, member: RingMember) -> str | None:
         """Describe how a node's configuration differs from the ring, which takes precedence.
 
         Returns None if there is no difference, or once the ring has changed: weights are then

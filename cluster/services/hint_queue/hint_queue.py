@@ -84,7 +84,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._node: Final = node
         self._ledger: Final = ledger
         self._decisions: Final = DecisionSums(node.trace)
-        self._told: HintsHeld | None = None
+        self._published: HintsHeld | None = None
         self._waiting: list[tuple[str | None, Reply[None]]] = []
         """Pending `WaitDrained` requests, each with the peer that it waits for (None for all)."""
         self._peers: Final = FollowedPeers(node.trace)
@@ -117,7 +117,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 self._ring.use(message.view)
                 self._hints.set_view(message.view)
             case Republish():
-                self._told = None  # `settled` publishes
+                self._published = None  # `settled` publishes
             case GetHints():
                 ctx.answer(message, self._status(ctx.now()))
             case WaitDrained():
@@ -134,8 +134,8 @@ class HintQueue(Behaviour[HintQueueMessage]):
         self._hints.tick(ctx.now())
         output = self._hints.take_output()
         self._send_hints(ctx, output)
-        self._tell_held()
-        self._tell_marks(output)
+        self._publish_held()
+        self._send_marks(output)
         self._record(ctx, output)
         if output.drained and self._waiting:
             self._answer_drained()
@@ -217,12 +217,12 @@ class HintQueue(Behaviour[HintQueueMessage]):
                 missed = DirectMissed(keys, [node])
                 self._peers.send(keeper, Outgoing(self._ring.header, [missed], urgent=True))
 
-    def _tell_held(self) -> None:
+    def _publish_held(self) -> None:
         """Tell anti-entropy which peers have pending hints, if that has changed."""
         held = HintsHeld(frozenset(self._ledger.buckets))
-        if held == self._told:
+        if held == self._published:
             return
-        self._told = held
+        self._published = held
         refs = self._node.refs
         if refs.anti_entropy is not None:
             refs.anti_entropy.tell_control(held)
@@ -246,7 +246,7 @@ class HintQueue(Behaviour[HintQueueMessage]):
             what = f"drops hints ({reason}) for" if node else f"drops hints ({reason})"
             add(ctx, what, node, count)
 
-    def _tell_marks(self, output: HintOutput) -> None:
+    def _send_marks(self, output: HintOutput) -> None:
         """Ask anti-entropy to compare the partitions whose hints were dropped."""
         anti_entropy = self._node.refs.anti_entropy
         if anti_entropy is not None:

@@ -116,9 +116,9 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """The source of each page that the replicator is merging, by token."""
         self._lost: list[int] = []
         """Partitions with a possible data loss that has not been logged yet."""
-        self._losses_told = 0
+        self._loss_lines = 0
         """Number of log lines about losses since all replicas were last complete."""
-        self._unmerged_lines: Final = LogThrottle()
+        self._merge_warnings: Final = LogThrottle()
         self._decisions: Final = DecisionSums(node.trace)
         self._total = 0
         self._began_at = 0.0
@@ -134,7 +134,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Pass a message to the core; `settled` sends the requests that follow from it."""
         match message:
             case PullPartitions():
-                self._on_pull_these(ctx, message)
+                self._on_pull_partitions(ctx, message)
             case TransferHeard():
                 self._on_heard(ctx, message)
             case PageMerged():
@@ -178,7 +178,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
 
     # ------------------------------------------------------------------ partitions to pull
 
-    def _on_pull_these(self, ctx: _Context, message: PullPartitions) -> None:
+    def _on_pull_partitions(self, ctx: _Context, message: PullPartitions) -> None:
         """Replace the set of partitions to pull."""
         view = message.view
         was_idle = not self._pulls.unpulled_count
@@ -233,12 +233,12 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         for node, boot in message.boots:
             self._pulls.learn_boot(node, boot)
         if message.lost and not self._lost:  # the first losses since the last log line
-            self._loss_timer.restart(ctx, TELL_LOSS.pause_s(self._losses_told))
+            self._loss_timer.restart(ctx, TELL_LOSS.pause_s(self._loss_lines))
         self._lost += message.lost
         if self._pulls.unpulled_count:
             return
         self._log_losses(ctx)
-        self._losses_told = 0
+        self._loss_lines = 0
         if message.whole:  # this verdict completed the last partitions
             self._report_complete(ctx)
 
@@ -260,7 +260,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._lost = []
         if not lost:
             return
-        self._losses_told += 1
+        self._loss_lines += 1
         some = ", ".join(map(str, lost[:NAMED_MAX]))
         if len(lost) > NAMED_MAX:
             some += " ..."
@@ -331,7 +331,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         if node is None:
             return  # requested before pulling started over, or before this actor crashed
         if message.reason:
-            repeats = self._unmerged_lines.suffix(node, ctx.now())
+            repeats = self._merge_warnings.suffix(node, ctx.now())
             if repeats is not None:
                 text = f"a page of {node} could not be merged: {message.reason}{repeats}"
                 self._node.log("warning", text, peer=node)

@@ -124,11 +124,11 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._confirmed = False
         """The last published value of `confirmed`."""
         self._change_reply: Reply[ChangeAnswer] | None = None
-        self._end_waiters: Final[list[Reply[None]]] = []
+        self._exit_waiters: Final[list[Reply[None]]] = []
 
     async def started(self, ctx: _Context) -> None:
         """Ask for the address, the ring and the peers that were published before."""
-        self._ask_sources(ctx)
+        self._request_state(ctx)
 
     def receive(self, ctx: _Context, message: RingKeeperMessage) -> None:
         """Pass a message to the core, and carry out its output."""
@@ -148,7 +148,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             case ChangeRing() | CancelChange() | ReturnToRing():
                 self._on_request(ctx, message)
             case WaitRingHeard():
-                self._end_waiters.append(ctx.answer_later(message))
+                self._exit_waiters.append(ctx.answer_later(message))
             case AskAgain():
                 self._timer.fired()
                 self._agreement.tick()
@@ -182,12 +182,12 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         """Republish the ring if `confirmed` has changed, and answer `WaitRingHeard`."""
         if self._tracker.view is not None and self._core.consensus.confirmed != self._confirmed:
             self._publish(self._core.publication())
-        while self._end_waiters and self._agreement.propagation.may_end:
-            self._end_waiters.pop().send(None)
+        while self._exit_waiters and self._agreement.propagation.may_end:
+            self._exit_waiters.pop().send(None)
 
     # ------------------------------------------------------------------ startup
 
-    def _ask_sources(self, ctx: _Context) -> None:
+    def _request_state(self, ctx: _Context) -> None:
         """Request the address, the ring in use, the peers and the saved state."""
         refs = self._node.refs
         refs.front_door.tell_control(Republish(ctx.ref))
@@ -206,7 +206,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._waiting_timer.restart(ctx, WAITING_S)
         self._startup_timer.restart(ctx, self._core.plan.wait_s)
         # `receive` has dropped all messages about rings and members so far, so ask again.
-        self._ask_sources(ctx)
+        self._request_state(ctx)
 
     def _log_waiting(self, ctx: _Context) -> None:
         """Log why the node still has no ring or is not confirmed.
@@ -413,7 +413,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._node.announce(ctx, "info", text, *_decisions_of(view), kind="ring", subject="")
         self._report_void(ctx, view)
         if self._tracker.is_founder:  # a later node may expect the size of the grown cluster
-            self._warn_of_other_size(view)
+            self._warn_of_size_mismatch(view)
 
     def _describe(self, view: RingView) -> str:
         """Return the log line for a new ring."""
@@ -429,7 +429,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
             text += "; this node coordinates and owns nothing"
         return text
 
-    def _warn_of_other_size(self, view: RingView) -> None:
+    def _warn_of_size_mismatch(self, view: RingView) -> None:
         """Warn if the size of a bootstrapped ring differs from `--bootstrap-expect`."""
         is_bootstrapped = not view.founded  # `founded` is set only on rings after the first
         if is_bootstrapped and self._expected not in (NO_FOUNDERS, len(view.members)):
