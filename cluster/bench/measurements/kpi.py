@@ -13,8 +13,7 @@ import trio
 from cluster.bench.accounting import machine
 from cluster.bench.findings import DETECTION_S, Begin, Figure, Findings, failed_writes, left_out
 from cluster.bench.measurements.elastic import begin_change, farthest_share, until_stable
-from cluster.bench.measurements.kpi_latency import STEPS as LATENCY_STEPS
-from cluster.bench.measurements.kpi_latency import measure_latencies
+from cluster.bench.measurements.kpi_latency import measure_latencies, rounds_for
 from cluster.bench.measurements.resilience import DEAD, DETECTOR, NO_HINTS
 from cluster.bench.nodes.noticed import check_calm, failure_rate
 from cluster.bench.nodes.stage import NODES, VALUE_BYTES, Stage, open_stage
@@ -43,6 +42,8 @@ STATES_S: Final = 60.0
 AWAY: Final = ("suspect", "dead")
 """States of a member that gets no requests, so that its writes become hints."""
 JOINING: Final = "r4"
+DIVERGENCE_OPTIONS: Final = ("--no-hints", "--no-read-repair", "--chaos")
+"""Node options that allow partitions, and leave anti-entropy as the only repair."""
 
 
 @attrs.frozen(kw_only=True)
@@ -72,7 +73,7 @@ class KpiPlan:
     @property
     def steps(self) -> int:
         """Steps that a progress bar counts."""
-        return LATENCY_STEPS + 7  # the calls of `begin` in this module
+        return rounds_for(self.seconds) + 9  # the other calls of `begin`
 
 
 async def run_kpi(plan: KpiPlan, begin: Begin) -> Findings:
@@ -90,7 +91,7 @@ async def run_kpi(plan: KpiPlan, begin: Begin) -> Findings:
     async with open_stage(plan.node_options, plan.log_dir, rate=plan.rate) as stage:
         found.figures.append(await measure_drain(plan, stage, begin))
         found.figures.append(await measure_down(plan, stage, begin))
-    options = (*plan.node_options, "--no-hints", "--no-read-repair", "--chaos")
+    options = (*plan.node_options, *DIVERGENCE_OPTIONS)
     async with open_stage(options, plan.log_dir, rate=plan.rate) as stage:
         begin(f"writing {plan.records:,} records")
         await stage.fill(plan.records)

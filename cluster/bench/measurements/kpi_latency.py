@@ -1,5 +1,13 @@
-"""Latencies of a cluster next to the in-process baseline, in alternating slices."""
+"""Compares the p95 latency of a cluster with the in-process baseline, and with coordinated calls.
 
+The slowest 5 % of the calls determine a p95, so a brief slowdown of the machine would dominate a
+workload that is measured in one stretch. Alternating the two sides is not enough, because four
+processes suffer more from a competing one than the single process of the baseline does. Each round
+therefore gives one short slice to every workload and side, which spreads a slowdown over all of
+them. The p95 is taken over the calls of all rounds.
+"""
+
+from collections import defaultdict
 from collections.abc import Mapping, Sequence
 from pathlib import Path
 from typing import Final
@@ -16,10 +24,10 @@ CELLS: Final = [
     Measurement(kind, in_flight, 0) for in_flight in (1, 32, 128) for kind in FACTOR_MAX
 ]
 NODES: Final = 3
-SLICES: Final = 4
-WARM_S: Final = 0.15
+SLICE_S: Final = 0.1
+WARM_S: Final = 0.02
+"""Unmeasured start of each slice, in which the processes of the other side become idle."""
 SHAPE: Final = DataShape(10_000, 100, 100)
-STEPS: Final = 2 + len(CELLS)
 DIRECT: Final = "client-direct: p95 is under that through a coordinator by"
 DIRECT_BUSY: Final = "the same with 8 gets in flight"
 DIRECT_CELLS: Final[Mapping[str, Measurement]] = {
@@ -28,6 +36,11 @@ DIRECT_CELLS: Final[Mapping[str, Measurement]] = {
 }
 DIRECT_MIN: Final = 15.0
 """Least saving of the direct path, in percent."""
+
+
+def rounds_for(seconds: float) -> int:
+    """Return the number of rounds that give each workload and side this much time."""
+    return max(1, round(seconds / SLICE_S))
 
 
 async def measure_latencies(
@@ -44,34 +57,37 @@ async def measure_latencies(
         launch_cluster(NODES, options=options, log_dir=log_dir, node_prefix="k") as cluster,
         open_generator(cluster.addresses, cluster.pids) as product,
         open_generator((), (), SideName.IN_PROCESS) as baseline,
+        open_generator(cluster.addresses, cluster.pids, SideName.DIRECT) as direct,
+        open_generator(cluster.addresses, cluster.pids, SideName.COORDINATED) as coordinated,
     ):
         for side in (product, baseline):
             await side.fill(SHAPE)
-        figures = []
-        for cell in CELLS:
-            begin(f"{cell.title}, over TCP and in-process")
-            figures.append(_factor(cell, *await _alternate(cell, seconds, (product, baseline))))
-        begin("direct and coordinated calls")
-        async with (
-            open_generator(cluster.addresses, cluster.pids, SideName.DIRECT) as direct,
-            open_generator(cluster.addresses, cluster.pids, SideName.COORDINATED) as coordinated,
-        ):
-            for name, cell in DIRECT_CELLS.items():
-                figures.append(
-                    _saved(name, *await _alternate(cell, 2 * seconds, (direct, coordinated)))
-                )
-    return figures
+        sides = dict.fromkeys(CELLS, (product, baseline))
+        sides |= dict.fromkeys(DIRECT_CELLS.values(), (direct, coordinated))
+        counts = await _interleave(sides, seconds, begin)
+    return [
+        *(_factor(cell, *counts[cell]) for cell in CELLS),
+        *(_saved(name, *counts[cell]) for name, cell in DIRECT_CELLS.items()),
+    ]
 
 
-async def _alternate(
-    cell: Measurement, seconds: float, sides: Sequence[Generator]
-) -> list[SliceCounts]:
-    """Measure a cell in slices that alternate between the sides; merge the slices of each."""
-    samples: dict[Generator, list[SliceCounts]] = {side: [] for side in sides}
-    for turn in range(SLICES):
-        for side in sides if turn % 2 else reversed(sides):
-            samples[side].append(await side.measure(cell, SHAPE, WARM_S, seconds / SLICES))
-    return [SliceCounts.merge(each) for each in samples.values()]
+async def _interleave(
+    sides: Mapping[Measurement, Sequence[Generator]], seconds: float, begin: Begin
+) -> dict[Measurement, list[SliceCounts]]:
+    """Measure all workloads in rounds, and return the merged slices of each of their sides."""
+    rounds = rounds_for(seconds)
+    slices = defaultdict[tuple[Measurement, Generator], list[SliceCounts]](list)
+    for number in range(rounds + 1):
+        begin(f"latencies, round {number} of {rounds}" if number else "warming up")
+        for cell, pair in sides.items():
+            for side in pair if number % 2 else reversed(pair):
+                counts = await side.measure(cell, SHAPE, WARM_S, seconds / rounds)
+                if number:
+                    slices[cell, side].append(counts)
+    return {
+        cell: [SliceCounts.merge(slices[cell, side]) for side in pair]
+        for cell, pair in sides.items()
+    }
 
 
 def _factor(cell: Measurement, product: SliceCounts, baseline: SliceCounts) -> Figure:

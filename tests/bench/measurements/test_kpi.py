@@ -7,9 +7,10 @@ import pytest
 
 from cluster.bench import main as command
 from cluster.bench.findings import Figure, Findings
+from cluster.bench.load.counts import SliceCounts
 from cluster.bench.main import kpi_job_of, main, make_kpi_parser
 from cluster.bench.measurements.kpi import KpiPlan, run_kpi
-from cluster.bench.measurements.kpi_latency import CELLS, DIRECT, DIRECT_BUSY, _factor
+from cluster.bench.measurements.kpi_latency import CELLS, DIRECT, DIRECT_BUSY, _factor, _interleave
 
 
 def plan(*arguments):
@@ -60,6 +61,35 @@ def test_a_latency_is_judged_with_any_number_of_calls_in_flight(cell):
 
     assert _factor(cell, side(1.9), side(1.0)).met is True
     assert _factor(cell, side(3.1), side(1.0)).met is False
+
+
+class FakeSide:
+    """A side whose calls take `call_us`, or three times as long during the seconds in `slow`."""
+
+    def __init__(self, clock, call_us, slow=()):
+        self.clock, self.call_us, self.slow = clock, call_us, slow
+
+    async def measure(self, _cell, _shape, warm_s, seconds):
+        call_us = self.call_us * (3 if int(self.clock.now_s) in self.slow else 1)
+        self.clock.now_s += warm_s + seconds
+        calls = round(seconds * 1e6 / call_us)
+        return SliceCounts(calls, seconds, 0.0, None, [call_us] * calls)
+
+
+async def ratios_with_slow_product(slow):
+    clock = SimpleNamespace(now_s=0.0)
+    sides = dict.fromkeys(CELLS, (FakeSide(clock, 3_000, slow), FakeSide(clock, 2_000)))
+    counts = await _interleave(sides, KpiPlan().seconds, lambda _: None)
+    return {_factor(cell, *counts[cell]).value for cell in CELLS}
+
+
+async def test_a_brief_slowdown_at_any_time_changes_no_latency_ratio():
+    for start_s in range(30):
+        assert await ratios_with_slow_product(range(start_s, start_s + 2)) == {1.5}
+
+
+async def test_a_slowdown_for_a_quarter_of_the_run_shows_in_every_latency_ratio():
+    assert await ratios_with_slow_product(range(10, 18)) == {4.5}
 
 
 @pytest.mark.nightly
