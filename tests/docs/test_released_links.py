@@ -16,6 +16,7 @@ SHIPPED = "actors", "chaos", "cluster", "docs/deploy"
 FRONT_PAGES = "README.md", "CHANGELOG.md"
 ADDRESS = re.compile(r"(docs/[\w/-]+\.md)(?:#([\w-]+)|, ([A-Z][a-z ]*[a-z])[:)])?")
 HEADING = re.compile(r"^#+ (.*)$", re.MULTILINE)
+EXPLICIT_ANCHOR = re.compile(r'^<a id="(.*)"></a>$', re.MULTILINE)
 
 pytestmark = pytest.mark.slow
 
@@ -59,7 +60,8 @@ def anchor_of(heading):
 def is_there(page, heading):
     if not (ROOT / page).exists():
         return False
-    headings = HEADING.findall((ROOT / page).read_text())
+    text = (ROOT / page).read_text()
+    headings = HEADING.findall(text) + EXPLICIT_ANCHOR.findall(text)
     short_forms = [each.partition(":")[0] for each in headings]  # as messages quote them
     anchors = map(anchor_of, headings + short_forms)
     return not heading or anchor_of(heading) in anchors

@@ -1,14 +1,12 @@
 """Curves, their bounds, and how they get into the manual."""
 
 import xml.etree.ElementTree as ET
-from pathlib import Path
 
 import pytest
 
 from cluster.bench.findings import Curve, Findings, tables_of
-from cluster.bench.growth import real, simulated
 from cluster.bench.growth.curves import CPU, FRAMES, IDLE, LOADS, OURS, REDIS, bounds, served
-from cluster.bench.growth.page import check_page, marks_of, write_page
+from cluster.bench.growth.page import marks_of, write_page
 from cluster.bench.growth.picture import COLOURS, draw
 
 SIZES = (3, 12, 24)
@@ -90,8 +88,3 @@ def test_a_run_replaces_only_its_own_tables_in_a_page(tmp_path):
         f"# Page\n{first}\n\nMeasured on 2 cores with Python 3.11.7.\n\n"
         f"| cost | 3 nodes |\n| --- | --: |\n| set | 8 |\n\n{last}{rest}"
     )
-
-
-@pytest.mark.parametrize("title", [real.TITLE, simulated.TITLE])
-def test_the_manual_has_a_place_for_the_tables(title):
-    check_page(Path(__file__).parents[3] / "docs" / "benchmarks.md", title)

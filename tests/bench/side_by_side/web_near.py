@@ -5,7 +5,7 @@
 
 `caches` compares each configuration with Redis 7.4 or later, in alternating slices. `polls` shows
 what writes by other programs cost the users of a shared cache in a cluster of twelve nodes.
-Both print JSON. docs/benchmarks.md describes the method.
+Both print JSON. docs/benchmarks.md and docs/internals/measurements.md describe the method.
 """
 
 import argparse

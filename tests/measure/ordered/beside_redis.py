@@ -2,7 +2,7 @@
 
     python -m tests.measure.ordered.beside_redis [keys] [collections] [--redis PATH]
 
-It prints the tables of docs/benchmarks.md, which also describes the method.
+docs/benchmarks.md and docs/internals/measurements.md describe the method.
 """
 
 import argparse

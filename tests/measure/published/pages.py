@@ -4,9 +4,9 @@ import re
 
 from cluster.bench.growth.page import marks_of
 from tests.measure.markdown import number_in, table, tables_in
-from tests.measure.published.registry import BENCHMARKS
+from tests.measure.published.registry import BENCHMARKS, OCCASIONAL, RELEASE
 from tests.measure.published.running import ROOT, outputs, stored
-from tests.measure.published.tables import cache_cells
+from tests.measure.published.tables import cache_cells, key_figures, peak_rates
 
 
 def caption(result):
@@ -20,12 +20,20 @@ def caption(result):
     )
 
 
-def section(name):
+def code_block(commands):
+    return "\n".join(["```sh", *commands, "```"])
+
+
+def inline_code(commands):
+    return "Measured with " + " and ".join(f"`{each}`" for each in commands) + ":"
+
+
+def section(name, quoted=code_block):
     result = stored(name)
-    commands = "\n".join(each["command"] for each in result["runs"])
+    commands = dict.fromkeys(each["command"] for each in result["runs"])
     tables = [table(*each) for each in BENCHMARKS[name].render(*outputs(name))]
     assert tables, f"the output of {name} contains no table"
-    return "\n\n".join([f"```sh\n{commands}\n```", *tables, caption(result)])
+    return "\n\n".join([quoted(commands), *tables, caption(result)])
 
 
 def with_section(page, name, text):
@@ -36,10 +44,31 @@ def with_section(page, name, text):
     return f"{before}{first}\n\n{text}\n\n{last}{after}"
 
 
-def benchmarks(page):
-    for name in BENCHMARKS:
+def with_sections(page, names):
+    for name in names:
         page = with_section(page, name, section(name))
     return page
+
+
+def missed_key_figures():
+    [(head, rows)] = key_figures(*outputs("key-figures"), only_missed=True)
+    if not rows:
+        return "Every key figure met its target in every run."
+    return f"These key figures missed their target in at least one run:\n\n{table(head, rows)}"
+
+
+def benchmarks(page):
+    page = with_sections(page, RELEASE.keys() - {"key-figures"})
+    return with_section(page, "missed-key-figures", missed_key_figures())
+
+
+def roadmap(page):
+    # A test runs every code block of this page.
+    return with_section(page, "key-figures", section("key-figures", inline_code))
+
+
+def measurements(page):
+    return with_sections(page, OCCASIONAL)
 
 
 def roughly(number):
@@ -47,45 +76,45 @@ def roughly(number):
     return f"{float(f'{number:.2g}'):,g}"
 
 
-def rows_of(name):
-    [(_, rows)] = tables_in(*outputs(name))
-    return rows
-
-
-def planned_rates():
-    """Return half of each load's peak rate, with few and with many workers."""
-    rates = {}
-    for load, _, servers, peak, *_ in rows_of("capacity"):
-        if servers == "three nodes":
-            rates.setdefault(load, []).append(number_in(peak) / 2)
-    return rates
+def rates_by_load():
+    """Return the peak rates of each load, first with few and then with many workers."""
+    loads = {}
+    for (load, _), rates in peak_rates(*outputs("capacity")).items():
+        loads.setdefault(load, []).append(rates)
+    return loads
 
 
 def queues(page):
-    rows = [(load, *map(roughly, rates)) for load, rates in planned_rates().items()]
+    rows = [
+        (load, *(roughly(each["three nodes"] / 2) for each in rates))
+        for load, rates in rates_by_load().items()
+    ]
     head = "workload", "one or two workers", "many workers"
     return with_section(page, "planned-rates", table(head, rows))
 
 
 def headlines():
     """Return the README's figures, keyed by the words that follow them."""
-    ours = {row[0]: number_in(row[1]) for row in rows_of("web")}
-    redis = {row[0]: number_in(row[-1]) for row in rows_of("web")}
-    read, cpu = "read, median latency in ms", "server CPU per call, in µs"
-    [stores], [caches] = outputs("stores"), outputs("near-caches")
-    rates = {(row["contender"], row["cell"]): row["operations_per_s"] for row in stores["figures"]}
-    near = {row["label"]: number_in(cache_cells(row)["ratio to Redis"]) for row in caches["rows"]}
+    [(_, rows)] = tables_in(*outputs("web"))
+    ours = {row[0]: number_in(row[1]) for row in rows}
+    ratios = {row[0]: number_in(row[1]) / number_in(row[-1]) for row in rows}
+    [caches] = outputs("near-caches")
+    near = {
+        row["label"]: number_in(cache_cells(row)["throughput relative to Redis"])
+        for row in caches["rows"]
+    }
+    jobs = {
+        load: many["three nodes"] / many["Redis"] for load, (_, many) in rates_by_load().items()
+    }
     return {
-        "ms, or": ours[read],
-        "ms over a network": ours["read over a network, median latency in ms"],
-        "individual calls": ours["calls per second, saturated"],
-        "writes per second": rates["HyperCache, asyncio", "set, 32 in flight"],
+        "times the throughput of Redis": ratios["calls per second, saturated"],
+        "calls per second when": ours["calls per second, saturated"],
         "times Redis' throughput": round(near["shared, one host"], 1),
         "on two.": round(near["shared, two hosts"], 1),
-        "times as long": round(ours[read] / redis[read]),
-        "times as much server CPU": round(ours[cpu] / redis[cpu]),
-        "Celery tasks": planned_rates()["Celery tasks"][-1],
-        "Sidekiq jobs": planned_rates()["Sidekiq jobs"][-1],
+        "times as long": round(ratios["read, median latency in ms"]),
+        "times as much server CPU": round(ratios["server CPU per call, in µs"]),
+        "times as many Celery tasks": jobs["Celery tasks"],
+        "times as many Sidekiq jobs": jobs["Sidekiq jobs"],
     }
 
 
@@ -98,6 +127,8 @@ def readme(page):
 
 UPDATES = {
     ROOT / "docs/benchmarks.md": benchmarks,
+    ROOT / "docs/roadmap.md": roadmap,
+    ROOT / "docs/internals/measurements.md": measurements,
     ROOT / "docs/queues.md": queues,
     ROOT / "README.md": readme,
 }

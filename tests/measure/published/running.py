@@ -17,7 +17,8 @@ from cluster.bench.accounting import machine
 ROOT = Path(__file__).resolve().parents[3]
 RESULTS = Path(__file__).with_name("results")
 LOGS = ROOT / "build" / "benchmarks"
-TIMEOUT_FACTOR = 10
+TIMEOUT_FACTOR = 3
+BUSY_TIMEOUT_FACTOR = 10
 GRACE_S = 10
 
 
@@ -71,10 +72,12 @@ def execute(command, out, err, timeout_s):
 def run(name, benchmark, *, is_busy):
     result = setup(benchmark.programs) | {"is_busy": is_busy, "runs": []}
     LOGS.mkdir(parents=True, exist_ok=True)
+    factor = BUSY_TIMEOUT_FACTOR if is_busy else TIMEOUT_FACTOR
+    timeout_s = 60 * benchmark.minutes * factor / len(benchmark.commands)
     for number, command in enumerate(benchmark.commands, 1):
         out, err = LOGS / f"{name}-{number}.out", LOGS / f"{name}-{number}.err"
         began = time.monotonic()
-        code = execute(command, out, err, 60 * benchmark.minutes * TIMEOUT_FACTOR)
+        code = execute(command, out, err, timeout_s)
         text = out.read_text()
         # An uncaught exception has the same exit code as a missed target.
         has_crashed = code and "Traceback (most recent call last)" in err.read_text()

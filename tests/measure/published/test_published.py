@@ -2,6 +2,7 @@
 
 import pytest
 
+from cluster.bench.findings import Figure, Findings
 from tests.measure.markdown import table, tables_in
 from tests.measure.published import pages, running, tables
 from tests.measure.published.registry import BENCHMARKS, Benchmark
@@ -26,6 +27,17 @@ def test_printed_tables_can_be_read_back():
 def test_a_grid_keeps_values_in_their_columns():
     cells = [("a", "x", 1), ("b", "y", 2), ("b", "x", 3)]
     assert tables.grid("", cells) == (["", "x", "y"], [["a", 1, ""], ["b", 3, 2]])
+
+
+def test_key_figures_show_the_median_and_range_and_every_miss():
+    def run(**values):
+        figures = [Figure(name=name, value=value, bound=2) for name, value in values.items()]
+        return Findings("", {}, figures).as_json()
+
+    runs = run(once=1, varies=1.2), run(varies=3), run(varies=1)
+    once, varies = ("once", "≤ 2", "1", "", 1), ("varies", "≤ 2", "1.20", "1 to **3**", 3)
+    assert [rows for _, rows in tables.key_figures(*runs)] == [[once, varies]]
+    assert [rows for _, rows in tables.key_figures(*runs, only_missed=True)] == [[varies]]
 
 
 @pytest.mark.slow
