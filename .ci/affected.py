@@ -1,7 +1,7 @@
 """Check a change: lint, format, import contracts, types, and the tests that it can affect.
 
-A test file is affected if it imports a changed module, however indirectly. Other arguments go to
-pytest: `-m slow` chooses another tier, and `-n 0` a single process.
+A test file is affected if it imports a changed module, even indirectly. Other arguments go to
+pytest: `-m slow` selects the slow tests, and `-n 0` uses a single process.
 """
 
 import argparse
@@ -22,35 +22,35 @@ LOADERS: Final = {
     Path("cluster/cli/commands"): Path("cluster/cli/running.py"),
     Path("chaos/scenarios"): Path("chaos/runner/scenario.py"),
 }
-"""The folders whose modules are loaded by a computed name, each with the module that does it."""
+"""Maps each folder whose modules are imported dynamically to the module that imports them."""
 
 BEYOND_IMPORTS: Final = re.compile(
     r"\b(__file__|sys\.executable|subprocess|run_process|importlib|pkgutil|runpy|pytester)\b"
 )
-"""The means by which tests read files or start programs. Any change can affect such a test."""
+"""Matches tests that read files or start programs. Any change can affect such a test."""
 
 
 def output_of(*command: str | Path) -> str:
-    """Run a command in the top folder, and return what it prints."""
+    """Run a command in the repository root and return its output."""
     return subprocess.check_output(command, cwd=ROOT, text=True)
 
 
 def changed_files(since: str) -> set[Path]:
-    """Return the files that were added, edited or removed since the branch left this commit."""
+    """Return the files added, edited or removed since the merge base with `since`."""
     tracked = output_of("git", "diff", "-z", "--name-only", "--no-renames", "--merge-base", since)
     untracked = output_of("git", "ls-files", "-z", "--others", "--exclude-standard")
     return {Path(name) for name in (tracked + untracked).split("\0") if name}
 
 
 def import_graph() -> dict[Path, set[Path]]:
-    """Return for each module those that it imports, or names in a string as for `python -m`."""
+    """Map each module to those that it imports or names in a string, as for `python -m`."""
     options = "--quiet", "--detect-string-imports", "--min-dots=1"
     graph = json.loads(output_of(TOOLS / "ruff", "analyze", "graph", *options))
     return {Path(module): set(map(Path, imported)) for module, imported in graph.items()}
 
 
 def users_by_module(graph: dict[Path, set[Path]]) -> defaultdict[Path, set[Path]]:
-    """Reverse the graph, and add what is loaded without an import statement."""
+    """Map each module to its users, including those that load it without an import statement."""
     users: defaultdict[Path, set[Path]] = defaultdict(set)
     for module, imported in graph.items():
         for each in imported:
@@ -70,19 +70,19 @@ def is_test(module: Path) -> bool:
 
 
 def looks_beyond_imports(module: Path) -> bool:
-    """Whether this is code of the tests that may depend on more than it imports."""
+    """Whether this is a test module or helper that may depend on more than its imports."""
     if not module.is_relative_to(TESTS):
         return False
     return bool(BEYOND_IMPORTS.search((ROOT / module).read_text()))
 
 
 def affected_tests(changed: set[Path]) -> list[Path]:
-    """Return the test files that a change of these files can affect."""
+    """Return the test files that a change to these files can affect."""
     if not changed:
         return []
     graph = import_graph()
     if any(file not in graph and file.suffix != ".md" for file in changed):
-        return [TESTS]  # the graph does not know who uses settings, data or a removed module
+        return [TESTS]  # the import graph does not cover settings, data or removed modules
     users = users_by_module(graph)
     affected = changed | set(filter(looks_beyond_imports, graph))
     waiting = list(affected)
@@ -94,13 +94,13 @@ def affected_tests(changed: set[Path]) -> list[Path]:
 
 
 def passes(tool: str, *arguments: str | Path) -> bool:
-    """Run a tool of this environment."""
+    """Run a tool from this virtual environment and return whether it succeeded."""
     print(f"==== {tool}", flush=True)
     return subprocess.call([TOOLS / tool, *arguments], cwd=ROOT) == 0
 
 
 def main() -> None:
-    """Run every check, even if one before it has failed."""
+    """Run every check, even if an earlier one failed."""
     parser = argparse.ArgumentParser(description=__doc__, allow_abbrev=False)
     parser.add_argument("--since", default="HEAD", metavar="COMMIT", help="default: HEAD")
     parser.add_argument("--list", action="store_true", help="only print the affected tests")

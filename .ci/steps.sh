@@ -1,19 +1,19 @@
 # shellcheck shell=bash
-# What .ci/run and .ci/nightly share: the environment, and steps that leave no process behind.
+# Shared by .ci/run and .ci/nightly: the environment, and steps that never leak processes.
 #
-# All scripts work with bash 3.2, which macOS has. It knows no associative arrays, and takes an empty
-# array for unset: write ${list[@]+"${list[@]}"} for one that may be empty.
+# These scripts must work with macOS's bash 3.2. It has no associative arrays and treats an empty
+# array as unset, so write ${list[@]+"${list[@]}"} for one that may be empty.
 set -euo pipefail
 
 cd "$(dirname "${BASH_SOURCE[0]}")/.."
-exec </dev/null # nothing here asks, and a terminal could stop what runs in the background
+exec </dev/null # no step needs input, and reading a terminal would suspend a background step
 
 export PIP_DISABLE_PIP_VERSION_CHECK=1
-export PIP_TIMEOUT=60 PIP_RETRIES=10 # a registry that is slow or away for a moment decides nothing
-export PIP_COMPILE=0 # most modules are never imported here; the others are compiled when they are
-# Options of whoever runs this must not decide what is tested, nor chance how it ends.
+export PIP_TIMEOUT=60 PIP_RETRIES=10 # a slow or briefly unavailable registry must not fail the run
+export PIP_COMPILE=0 # compile on first import, since most modules are never imported
+# The caller's environment must not change which tests run.
 unset PYTEST_ADDOPTS PYTHONPATH
-# Nor how long it takes: without kept byte code, every node that a test starts compiles everything.
+# Without cached bytecode, every node that a test starts would recompile all its modules.
 unset PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX
 export PYTHONHASHSEED=0
 
@@ -31,7 +31,7 @@ find_python() {
   return 1
 }
 
-# pin PYTHON FILE: from now on pip takes the releases in FILE. Constraints of the machine stay.
+# pin PYTHON FILE: add FILE to pip's existing constraints for the rest of this shell.
 pin() {
   local url own
   url=$("$1" -c 'import pathlib, sys; print(pathlib.Path(sys.argv[1]).resolve().as_uri())' "$2")
@@ -44,25 +44,26 @@ pin() {
 
 # ---------------------------------------------------------------------- steps
 
-readonly LAST_LINES=12 # of a step that failed, told again at the end
-readonly GRACE_S=60    # for what is interrupted, or goes on when its step is over
+readonly LAST_LINES=12 # lines of a failed step's output that the summary repeats
+readonly GRACE_S=60    # time for a step's processes to exit after the step ends or is interrupted
 output=$(mktemp -d)
 readonly output
 exec 3>/dev/null
 failed=()
-# Each step is a process group, to end it as a whole. These have the steps under way, by that group.
+# Each step is a process group, so that it can be stopped as a whole. These arrays hold the names
+# and start times of the running steps, indexed by process group id.
 names=()
 began=()
 
 heading() { printf '\n==== %s\n' "$*"; }
 
-step() { # step NAME COMMAND...: shows what it says as it comes
+step() { # step NAME COMMAND...: run in the foreground and stream the output
   heading "$1"
   begin 1 "$@"
   finish "$1"
 }
 
-beside() { # beside NAME COMMAND...: goes on while others run; `end_beside NAME` shows what it said
+beside() { # beside NAME COMMAND...: run in the background; `end_beside NAME` waits and prints
   begin 3 "$@"
 }
 
@@ -80,7 +81,7 @@ begin() { # begin DESCRIPTOR NAME COMMAND...
   began[group]=$SECONDS
 }
 
-finish() { # finish NAME [COMMAND...]: which shows what it said
+finish() { # finish NAME [COMMAND...]: wait for a step, then run COMMAND to print its output
   local name=$1 how=passed group
   for group in "${!names[@]}"; do
     [[ ${names[group]} != "$name" ]] || break
@@ -91,7 +92,7 @@ finish() { # finish NAME [COMMAND...]: which shows what it said
     how=FAILED
     {
       echo 'it left processes behind:'
-      # shellcheck disable=SC2009 # pgrep shows arguments by other options on each system
+      # shellcheck disable=SC2009 # pgrep's option for showing arguments differs between systems
       ps -eo pgid=,pid=,args= | grep "^ *$group " || true
     } | tee -a "$output/$name"
     kill -KILL -- "-$group" || true
@@ -103,7 +104,7 @@ finish() { # finish NAME [COMMAND...]: which shows what it said
   fi
 }
 
-is_gone() { # is_gone GROUP: soon enough
+is_gone() { # is_gone GROUP: whether all its processes exit within GRACE_S
   local until=$((SECONDS + GRACE_S))
   while kill -0 -- "-$1" 2>/dev/null; do
     ((SECONDS < until)) || return 1
@@ -119,7 +120,7 @@ end_all() {
 }
 trap end_all EXIT
 for signal in HUP INT TERM; do
-  # shellcheck disable=SC2064 # the signal of this turn
+  # shellcheck disable=SC2064 # $signal must expand now, not when the trap runs
   trap "trap '' HUP INT TERM; echo 'ended by SIG$signal'; exit $((128 + $(kill -l $signal)))" $signal
 done
 

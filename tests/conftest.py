@@ -1,7 +1,7 @@
 """Settings for all tests: the same commit gives the same result, on any machine and in any order.
 
-Everything random has a fixed seed, and no test is judged by time. To let Hypothesis look for new
-cases, run it by hand: `pytest --hypothesis-profile=default -n auto tests/core`.
+All randomness has a fixed seed, and no test depends on timing. To let Hypothesis look for new
+cases, run `pytest --hypothesis-profile=default -n auto tests/core`.
 """
 
 import gc
@@ -20,13 +20,13 @@ from hypothesis.internal.conjecture import providers
 
 from actors.testing import seeded_scheduler
 
-# A shell without job control starts what runs in the background with SIGINT ignored, and every
-# process that a test starts would inherit that: tests that interrupt one would wait for ever.
+# A shell without job control starts background commands with SIGINT ignored. Child processes would
+# inherit that, and tests that interrupt one would hang.
 if signal.getsignal(signal.SIGINT) is signal.SIG_IGN:
     signal.signal(signal.SIGINT, signal.default_int_handler)
 
-# Many containers forbid keeping bytecode. Then each worker, and each node or command that a test
-# starts, would compile all that it imports.
+# Many containers disable bytecode caching. Every worker, node and command that a test starts would
+# then recompile its imports.
 os.environ.pop("PYTHONDONTWRITEBYTECODE", None)
 sys.dont_write_bytecode = False
 
@@ -39,8 +39,8 @@ hypothesis.settings.register_profile(
 )
 hypothesis.settings.load_profile("repeatable")
 
-# Hypothesis also draws constants of whatever modules of ours are loaded by then, so what a test is
-# given would depend on the tests that ran before it in this process. There is no public switch.
+# Hypothesis also draws constants from the project modules that are loaded, so a test's inputs would
+# depend on which tests ran before it. There is no public way to turn this off.
 if hasattr(providers, "_get_local_constants"):
     providers._get_local_constants = providers.Constants
 
@@ -56,7 +56,7 @@ def pytest_addoption(parser):
 
 
 def pytest_generate_tests(metafunc):
-    """A test that takes `any_seed` has to pass with every seed."""
+    """Run a test that takes `any_seed` once per seed. It must pass with every seed."""
     if "any_seed" in metafunc.fixturenames:
         first, count = metafunc.config.option.first_seed, metafunc.config.option.seeds
         metafunc.parametrize("any_seed", range(first, first + count))
@@ -87,14 +87,14 @@ def pytest_ignore_collect(collection_path, config):
 
 
 def pytest_configure():
-    """Collect garbage less often: it takes a third of the time of imports, a fifth of models."""
+    """Collect garbage less often: it takes a third of import time, and a fifth in model checks."""
     gc.set_threshold(50_000)
 
 
 def pytest_collection_finish():
-    """Exclude the objects that exist by now from garbage collection: they stay to the end."""
-    # Hypothesis creates its random source when first used. It asks the collector which objects
-    # refer to it, and warns if there is none, as with frozen ones.
+    """Exclude existing objects from garbage collection, since they live until the end."""
+    # Make Hypothesis create its random source before the freeze. On first use it asks the collector
+    # for the source's referrers and warns if it finds none, and frozen objects are not listed.
     hypothesis.find(hypothesis.strategies.none(), lambda _: True)
     gc.collect()
     gc.freeze()
@@ -102,6 +102,6 @@ def pytest_collection_finish():
 
 @pytest.fixture(autouse=True)
 def seeded_order_of_tasks(request):
-    """Trio shuffles the tasks that are ready: in each test by a seed of its own."""
+    """Seed trio's random task order from the test's id."""
     with seeded_scheduler(zlib.crc32(request.node.nodeid.encode())):
         yield

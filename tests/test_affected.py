@@ -35,7 +35,7 @@ def git(*arguments):
 
 @pytest.fixture
 def script(tmp_path, monkeypatch):
-    """The script as a module, at work in a small repository, which is the current folder."""
+    """The script as a module, pointed at a small repository in the current directory."""
     monkeypatch.chdir(tmp_path)
     for name, text in FILES.items():
         Path(name).parent.mkdir(parents=True, exist_ok=True)

@@ -1,4 +1,4 @@
-"""The clocks, random streams and buggify sites that a node gets, in reality and in simulation."""
+"""A node's clocks, random streams and buggify sites, both real and simulated."""
 
 import random
 import subprocess
@@ -75,7 +75,7 @@ def test_the_simulated_environment():
     run_virtual(main)
 
 
-# ---------------------------------------------------------------------- mischief
+# ---------------------------------------------------------------------- buggify
 
 
 def test_mischief_happens_at_its_sites_at_about_the_rate_and_from_the_seed():

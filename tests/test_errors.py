@@ -1,4 +1,4 @@
-"""Errors that callers see."""
+"""The public errors: their codes, effects, subclassing and pickling."""
 
 import pickle
 

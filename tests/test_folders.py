@@ -1,4 +1,4 @@
-"""Each folder says what belongs in it."""
+"""Every package has a docstring."""
 
 import ast
 from pathlib import Path

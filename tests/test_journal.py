@@ -1,4 +1,4 @@
-"""`python -m cluster.journal`, on the files of format 1."""
+"""`python -m cluster.journal` reads journal segments and exports in format 1."""
 
 import gzip
 from pathlib import Path

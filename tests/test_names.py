@@ -1,6 +1,6 @@
-"""Each name has one meaning, so that a search for a class finds the right one.
+"""Class names are unique, so that a search finds the right class.
 
-The pages of the docs are also checked for leftovers of editing.
+This file also checks the documentation for merge conflict markers.
 """
 
 import ast
@@ -13,8 +13,8 @@ import pytest
 ROOT = Path(__file__).parents[1]
 
 ALIKE = {
-    "Cache",  # of a client for trio, asyncio or threads: the same for three kinds of programs
-    "World",  # what an actor's unit test has around it, and what a scenario has: both are public
+    "Cache",  # each client and framework backend calls its class this
+    "World",  # the surroundings of a tested actor, an explorer schedule or a scenario
 }
 
 

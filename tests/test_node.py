@@ -1,4 +1,4 @@
-"""The entry point: exit codes, one line per failure, and log lines for people and machines."""
+"""The node's entry point: exit codes, one-line error messages, and text and JSON logs."""
 
 import contextlib
 import errno

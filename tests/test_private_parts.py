@@ -1,4 +1,4 @@
-"""A node uses no private part of trio, trio-websocket or wsproto."""
+"""Nodes use no private APIs of trio, trio-websocket or wsproto."""
 
 import ast
 import re
@@ -17,14 +17,14 @@ PRIVATE_PATH = re.compile(rf"({'|'.join(LIBRARIES)})(\.\w+)*\._[^\W_][\w.]*")
 OUTSIDE_OF_NODES = {
     # Seeds the order of tasks in simulations.
     "actors/testing/_scheduler.py": {"trio._core._run", "_r", "_ALLOW_DETERMINISTIC_SCHEDULING"},
-    # Runs in the child of a program that forks, to keep it away from its parent's event loop.
+    # Runs in a forked child, to detach it from its parent's event loop.
     "cluster/net/forking.py": {"trio._core._run", "_epoll", "_reentry_queue"},
 }
 
 
 @cache
 def private_names():
-    """The private names that the libraries define."""
+    """Return the private names that the libraries define."""
     return {
         name
         for library in LIBRARIES
@@ -35,7 +35,7 @@ def private_names():
 
 
 def private_uses(source):
-    """The private names of the libraries in imports, attributes and strings, as for `getattr`."""
+    """Return the libraries' private names that appear in imports, attributes or strings."""
     names = set()
     for node in ast.walk(ast.parse(source)):
         if isinstance(node, ast.Attribute):

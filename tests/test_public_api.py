@@ -1,4 +1,4 @@
-"""docs/public-api.md is the one list of public names, and the code has exactly those."""
+"""The code exports exactly the public names that docs/public-api.md lists."""
 
 import importlib.metadata
 import inspect
@@ -54,7 +54,7 @@ def test_the_version_is_that_of_the_distribution():
 
 
 def members_of(kind):
-    """The names without an underscore that our code gives to a class and its instances."""
+    """Return the public class and instance attributes that our code defines for a class."""
     return {
         name
         for base in kind.__mro__

@@ -1,4 +1,4 @@
-"""`.ci/release` builds only from a tag that fits its version and its changelog."""
+"""`.ci/release` builds only from a tag that matches the version and the changelog."""
 
 import shutil
 import subprocess
@@ -12,7 +12,7 @@ SCRIPT = Path(__file__).parents[1] / ".ci" / "release"
 
 @pytest.fixture
 def repository(tmp_path):
-    """A repository of version 1.2.0."""
+    """A repository at version 1.2.0, whose changelog has no section for it."""
     (tmp_path / ".ci").mkdir()
     shutil.copy(SCRIPT, tmp_path / ".ci")
     (tmp_path / "pyproject.toml").write_text('[project]\nversion = "1.2.0"\n')
@@ -50,7 +50,7 @@ def test_a_tag_that_does_not_fit_is_refused(repository, tags, arguments, message
 
 
 def test_unreleased_changes_do_not_have_the_version_of_a_release():
-    """Otherwise pip keeps the installed code when it is given a later commit."""
+    """Otherwise pip would not upgrade from the release to a later commit."""
     root = SCRIPT.parents[1]
     version = tomllib.loads((root / "pyproject.toml").read_text())["project"]["version"]
     sections = [

@@ -1,4 +1,4 @@
-# The scripts in .ci decide what is checked. This only gives them machines.
+# The scripts in .ci define the checks. This workflow only sets up the machines that run them.
 name: checks
 
 on:
@@ -29,7 +29,7 @@ jobs:
             browser: /Applications/Google Chrome.app/Contents/MacOS/Google Chrome
     env:
       PARTS: ${{ matrix.parts }}
-      CHROMIUM: ${{ matrix.browser }} # named, so that the tests of the pages cannot be skipped
+      CHROMIUM: ${{ matrix.browser }} # set explicitly, so that browser tests cannot be skipped
     steps:
       - uses: actions/checkout@v5
         with:
@@ -48,7 +48,7 @@ jobs:
       fail-fast: false
       matrix:
         part: [tests, pages, planted, swarm, table, explore, mutants, redis, suites, applications, oldest, newest]
-    env: # each part has a machine of its own here, so it can do more than by default
+    env: # each part has its own runner, so it can do more than the defaults
       SHARE: 100
       SCRIPT_SEEDS: 5
       SEARCH_PLANS: 10

@@ -1,4 +1,4 @@
-"""A run of a cluster with many random events, for comparing runs: `python history.py SEED`.
+"""Runs a cluster under random faults, to check determinism: `python history.py SEED`.
 
 Prints a digest of everything that happened. `--keep FILE` also writes the events themselves, to
 find the first difference between two runs.
@@ -20,7 +20,7 @@ OPERATIONS = 120
 
 
 async def workload(cluster, name, seed):
-    """Run random operations of one client, and note their outcomes."""
+    """Run random operations from one client, and record their outcomes."""
     rng = generator(seed, name)
     async with cluster.client(host=name, timeout=0.5) as cache:
         for number in range(OPERATIONS):

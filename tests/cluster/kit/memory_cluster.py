@@ -1,6 +1,6 @@
-"""Clusters for tests: the simulated cluster, and what tests observe of it.
+"""A simulated cluster for tests, which also records logs and client outcomes.
 
-One seed decides everything, so a test sees the same run every time.
+All randomness derives from the seed, so every run of a test is identical.
 """
 
 import random
@@ -18,7 +18,7 @@ from cluster.errors import ClusterError
 ONE, QUORUM, ALL = Consistency.ONE, Consistency.QUORUM, Consistency.ALL
 LEVELS = (ONE, QUORUM, ALL)
 QUIET = {"no_anti_entropy": True, "membership": "static"}
-"""Options of nodes that neither compare replicas nor probe each other."""
+"""Node options that turn off anti-entropy and failure detection."""
 
 
 class MemoryCluster(SimulatedCluster):
@@ -27,7 +27,7 @@ class MemoryCluster(SimulatedCluster):
     def __init__(self, nursery: trio.Nursery, seed: int, boots_max: int = 1) -> None:
         super().__init__(nursery, seed, boots_max=boots_max)
         self.results: list[str] = []
-        """The answers to clients, in order; see `note`."""
+        """The outcomes that `note` has recorded, in order."""
         self.log: list[str] = []
         """The log lines of all nodes, such as `n1 warning text`."""
         self._clients = 0
@@ -65,9 +65,7 @@ class MemoryCluster(SimulatedCluster):
     async def note(
         self, what: str, cache: Cache, call: str, *arguments: Any, **options: Any
     ) -> Any:
-        """Execute an operation and add its outcome to `results`. An error is returned, not
-        raised.
-        """
+        """Run an operation, record its outcome in `results`, and return its result or error."""
         try:
             outcome = await getattr(cache, call)(*arguments, **options)
         except ClusterError as error:
@@ -82,7 +80,7 @@ class MemoryCluster(SimulatedCluster):
 
 @asynccontextmanager
 async def empty_cluster(seed: int = 1, boots_max: int = 1):
-    """Run a network without nodes. All nodes that are started on it end with the block."""
+    """Run an empty simulated network. Nodes started on it are stopped when the block ends."""
     async with trio.open_nursery() as nursery:
         cluster = MemoryCluster(nursery, seed, boots_max)
         handler = logger.add(cluster.write_log, format="{message}")
@@ -102,5 +100,5 @@ async def memory_cluster(nodes: int = 3, *, seed: int = 1, boots_max: int = 1, *
 
 
 def generator(seed: int, name: str = "test") -> random.Random:
-    """Return a random generator for a test."""
+    """Return a seeded random generator."""
     return random_stream(seed, name)

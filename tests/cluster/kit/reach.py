@@ -4,7 +4,8 @@ The walk begins at each behaviour and at the variables of its tasks. It follows 
 containers, closures and bound methods. It ends at the runtimes (`actors`, trio's scheduler), at
 classes and at modules, so it does not see global variables.
 
-`Mail` walks each message as well, since an actor may use what it is sent without keeping it.
+`Mail` also inspects each message, since an actor may use an object that it receives without keeping
+a reference to it.
 """
 
 import enum
@@ -50,7 +51,7 @@ def is_ours(thing):
 
 
 def parts(thing):
-    """Return the objects that one refers to, each with the name of that step."""
+    """Return the objects that `thing` refers to, each with a label for that reference."""
     if isinstance(thing, types.FunctionType):
         cells = zip(thing.__code__.co_freevars, thing.__closure__ or (), strict=True)
         closed = [(f"<{name}>", each) for name, cell in cells for each in gc.get_referents(cell)]
@@ -70,7 +71,7 @@ def final_names(kind):
 
 
 def is_mutable(thing):
-    """Whether an object itself can change: it is not frozen, and not all attributes are `Final`."""
+    """Whether an object itself can change: it is not frozen, and has attributes without `Final`."""
     kind = type(thing)
     if isinstance(thing, FIXED) or kind is object or kind.__setattr__ is Sharing.__setattr__:
         return False
@@ -81,14 +82,14 @@ def is_mutable(thing):
 
 @attrs.frozen
 class Sharing:
-    """A mutable object, and by actor the way to it."""
+    """A mutable object, and the reference path to it from each actor."""
 
     thing: object = attrs.field(repr=lambda thing: type(thing).__qualname__)
     ways: dict
 
 
 def variables(task):
-    """Yield the variables of a task and of all tasks below it, up to those of other actors."""
+    """Yield the local variables of a task and its descendants, excluding child actors."""
     for frame, _ in task.iter_await_frames():
         if frame.f_globals["__name__"].startswith(("cluster.", "tests.")):
             for name, each in frame.f_locals.items():
@@ -100,7 +101,7 @@ def variables(task):
 
 
 def walk(roots, is_end, unopened=()):
-    """Return by id each object that can be reached, a shortest way to it, and its holder's id."""
+    """Map the id of each reachable object to the object, a shortest path, and its holder's id."""
     found, waiting = {}, deque((way, thing, None) for way, thing in roots)
     while waiting:
         way, thing, holder = waiting.popleft()
@@ -110,13 +111,13 @@ def walk(roots, is_end, unopened=()):
         if id(thing) in found or is_runtime or isinstance(thing, LEAVES) or is_end(thing):
             continue
         found[id(thing)] = thing, way, holder
-        if not isinstance(thing, (trio.CancelScope, unopened)):  # a scope's parts are trio's
+        if not isinstance(thing, (trio.CancelScope, unopened)):  # a scope holds only trio internals
             waiting.extend((way + step, each, id(thing)) for step, each in parts(thing))
     return found
 
 
 def reached_by_actors(node, is_allowed):
-    """Return the walk of each actor by its name. It ends where `is_allowed(actor, object)`."""
+    """Map each actor's name to its `walk`, which stops where `is_allowed(actor, object)`."""
     reached = {}
     for actor in actors(node.system.introspect()):
         running, name = node.system.cell(actor.path).current, actor.path.rpartition("/")[2]
@@ -147,11 +148,11 @@ def shared(node, is_allowed):
 
 
 class Mail:
-    """Looks into each message for an actor of one node, at the moment when it is sent.
+    """Inspects every message to an actor of one node when it is sent.
 
     Attributes:
-        kinds: the names of the classes of all messages.
-        callbacks: the ways to the functions in them, such as `ClientBatch.on_taken`.
+        kinds: the class names of all messages seen.
+        callbacks: the paths to callables in those messages, such as `ClientBatch.on_taken`.
     """
 
     def __init__(self, monkeypatch, node_id, is_allowed):
@@ -184,9 +185,9 @@ class Mail:
                 self._parts_when_sent.setdefault(key, parts(thing))
 
     def kept_by_senders(self, node):
-        """Return the ways to mutable parts of messages that others than their receivers reach.
+        """Return the paths to mutable message parts that actors other than the receivers can reach.
 
-        A way begins with "changed" if the part is no longer as it was sent.
+        A path starts with "changed" if the part was modified after it was sent.
         """
         kept = set()
         for name, things in reached_by_actors(node, self._is_allowed).items():

@@ -1,4 +1,4 @@
-"""Uses reserved keys through a node's replicator, as its actor for ordered databases does."""
+"""Reads and writes reserved keys through a node's replicator, as the `ordered` actor does."""
 
 import itertools
 
@@ -31,7 +31,7 @@ def failure_of(reply):
 
 
 class ReservedSession:
-    """A session at one node; requests without a reply in time return None."""
+    """A session at one node. `ask` returns None if no reply arrives in time."""
 
     def __init__(self, cluster, name):
         self._replicator = cluster[name].node.system.ref("replicator")
@@ -56,7 +56,7 @@ class ReservedSession:
         return None
 
     async def write(self, keys, value=b"page", ttl_ms=0):
-        """Write keys; returns the `FailureCode`, or None."""
+        """Write keys, and return the `FailureCode`, or None on success."""
         bodies = [bytes((rec.BYTES,)) + value] * len(keys)
         return failure_of(await self.ask(Write, Level.QUORUM, keys, bodies, ttl_ms))
 
@@ -67,7 +67,7 @@ class ReservedSession:
         return [rec.value_of(each) if each else b"" for each in reply.records]
 
     async def count(self):
-        """Add 1 to a register; returns the sum, or None if that fails."""
+        """Increment a register, and return its new value, or None on failure."""
         one = bytes((rec.MSGPACK, 1))
         reply = await self.ask(
             Atomic, Level.LINEARIZABLE, [COUNTER], AtomicKind.INCREMENT, [one], []

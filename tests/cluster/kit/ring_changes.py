@@ -1,7 +1,7 @@
-"""Ring changes on demand, for tests of what nodes do with their replicas and requests meanwhile.
+"""Forces ring changes step by step, to test replicas and requests during a change.
 
-There is no vote. One node gets the next ring as if a peer had sent it, and passes it on to all
-nodes that it reaches, as it does with a decided ring.
+No vote takes place. One node receives the next ring as if from a peer, and forwards it to every
+node that it can reach, as it would a decided ring.
 """
 
 from collections.abc import Callable, Iterable
@@ -21,7 +21,7 @@ ANSWER_S = 1.0
 
 
 async def add_guest(cluster: MemoryCluster, name: str, **options) -> Life:
-    """Start a node that coordinates and owns nothing; return once all nodes reach it."""
+    """Start a node that owns no partitions, and wait until all nodes reach each other."""
     life = await cluster.start(name, seeds=tuple(cluster.names), **options)
     for each in cluster.names:
         await cluster.wait_reachable(each, *cluster.names)
@@ -38,10 +38,10 @@ async def begin(
     """Begin a ring change to exactly these members.
 
     Args:
-        cluster: all joining nodes run and are known.
-        members: a name stands for the current member of the ring, or for a new one as it introduces
-            itself.
-        at: the node that gets the ring first and passes it on. Empty: the first.
+        cluster: the cluster, in which all joining nodes must be running and known.
+        members: the target members. A name refers to the current ring member, or else to a new
+            member with that node's weight and zone.
+        at: the node that receives the ring first; by default, the first node.
         removed: members that count as dead.
         loss: whether a loss of data is accepted.
     """
@@ -53,7 +53,7 @@ async def begin(
 
 
 async def finish(cluster: MemoryCluster, *, at: str = "") -> RingView:
-    """Let the target owners take over, whether or not they have their replicas."""
+    """Finish the ring change, whether or not the target owners have their replicas."""
     return await _tell(cluster, at, decisions.finish)
 
 
