@@ -1,5 +1,5 @@
-"""Scenarios: short files that each break a cluster in one way, and check what must still hold.
+"""Built-in scenarios: each injects one kind of failure and checks the guarantees.
 
-`python -m chaos run NAME` plays one under virtual time, with `--processes` on real node processes.
-A file outside this directory works as well; docs/chaos/scenarios.md says how to write one.
+`python -m chaos run NAME` runs one in the simulation, or on real nodes with `--processes`. It also
+accepts the path of your own file; see docs/chaos/scenarios.md.
 """

@@ -1,4 +1,4 @@
-"""Three other nodes replace all three nodes in one change, and the next change reverses it.
+"""Three new nodes replace all three nodes in one change, and then a weight changes twice.
 
 No key stays on its nodes, so every replica has to move while clients keep working.
 """
@@ -11,10 +11,7 @@ NEW = ["n4", "n5", "n6"]
 
 
 async def scenario(world: World) -> None:
-    """Let three nodes join and three leave in one change.
-
-    Then change a weight, and change it back.
-    """
+    """Replace all three nodes in one change, then raise a node's weight and restore it."""
     for _ in NEW:
         await world.add_node()
     async with world.workload(clients=6, keys=100, rate=80, levels=("QUORUM", "LINEARIZABLE")):

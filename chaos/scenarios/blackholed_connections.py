@@ -9,7 +9,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Blackhole all connections under load; 8 s later, a write reaches every replica."""
+    """Blackhole all connections under load, and check that a write at ALL succeeds 8 s later."""
     async with world.workload(clients=3, keys=20, rate=100):
         await world.sleep(1)
         world.blackhole("*", "*")

@@ -26,7 +26,7 @@ async def ask(world: World, at: str, kind: str, node: str, **more: float) -> Non
 
 
 async def scenario(world: World) -> None:
-    """For each moment: ask on both sides, cut, heal, and wait until there is one ring again."""
+    """For each delay, request both changes, partition, heal, and wait for a single ring."""
     guest = await world.add_node()
     weights = cycle((2.0, 1.0))
     async with world.workload(clients=6, keys=50, rate=80, levels=("QUORUM", "LINEARIZABLE")):
@@ -43,6 +43,6 @@ async def scenario(world: World) -> None:
             await world.sleep(1)
             cut.stop()
             await world.changed()
-            await world.sleep(3)  # until no node is suspect any more
+            await world.sleep(3)  # until no node is suspected
     await world.settle()
     world.check_all()

@@ -1,7 +1,7 @@
 """Two halves of the cluster can communicate only through one bridge node.
 
-Every majority that forms contains the bridge or lies on one side of it. No node may conclude that
-the other half is reachable because the bridge reaches it.
+No node may conclude that it can reach the other half just
+because the bridge can.
 """
 
 from chaos.world import World
@@ -10,7 +10,7 @@ NODES = 5
 
 
 async def scenario(world: World) -> None:
-    """Make n3 the bridge between {n1, n2} and {n4, n5}; let it lose frames in the second half."""
+    """Make n3 the bridge between {n1, n2} and {n4, n5}; later, drop 20 % of its frames."""
     async with world.workload(clients=5, keys=20, rate=100):
         await world.sleep(2)
         world.bridge("n3", {"n1", "n2"}, {"n4", "n5"})

@@ -1,7 +1,7 @@
 """Many clients write and read one key at once, while a replica is down, recovers or is replaced.
 
-Clocks differ and nodes are busy, so writes refuse each other. They have one order all the same.
-A majority is healthy throughout, so every operation succeeds.
+Clocks differ and nodes are busy, so concurrent writes conflict, but they must still have one order.
+A majority stays healthy, so every operation must succeed.
 """
 
 from functools import partial
@@ -13,7 +13,7 @@ OPTIONS = {"resp": "0.0.0.0:6379"}
 
 
 async def scenario(world: World) -> None:
-    """Play a burst in each state of the third owner."""
+    """Run a burst while n3 is healthy, down, recovering, and being replaced."""
     burst = partial(
         world.burst, callers=12, ways=("direct", "coordinator", "redis"), is_steady=True
     )

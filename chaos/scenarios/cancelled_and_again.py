@@ -1,6 +1,7 @@
 """A replacement of all nodes is cancelled just before it completes, then restarted.
 
-The change is cancelled just before its end, and begun again later.
+The new nodes must pull all replicas again, including the writes made in between. Hints and
+anti-entropy are off, so nothing else can fill the gaps.
 
 The new nodes must then pull all replicas again, with everything written in between; no repair fills
 gaps.
@@ -15,7 +16,7 @@ NEW = ["n4", "n5", "n6"]
 
 
 async def scenario(world: World) -> None:
-    """Keep n6 without replicas, so that the change waits; cancel, write, and change for good."""
+    """Stall the change by dropping transfers to n6, cancel it, keep writing, and repeat it."""
     for _ in NEW:
         await world.add_node()
     async with world.workload(clients=6, keys=200, rate=100, levels=("QUORUM", "LINEARIZABLE")):

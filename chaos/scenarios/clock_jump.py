@@ -1,8 +1,7 @@
 """A node's clock jumps by 20 s and back while clients write keys with a TTL.
 
-Timers and deadlines use a clock that never jumps, so no operation ends early because of it. The
-other nodes refuse the stamps of a node with such a clock, so writes through it fail. They also fail
-for a while after the clock is right again, since stamps never go back.
+Timers and deadlines use the monotonic clock, so the jump cannot end an operation early. A node
+whose wall clock is wrong adopts the majority's time for its stamps and expiry times.
 """
 
 from chaos.world import World
@@ -11,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Let the clock of n1 jump ahead for 6 s and return; then back for 6 s."""
+    """Set the clock of n1 ahead for 6 s, restore it, and then set it back for 6 s."""
     async with world.workload(
         clients=5, keys=20, rate=100, mix={"get": 5, "set": 4, "set_ttl": 1}, ttl_s=(2.0, 8.0)
     ):

@@ -1,8 +1,7 @@
 """Node clocks differ, first within and then beyond the accepted offset.
 
-QUORUM does not depend on clocks: a new stamp is higher than all stamps seen before, and replicas
-refuse a stamp from too far ahead. Keys with a time to live expire by the clock of their
-coordinator.
+QUORUM does not depend on accurate clocks: a new stamp is higher than all stamps seen before, and
+replicas refuse a stamp from too far ahead.
 """
 
 from chaos.world import World
@@ -11,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Set the clocks 0.2 s apart for 10 s; then n3 three seconds ahead, and later three behind."""
+    """Skew n1 and n2 by 0.2 s in opposite directions; then set n3 3 s ahead, and 3 s behind."""
     async with world.workload(clients=5, keys=20, rate=100):
         world.skew("n1", ms=-200)
         world.skew("n2", ms=200)

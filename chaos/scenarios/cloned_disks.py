@@ -11,7 +11,7 @@ OPTIONS = {"data_dir": "disk"}
 
 
 async def scenario(world: World) -> None:
-    """Clone the cluster under load, and restart a node of the original beside the clone."""
+    """Clone the cluster under load, and restart an original node while the clone runs."""
     async with world.workload(clients=5, keys=20, rate=100):
         await world.sleep(2)
         clone = world.clone()

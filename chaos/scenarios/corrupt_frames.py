@@ -1,7 +1,7 @@
 """Some frames arrive damaged.
 
-A damaged frame that cannot be decoded ends its connection, which is then dialled again. No damaged
-frame crashes an actor, or makes a node store a value that no client wrote.
+A frame that cannot be decoded closes its connection, which is then reopened. No damaged frame may
+crash an actor, or make a node store a value that no client wrote.
 """
 
 from chaos.world import World

@@ -1,7 +1,8 @@
 """A node is killed, and comes back without its records.
 
-The other two replicas have everything that was acknowledged, so operations continue. Writes that
-the node had acknowledged must survive its return, though it has forgotten them.
+Operations continue on the other two replicas. Writes that the node acknowledged must survive its
+return although it has lost them. They do, because an empty node does not count towards quorums
+until it has recovered its replicas.
 
 They do because an empty node counts towards no quorum until it has pulled its replicas back.
 """

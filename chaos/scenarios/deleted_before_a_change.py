@@ -1,7 +1,7 @@
 """Keys are deleted and expire while one node is unreachable, and then their replicas move.
 
-Hints, tombstones and replicas from before the change must not bring deleted or expired values back:
-neither at nodes that are new to a key, nor at one that held the key, lost it, and holds it again.
+Hints and replicas from before the change must not resurrect deleted or expired values, either at a
+key's new owners or at a former owner that gets the key back.
 """
 
 from chaos.world import World

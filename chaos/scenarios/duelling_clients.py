@@ -1,8 +1,8 @@
 """Clients compete for a few keys through different nodes, at level LINEARIZABLE.
 
-Usually all clients send operations on a key to the node with its first replica, which queues them.
-Here each client is cut off from one node, so several nodes propose for the same key and block each
-other. Each replace and each increment still counts once, in one order.
+Usually all clients send a key's operations to the same coordinator, which queues them. Here each
+client is cut off from one node, so several nodes propose for the same key and block each other.
+Every replace and increment must still take effect once, in a single order.
 """
 
 from chaos.world import World

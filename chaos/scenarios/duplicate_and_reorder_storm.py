@@ -1,8 +1,7 @@
 """Frames arrive twice, late and in any order, on all links at once.
 
-Each write is still executed once. Merging records gives the same result in any order and any number
-of times, rounds and requests have numbers, and the outcome of a write is remembered for its
-retries.
+Each write still takes effect once: merging records is commutative and idempotent, rounds and
+requests are numbered, and the reply cache deduplicates retries.
 """
 
 from chaos.world import World

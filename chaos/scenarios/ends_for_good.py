@@ -1,26 +1,24 @@
 """A node involved in a ring change is killed midway and never returns.
 
-The roles are: the change driver, which was asked for it; a node that stays; the node that leaves;
-and the one that joins. Each is killed once before any replica has moved, and once when only the
-last decision is missing. The operator cancels the change, and replaces the dead node by the one
-that was to join.
+The victim is the change driver, a node that stays, the leaving node or the joining node. Each role
+is killed once before any replica has moved, and once just before the final decision. The operator
+cancels the change and replaces a dead member with the joining node.
 """
 
 from chaos.world import World
 
 NODES = 4
 STAGES = ("TransferReply", "WarmBits")
-"""Messages that are lost until the node is killed: replicas, or the reports that they have arrived.
-"""
+"""The messages to drop until the kill: replica transfers, or the reports of their completion."""
 STAGE_S = 0.5
-"""Seconds that a change needs to reach this stage."""
+"""Seconds that a change needs to reach either stage."""
 
 
 async def end_one(world: World, members: list[str], part: int, stage: str) -> list[str]:
     """Replace a member, kill a node meanwhile, repair the ring, and return its members.
 
-    `part` is the role of that node: 0 drives the change, 1 stays, 2 leaves, 3 joins. `stage` is one
-    of `STAGES`.
+    `part` selects the victim: 0 the driver, 1 a node that stays, 2 the leaving node, 3 the joining
+    node. `stage` is one of `STAGES`.
     """
     joiner = await world.add_node()
     lost = world.drop("n*", "n*", rate=1.0, message=stage)
@@ -39,7 +37,7 @@ async def end_one(world: World, members: list[str], part: int, stage: str) -> li
 
 
 async def scenario(world: World) -> None:
-    """Kill each of the four nodes at each stage."""
+    """Kill a node in each of the four roles at each stage."""
     members = [f"n{number}" for number in range(1, NODES + 1)]
     async with world.workload(clients=4, keys=40, rate=60, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(0.5)

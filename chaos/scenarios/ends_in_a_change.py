@@ -1,8 +1,7 @@
 """A node involved in a ring change crashes midway and returns empty.
 
-The roles are: the node that joins, the one that leaves, the change driver, and a node that stays.
-The change continues each time. Only a joining node that does not come back ends the change: then
-the ring stays as it was.
+The victim is the joining node, the leaving node, the change driver or a node that stays. The change
+continues each time. It is cancelled only if the joining node does not come back.
 """
 
 from chaos.world import World
@@ -12,11 +11,11 @@ OPTIONS = {"rebalance_rate": 300}
 MOMENTS_S = (0.0, 0.1)
 JOINER = "n5"
 PARTS = (("join", JOINER), ("leave", JOINER), ("join", "n1"), ("leave", "n2"))
-"""What the joiner does, and which node crashes."""
+"""Pairs of the change that `JOINER` makes, and the node that crashes during it."""
 
 
 async def scenario(world: World) -> None:
-    """Crash each of them once at each moment; then the joiner for good."""
+    """Crash each victim after each delay; finally keep the joiner down until its change ends."""
     await world.add_node(JOINER)
     async with world.workload(clients=5, keys=50, rate=60, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(2)

@@ -11,7 +11,7 @@ LEVELS = ("ONE", "QUORUM", "LINEARIZABLE")
 
 
 async def scenario(world: World) -> None:
-    """Let two nodes leave, then raise the weight of one, lower it, and restore it."""
+    """Make two nodes leave, then raise, lower and restore the weight of another."""
     async with world.workload(clients=6, keys=60, rate=80, levels=LEVELS):
         await world.sleep(1)
         for node in ("n5", "n4"):

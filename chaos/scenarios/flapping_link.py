@@ -1,7 +1,7 @@
 """A link between two nodes repeatedly fails and recovers at varying intervals.
 
-Each side must notice each return. Neither may keep a queue that grows while the link is down, or
-stop dialling for good.
+Both nodes must notice every recovery. Neither may queue without limit while the link is down, or
+stop reconnecting.
 """
 
 from chaos.world import World

@@ -1,8 +1,7 @@
 """Every node loses its memory, one after the other, while clients increment counters.
 
-A node that comes back empty has forgotten its promises and the records that it accepted. It counts
-towards no quorum until it has recovered both from the others. Otherwise an increment could be lost,
-or counted twice.
+A node that restarts empty has lost its promises and accepted records. It must not count towards
+quorums until it has recovered from the others, or an increment could be lost or counted twice.
 """
 
 from chaos.world import World
@@ -11,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Kill each node under load and restart it after 0.2 s; do that for all nodes, twice."""
+    """Kill each node in turn under load and restart it after 0.2 s, in two rounds."""
     async with world.workload(clients=6, keys=3, rate=100, mix={"incr": 3, "get": 1}):
         for node in ("n1", "n2", "n3") * 2:
             await world.sleep(3)

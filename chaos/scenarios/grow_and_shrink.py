@@ -1,7 +1,7 @@
 """A cluster of three nodes grows to five and shrinks to three again, with clients at every level.
 
-No fault is injected, so every operation has to succeed, also in the middle of each change. In the
-end n1 and n2, which were there from the start, have left.
+No fault is injected, so every operation must succeed, even during a change. The nodes that leave,
+n1 and n2, are original members.
 """
 
 from chaos.world import World
@@ -11,7 +11,7 @@ LEVELS = ("ONE", "QUORUM", "ALL", "LINEARIZABLE")
 
 
 async def scenario(world: World) -> None:
-    """Add two nodes and let two others leave, one after the other."""
+    """Add two nodes and make two others leave, one at a time."""
     async with world.workload(clients=8, keys=100, rate=100, levels=LEVELS):
         await world.sleep(1)
         for _ in range(2):

@@ -1,8 +1,8 @@
 """Nodes are killed between the two rounds of a proposal, at level LINEARIZABLE.
 
-Replicas have promised, or a minority has accepted, and then the proposer is killed. The next
-proposer for the key finds what is left, and continues from there. So acknowledged operations stay,
-and the others take effect once or never.
+The proposer is killed after replicas have promised, or after a minority has accepted. The key's
+next proposer must continue from that state. Acknowledged operations survive, and the others take
+effect at most once.
 """
 
 from chaos.world import World
@@ -12,7 +12,7 @@ MIX = {"get": 3, "set": 2, "replace": 3, "incr": 4}
 
 
 async def scenario(world: World) -> None:
-    """Three times: let the accepts of a node reach few owners or none; then kill it."""
+    """For three nodes in turn, drop most or all of its accepts, and then kill it."""
     async with world.workload(clients=6, keys=4, rate=100, mix=MIX, levels=("LINEARIZABLE",)):
         for node, reached in (("n1", ()), ("n2", ("n4",)), ("n3", ("n1", "n5"))):
             await world.sleep(3)

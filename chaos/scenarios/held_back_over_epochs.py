@@ -1,7 +1,7 @@
 """A node without replicas coordinates requests, and is cut off or paused during ring changes.
 
-The requests that it had begun, and its messages on the way, arrive after the replicas have moved.
-They must not count any more, and no client may be told that they do.
+Its pending requests and delayed messages arrive after the replicas have moved. Former owners must
+not count towards their quorums, so no client may get an acknowledgement based on them.
 """
 
 from itertools import cycle

@@ -1,7 +1,7 @@
 """One of three slow nodes is killed at 70 % load and later restarts empty.
 
-The other two take over its calls, and then refill it. Fewer than 2 % of the calls may fail
-meanwhile, and neither of the two may take the other for dead.
+The other two take over its calls, and then restore its replicas. Fewer than 2 % of the calls may
+fail, and neither survivor may declare the other dead.
 """
 
 from chaos.world import World

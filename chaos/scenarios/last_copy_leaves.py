@@ -1,7 +1,7 @@
 """Writes at ONE reach only one replica, and the node that holds it leaves the ring.
 
-n1 takes the writes while it reaches no other node, and no repair copies them. It may only leave
-once the other replicas have them.
+n1 accepts the writes while it is cut off, and hints and anti-entropy are off. It must not leave
+until the other owners have those writes.
 """
 
 from chaos.world import World
@@ -13,7 +13,7 @@ KEYS = 200
 
 
 async def scenario(world: World) -> None:
-    """Write at ONE to a node that is cut off from the others; let it leave; read."""
+    """Write at ONE to n1 while it is cut off, make it leave, and check the final reads."""
     node_cut = world.partition("n1", ("n2", "n3", "n4"))
     name = world.new_client()
     client_cut = world.partition(name, ("n2", "n3", "n4"))

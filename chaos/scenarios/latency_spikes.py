@@ -1,8 +1,7 @@
 """Every link has high, long-tailed latency in both directions.
 
-Delays follow a Pareto distribution: most are short, and a few are longer than the time after which
-a request is first sent again. Answers that arrive late or twice change nothing, and reads of all
-clients stay in order.
+Delays follow a Pareto distribution: most are short, but a few exceed the resend timeout. Late and
+duplicate answers must have no effect, and reads must stay in order.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
 """The mailbox of a node's replicator is full, as if requests came faster than they are handled.
 
-It refuses further requests immediately with `Overloaded`, without executing them; none waits
-without a limit. Clients use another node or try again later, within their retry budget.
+The node immediately rejects further requests with `Overloaded` instead of queueing them. Clients
+use another node or retry later, within their retry budget.
 """
 
 from chaos.world import World

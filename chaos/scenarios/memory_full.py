@@ -1,8 +1,8 @@
 """Clients write more than the nodes have memory for, and the least popular records are evicted.
 
-Evicted keys may read as absent, but no others. An evicted counter starts at 0 again. Replicas stay
-equal, since an eviction is a write like any other. One node is cut off for a while, during which
-the others continue to evict.
+Only evicted keys may go missing, and an evicted counter restarts at 0. Replicas stay equal, since
+an eviction is replicated like any other write. One node is cut off for a while, and the others
+continue to evict.
 """
 
 import trio
@@ -14,7 +14,7 @@ from cluster.errors import ClusterError
 NODES = 3
 OPTIONS = {
     "memory_max_bytes": 65_536,
-    "tombstone_max_bytes": 0,  # so that markers take room, and become watermarks
+    "tombstone_max_bytes": 0,  # markers use record memory, so they become watermarks
     "value_max_bytes": 4_096,
     "virtual_nodes": 256,
 }
@@ -23,7 +23,7 @@ HOT = 20
 CLIENTS = 4
 PAUSE_S = 0.03
 PADDING = "." * 600
-"""Makes values so long that about a hundred records fit."""
+"""Pads values so that about a hundred records fit."""
 GET_SHARE = 0.5
 DELETE_SHARE = 0.1  # of the writes
 INCR_SHARE = 0.3  # of the other writes
@@ -44,11 +44,11 @@ async def work(world: World, client: Client) -> None:
             else:
                 await client.set(f"k{rng.randrange(KEYS)}", client.new_value() + PADDING)
         except ClusterError:
-            continue  # the history has the operation and its error
+            continue  # the history records the error
 
 
 async def worker(world: World) -> None:
-    """Connect a client and let it work until it is cancelled."""
+    """Connect a client and run `work` until cancelled."""
     async with world.client() as client:
         await work(world, client)
 

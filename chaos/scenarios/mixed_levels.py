@@ -1,6 +1,6 @@
 """Clients mix all levels and atomic operations on the same keys over an unreliable network.
 
-Each operation sees the completed ones before it, whatever the levels of both.
+Each operation must see all that completed before it, whichever of these levels they used.
 """
 
 from chaos.world import World

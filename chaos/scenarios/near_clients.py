@@ -1,8 +1,8 @@
 """Clients read from near caches during node failures, network faults and clock jumps.
 
-A value that they serve was the newest at some moment of its lease, and is never older than what the
-same client has written or seen. Each client does several operations at a time, so that writes
-overtake answers. Half of the clients have a lease that is longer than most faults last.
+A cached value must have been current at some point within the lease, and never be older than what
+the same client has written or seen. Each client runs several operations concurrently, so that
+writes overtake answers. Half of the clients have a lease that outlasts most faults.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
 """A coordinator does not learn that all nodes of the ring were replaced.
 
-It sends the writes of its client to the former nodes. They must refuse them, since no reader asks
-them any more.
+It sends its client's writes to the former owners. They must refuse them, because readers no longer
+ask those nodes.
 """
 
 from chaos.world import World
@@ -14,7 +14,7 @@ WRITES = 50
 
 
 async def scenario(world: World) -> None:
-    """Replace all owners, and write through a node that does not know it."""
+    """Replace all owners, and write through a node that still has the old ring."""
     for _ in NEW:
         await world.add_node()
     coordinator = await world.add_node()

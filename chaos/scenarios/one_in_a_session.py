@@ -1,8 +1,8 @@
 """A client reads its own writes at level ONE, even if only one node has them.
 
-n1 is cut off from the other nodes, but not from the clients, so it alone holds what is written
-through it. The other replicas answer with older values; the session notices this, and asks the next
-replica. Once n1 is killed, such a read is a miss: it must neither fail nor return an older value.
+n1 is cut off from the other nodes but not from clients, so only it holds the writes that it
+coordinates. When another replica returns an older value, the session notices and asks the next one.
+Once n1 is killed, such a read must be a miss, not an error or a stale value.
 """
 
 from chaos.world import World

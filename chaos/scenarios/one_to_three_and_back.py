@@ -1,7 +1,7 @@
 """A single node grows to three, then shrinks until only the newest remains.
 
-While there are three nodes, n3 misses some writes, and only the ring change itself can repair that.
-n1 and n2 leave: by then n3 must have what only they had.
+While there are three nodes, n3 misses some writes, which only the ring change can repair. It must
+have them by the time n1 and n2 have left.
 """
 
 from chaos.world import World

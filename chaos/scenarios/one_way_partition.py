@@ -1,7 +1,7 @@
 """A node can receive but not send, and then the reverse.
 
-Such a fault misleads a node that takes "I hear you" for "you hear me". A write counts only the
-answers that arrived, so nodes that were not reached never form a QUORUM.
+This catches code that assumes that links work in both directions. A write counts only the answers
+that it receives, so unreached nodes never form a quorum.
 """
 
 from chaos.world import World

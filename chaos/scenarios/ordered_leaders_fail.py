@@ -1,6 +1,6 @@
 """Clients use two ordered databases while one node after another is paused, cut off and restarted.
 
-So each of these faults strikes a leader, which goes on later as if nothing had happened.
+Faults therefore hit leaders, which may later resume without knowing that they were replaced.
 """
 
 from chaos.world import World
@@ -10,7 +10,7 @@ OPTIONS = {"resp": "0.0.0.0:6379"}
 
 
 async def scenario(world: World) -> None:
-    """Break one node at a time."""
+    """Pause, partition and restart each node in turn."""
     async with (
         world.transactions(database=16, rate=35, padding=3000, sleepers=2, subscribers=3),
         world.transactions(database=17, rate=10, clients=2),

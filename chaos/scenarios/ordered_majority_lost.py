@@ -1,7 +1,7 @@
 """A majority of an ordered database's diskless nodes lose their memory at once.
 
-Commits may be lost then, and commands that need lost pages fail until `FLUSHDB`. But no client may
-see a part of a transaction.
+Commits may then be lost, and commands that need lost pages fail until `FLUSHDB`. Even so, no client
+may see a partial transaction.
 """
 
 from chaos.world import World
@@ -11,7 +11,7 @@ OPTIONS = {"resp": "0.0.0.0:6379"}
 
 
 async def scenario(world: World) -> None:
-    """Let one node miss commits, and restart two others."""
+    """Isolate one node so that it misses commits, and restart two others."""
     world.may_lose_commits = True
     async with world.transactions(rate=100, clients=8, padding=3000, timeout_s=0.5):
         await world.sleep(5)

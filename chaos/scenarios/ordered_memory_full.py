@@ -1,6 +1,7 @@
 """An ordered database and ordinary keys fill the memory of the nodes, and one node restarts.
 
-Ordinary keys are evicted, pages never. A full node refuses, and what it has refused is never seen.
+Ordinary keys are evicted, but pages never are. A full node rejects writes, and a rejected write
+must never become visible.
 """
 
 from chaos.world import World

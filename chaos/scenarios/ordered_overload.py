@@ -1,7 +1,7 @@
 """Ordered transactions arrive at 2 and then 5 times the capacity of slow nodes.
 
-They come from a pool of Redis connections, which are closed after a timeout and opened again. The
-demands are those of `overload`, and all transactions fit into one order.
+They come from a pool of Redis connections that reconnect after a timeout. The checks of `overload`
+apply, and all transactions must be serializable.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
 """Three new nodes replace all owners of an ordered database under load, without faults.
 
-No transaction may fail, no pop may stay blocked while there is an element for it, and a client that
-has left gets no element.
+No transaction may fail, no pop may stay blocked while an element is available, and no element may
+go to a client that has disconnected.
 """
 
 from chaos.world import World

@@ -1,6 +1,6 @@
 """All nodes lose power three times while clients commit to an ordered database.
 
-The disks are synced rarely. Every acknowledged commit has to survive all the same.
+The fsync interval is long, but every acknowledged commit must still survive.
 """
 
 from chaos.world import World
@@ -10,7 +10,7 @@ OPTIONS = {"resp": "0.0.0.0:6379", "data_dir": "disk", "fsync_interval_s": 5.0}
 
 
 async def scenario(world: World) -> None:
-    """Cut the power whenever the nodes have served for a while."""
+    """Cut the power three times, each after the recovered nodes have served for 3 s."""
     async with world.transactions(rate=60, clients=6, padding=3000):
         for _ in range(3):
             await world.sleep(3)

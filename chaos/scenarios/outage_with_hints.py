@@ -1,7 +1,7 @@
 """A node misses five minutes of writes during a partition, then catches up from hints.
 
-Comparisons and background read repair are off, so the hints of the other nodes must be enough. Keys
-deleted meanwhile stay deleted.
+Anti-entropy and background read repair are off, so hints alone must repair the node. Keys deleted
+during the partition must stay deleted.
 """
 
 from chaos.world import World
@@ -12,7 +12,7 @@ DRAINED_S = 20
 
 
 async def scenario(world: World) -> None:
-    """Cut one node off, write and delete, reconnect it, and expect its replicas soon after."""
+    """Isolate a node under writes and deletes, reconnect it, and wait for the hints to drain."""
     async with world.workload(clients=3, keys=60, rate=20, mix={"get": 3, "set": 5, "delete": 2}):
         await world.sleep(3)
         world.isolate("n3")

@@ -1,7 +1,7 @@
 """Reads and writes arrive at 2 and then 5 times the capacity of three slow nodes.
 
-Successful calls have to reach 80 % of the capacity meanwhile, and calls are normal again 5 s later.
-Probes wait behind data, but no node may be taken for dead. A call that was refused has had no
+Goodput must reach 80 % of the capacity during the overload, and calls must be back to normal 5 s
+later. Probes queue behind data, but no node may be declared dead. A rejected call must have no
 effect.
 """
 

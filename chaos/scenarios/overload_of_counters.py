@@ -1,7 +1,8 @@
 """Increments arrive at 2 and then at 5 times the capacity of three slow nodes.
 
-Each one takes rounds between the nodes, which wait behind new calls unless begun work comes first.
-The demands are those of `overload`, and an increment counts at most once, and never if refused.
+Each increment needs rounds between the nodes, which would starve unless work in progress had
+priority over new calls. The checks of `overload` apply. An increment must count at most once, and
+not at all if it was rejected.
 """
 
 from chaos.world import World

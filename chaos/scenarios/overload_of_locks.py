@@ -1,14 +1,14 @@
 """Callers take locks at 2 and then at 5 times the capacity of three slow nodes.
 
-Each lock needs a release, too, which its client repeats if it is refused or late. The demands are
-those of `overload`, so these repeats must not keep the nodes busy once the burst has ended.
+Each lock also needs a release, which its client retries if it is rejected or times out. The checks
+of `overload` apply, so these retries must not keep the nodes busy after the burst.
 """
 
 from chaos.world import World
 
 NODES = 3
 NAMES = 5_000
-"""So many that callers seldom wait for each other."""
+"""Enough lock names that callers rarely wait for each other."""
 
 
 async def scenario(world: World) -> None:

@@ -1,9 +1,8 @@
 """Clients on the direct path are cut off from one replica, in one direction or both, or from all.
 
-If a client cannot complete a write, a node takes over, with the version that the client gave the
-write. So no write takes effect twice, and none is lost. A client that is cut off in the middle
-leaves the same as a dead one: a write that some replicas have, until a read or a comparison repairs
-it.
+If a client cannot complete a write, a coordinator takes over and keeps the client's stamp, so no
+write takes effect twice or is lost. A client that is cut off in the middle of a write leaves it on
+only some replicas, as a dead client would, until a read or anti-entropy repairs it.
 """
 
 from chaos.world import World
@@ -12,7 +11,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Lose answers of n1, then requests to n2, then two of the clients, while clocks differ."""
+    """With skewed clocks, drop answers from n1, then requests to n2, then cut off two clients."""
     world.skew("n3", ms=150)
     mix = {"get": 5, "set": 5, "delete": 1}
     async with world.workload(clients=6, keys=20, rate=150, mix=mix):

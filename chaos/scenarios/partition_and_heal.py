@@ -1,8 +1,7 @@
 """The cluster is partitioned in two, and the partition heals.
 
-With three replicas, a key has its majority on one side. There it stays readable and writable. On
-the other side operations fail, and report that they had no effect. Healing loses no acknowledged
-write.
+With three replicas, each key has a majority on one side, where it stays readable and writable. The
+other side cannot complete operations on it. Healing must not lose an acknowledged write.
 """
 
 from chaos.world import World

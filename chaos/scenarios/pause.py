@@ -1,7 +1,7 @@
 """A process is suspended and later resumes, as with SIGSTOP, a full disk or a busy machine.
 
-For the others it is silent, but its connections stay open. When it resumes, the messages that it
-was about to send are late, and must not count as current.
+The node stops answering, but its connections stay open. When it resumes, the messages that it was
+about to send are stale, and must not be treated as current.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
 """The proposer of a ring change is killed just after all nodes accept it.
 
-The operator was told that the change has begun, but no other node knows that it is decided. So the
-others have to complete it: the next node that is asked for a change finds out, and so does a node
-that starts. The change then waits for the dead node until the operator cancels it.
+The operator is told that the change has begun, but no other node knows that it was decided. The
+others discover it when one of them is asked for another change, or when a node starts. The change
+then waits for the dead node until the operator cancels it.
 """
 
 from contextlib import suppress
@@ -22,9 +22,9 @@ async def lose_proposer(world: World, proposer: str) -> None:
 
 
 async def scenario(world: World) -> None:
-    """Lose two proposers; other nodes have to complete their changes.
+    """Kill two proposers, whose changes other nodes must discover.
 
-    The first change is completed by a node that is asked for another one, the second by a new node.
+    A node that is asked for another change discovers the first, and a new node the second.
     """
     async with world.workload(clients=6, keys=50, rate=100, levels=("QUORUM", "LINEARIZABLE")):
         newcomer = await world.add_node()
@@ -38,7 +38,7 @@ async def scenario(world: World) -> None:
         await lose_proposer(world, "n2")
         await world.add_node()
         await world.sleep(1)
-        with suppress(ClusterError):  # if there is none, it was lost, and a check fails
+        with suppress(ClusterError):  # if the change was lost, a check reports it
             await world.cancel_change()
         await world.changed()
     await world.settle()

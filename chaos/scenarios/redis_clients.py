@@ -1,8 +1,7 @@
 """Redis clients use transactions, WATCH, scripts, pipelines and channels while nodes fail.
 
-Each key keeps one order, nil and refusals mean that nothing was written, and a subscriber gets
-every message or loses its connection. A client that reads the replica at its node sees its own
-writes.
+Operations on each key must have one order, a nil reply or refusal means that nothing was written,
+and a subscriber receives every message or is disconnected. A READONLY client sees its own writes.
 """
 
 from chaos.world import World

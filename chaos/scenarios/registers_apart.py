@@ -1,7 +1,7 @@
 """The cluster is partitioned in two while clients run compare-and-set operations.
 
-Only the side with a majority of a key's replicas can continue with the key. On the other side no
-operation is answered, reads included, unless it fits into the one order of all operations.
+Only the side with a majority of a key's replicas can make progress on it. The other side must not
+answer any operation, even a read, in a way that breaks linearizability.
 """
 
 from chaos.world import World

@@ -15,14 +15,14 @@ ORDINARY_CALLS = {"set": 2, "get": 1}
 QUIET_S = 50
 """Seconds without calls, before the ordinary ones begin."""
 PURGED_S = 130
-"""Seconds after which most expired registers are purged, where that is allowed."""
+"""Seconds after which most expired registers are purged, unless a ring change prevents it."""
 
 
 async def scenario(world: World) -> None:
     """Write over expired registers during a long ring change, and again with the new owners."""
     joiner = await world.add_node()
     lost_transfers = world.drop("n*", joiner, rate=1.0, message="TransferReply")
-    await world.change("join", joiner)  # it cannot end while transfers are lost
+    await world.change("join", joiner)  # cannot finish while transfers are dropped
     await _expire_registers_without_n3(world)
     await _write_while_purges_are_due(world)
     lost_transfers.stop()
@@ -44,7 +44,7 @@ async def _expire_registers_without_n3(world: World) -> None:
         rate=120,
         mix=ENDING_CALLS,
         levels=("LINEARIZABLE",),
-        mixed=True,  # on the keys of ordinary calls
+        mixed=True,  # use the same keys as the ordinary calls
         ttl_s=(0.5, 2.0),
         timeout_s=0.5,
     ):

@@ -1,7 +1,6 @@
 """Counters and registers move to other nodes while clients compete for them and nodes restart.
 
-A node that has promised a ballot or accepted a record may have forgotten it, or may no longer hold
-the key.
+A node that promised a ballot or accepted a record may have lost it, or may no longer own the key.
 """
 
 from chaos.world import World
@@ -12,7 +11,7 @@ MIX = {"get": 3, "incr": 4, "replace": 4, "add": 1, "delete": 1}
 
 
 async def scenario(world: World) -> None:
-    """Join and leave in turn; in the middle of each change an owner loses its memory."""
+    """Alternate joins and leaves, and restart an owner empty during each change."""
     joiner = await world.add_node()
     async with world.workload(clients=6, keys=5, rate=80, mix=MIX, levels=("LINEARIZABLE",)):
         await world.sleep(1)

@@ -1,7 +1,7 @@
 """A node is removed as dead, but it was only cut off, and clients still reach it.
 
-The writes that it takes meanwhile must not be acknowledged at QUORUM. When it comes back, in the
-middle of the next change, it has to drop its replicas.
+It must not acknowledge any write at QUORUM in the meantime. When it reconnects during the next
+change, it must drop its replicas.
 """
 
 from chaos.world import World

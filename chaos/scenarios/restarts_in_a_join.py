@@ -1,7 +1,7 @@
 """Every node is stopped and started again, empty, while a fourth one joins.
 
-A restarted node has to find out the current ring before it votes, to pull its replicas back, and to
-pull those that the new ring gives it, too.
+A restarted node must learn the current ring before it votes. It must recover its own replicas, and
+also pull those that the new ring assigns to it.
 """
 
 from chaos.world import World
@@ -11,7 +11,7 @@ OPTIONS = {"rebalance_rate": 300}
 
 
 async def scenario(world: World) -> None:
-    """Begin the join, restart all nodes one after the other, wait for its end."""
+    """Start the join, restart all nodes in turn, and wait for the join to finish."""
     async with world.workload(clients=5, keys=200, rate=80, levels=("QUORUM", "LINEARIZABLE")):
         await world.sleep(1)
         joiner = await world.add_node()

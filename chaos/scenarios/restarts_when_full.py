@@ -1,7 +1,7 @@
 """Nodes whose memory is full are restarted, while another one still has older values.
 
-n3 is cut off while the others write and evict. Once it is back, the nodes that know the evictions
-are restarted one after the other. No older value may come back.
+n3 is cut off while the others write and evict. After it reconnects, the nodes that know about the
+evictions restart in turn. No stale value may reappear.
 """
 
 import trio
@@ -15,7 +15,7 @@ WRITERS = 4
 
 
 async def scenario(world: World) -> None:
-    """Fill the nodes with n3 and without it; restart n1 and n2; read all keys."""
+    """Fill the nodes, keep writing while n3 is isolated, restart n1 and n2, and read all keys."""
     async with trio.open_nursery() as nursery:
         for _ in range(WRITERS):
             nursery.start_soon(memory_full.worker, world)

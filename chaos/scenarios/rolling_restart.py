@@ -1,7 +1,7 @@
 """Each node is restarted cleanly in turn, as in an upgrade.
 
-Two of three replicas are up at any time, so every operation can succeed. After the last restart the
-cluster must still hold what was acknowledged before the first one.
+Two of three replicas are always up. Every acknowledged write must survive all the restarts. It
+does, because an empty node does not count towards quorums until it has recovered its replicas.
 
 It does because an empty node counts towards no quorum until it has pulled its replicas back.
 """

@@ -1,6 +1,6 @@
 """The workers of two hosts share near caches while polls are lost, a node restarts and one joins.
 
-No read misses a write that was acknowledged more than `age` ago, or to a client on the same host.
+A read must see every write acknowledged more than `age` ago, or to a client on the same host.
 """
 
 from chaos.world import World

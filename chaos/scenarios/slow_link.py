@@ -1,7 +1,7 @@
 """One link carries only a few kilobytes per second, far less than its normal traffic.
 
-Messages that wait for it have a limit, and are dropped beyond it; other links are not delayed. When
-the link is fast again, the node behind it serves as before.
+The link's queue is bounded and drops excess messages, so other links are not delayed. Once the link
+is fast again, both nodes must serve as before.
 """
 
 from chaos.world import World

@@ -1,7 +1,7 @@
 """One node is starved of CPU time, running only briefly between longer pauses.
 
-It is neither dead nor healthy. It may be a replica or a coordinator, so some operations wait. None
-may be answered wrongly because another node took it for dead.
+The node is a replica and a coordinator, so some operations are delayed. None may return a wrong
+result, even if another node declares it dead.
 """
 
 from chaos.world import World
@@ -10,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Let n2 lag by 0.3 s for 12 s, then n1 by 0.8 s while n2 is still slow."""
+    """Make n2 lag by 0.3 s for 12 s, then also n1 by 0.8 s."""
     async with world.workload(clients=5, keys=20, rate=80):
         await world.sleep(2)
         first = world.lag("n2", ms=300)

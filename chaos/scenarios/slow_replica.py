@@ -1,8 +1,7 @@
 """One node always answers late, and the others work as if it were absent.
 
-It holds every key, so clients and nodes ask it. A read asks another replica when an answer takes
-long, and soon asks the slow one last. This costs a hedged read now and then, but no read waits for
-the slow node.
+It holds every key, so clients and nodes ask it at first. When an answer is late, a read is hedged
+to another replica, and the slow node soon becomes the last choice. No read should wait for it.
 """
 
 from chaos.world import World
@@ -11,7 +10,7 @@ NODES = 3
 
 
 async def scenario(world: World) -> None:
-    """Let n3 lag by 0.2 s for 20 s."""
+    """Make n3 lag by 0.2 s for 20 s."""
     async with world.workload(clients=6, keys=40, rate=200, mix={"get": 9, "set": 1}):
         await world.sleep(4)
         slow = world.lag("n3", ms=200)

@@ -1,7 +1,7 @@
 """One of three slow nodes becomes four times slower under a 70 % counter load.
 
-It cannot bear its share any more, so clients have to choose other coordinators. After the first
-seconds, fewer than 2 % of the calls may fail.
+It can no longer handle its share, so clients must choose other coordinators. After the first 3 s,
+fewer than 2 % of the calls may fail.
 """
 
 from chaos.world import World

@@ -1,8 +1,8 @@
 """One frame in ten is lost, everywhere, clients included.
 
-Nodes send their messages again until the deadline of their request. A client asks a node about the
-requests that wait long, and sends the lost ones again. Fewer than 2 % of the writes fail, and fewer
-than 2 % of the reads. No acknowledged write is lost, none is executed twice, and no read goes back.
+Nodes resend their messages until the request's deadline. A client asks the node about overdue
+requests, and resends those that were lost. Fewer than 2 % of the reads and of the writes at QUORUM
+may fail. No acknowledged write is lost, none is executed twice, and reads stay monotonic.
 """
 
 from chaos.world import World

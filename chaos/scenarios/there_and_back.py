@@ -1,7 +1,7 @@
 """A key moves away from a node that is cut off, and back to it when that node returns.
 
-The old replica at n1 must not count any more, though the node held the key then and holds it now:
-it has missed the writes in between.
+n1 owns the key before and after, but has missed the writes in between, so its old replica must not
+count towards quorums.
 """
 
 from chaos.world import World
@@ -12,7 +12,7 @@ MOMENTS_S = (0.005, 0.02, 0.05, 0.1, 0.15)
 
 
 async def scenario(world: World) -> None:
-    """Let a node join, cut n1 off, and let that node leave again, with writes all the time."""
+    """Under constant writes, add a node, cut n1 off, and make the new node leave again."""
     guest = await world.add_node()
     mix = {"get": 5, "set": 4, "delete": 2}
     async with world.workload(clients=6, keys=60, rate=80, mix=mix):

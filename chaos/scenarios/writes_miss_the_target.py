@@ -1,7 +1,7 @@
 """While three nodes replace three others, they receive no writes, but can pull replicas.
 
-n6 gets its replicas last, and the change has to wait for it. A write that only the old nodes have
-by then must not be acknowledged, because a moment later no reader asks them.
+n6 gets its replicas last, so the change waits for it. A write that reaches only the old owners in
+that time must not be acknowledged, because readers are about to stop asking them.
 """
 
 from chaos.world import World
@@ -13,7 +13,7 @@ NEW = ["n4", "n5", "n6"]
 
 
 async def scenario(world: World) -> None:
-    """Lose the writes to new owners until they take over; and for a while the replicas of n6."""
+    """Drop writes to the new owners until they take over, and delay the transfers to n6."""
     for _ in NEW:
         await world.add_node()
     async with world.workload(clients=6, keys=40, rate=100):
