@@ -1,12 +1,12 @@
-"""Chaos tests: simulated or real clusters, injected faults, recorded clients and checked promises.
+"""Chaos testing: inject faults into a simulated or real cluster, and check its guarantees.
 
-* `world.World` is the object that a scenario gets; `simulated` and `processes` provide its two
-  kinds.
-* `clients` record their operations in the `history`; `checkers` judge it.
-* `runner` plays one scenario from a seed, `swarm` many random ones, and `report` draws a run.
-* `search` tries many seeds of a user's scenario, and shrinks a failure.
+* `world.World` is the API for scenarios; `simulated` and `processes` implement it.
+* `clients` record their operations in a `history`, which the `checkers` verify.
+* `runner` runs one scenario from a seed, and `report` renders the run as HTML.
+* `search` runs a user's scenario with many seeds, and shrinks a failure.
+* `swarm` runs random fault plans, `table` the failure matrix, and `explore` a search for races.
 
-`docs/chaos/scenarios.md` says how to write one. On the command line: `python -m chaos`.
+See `docs/chaos/scenarios.md` for how to write a scenario, and `python -m chaos` for the commands.
 Only `chaos.test`, `chaos.world` and the names of the scenarios are public.
 """
 

@@ -1,8 +1,8 @@
 """`python -m chaos`: run scenarios, the failure matrix or random faults, or explore schedules.
 
-Exit codes: 0 every property held; 1 a property was violated; 2 usage, or a file could not be
-written; 3 not live; 5 the scenario failed or the product crashed; 130 interrupted; 141 the reader
-of the output has exited.
+Exit codes: 0 every property held; 1 a property was violated; 2 usage error, or a file could not be
+written; 3 liveness failure; 5 the scenario failed or the product crashed; 130 interrupted; 141 the
+output pipe was closed.
 """
 
 import argparse
@@ -31,12 +31,12 @@ def main(arguments: Sequence[str] | None = None) -> int:
     try:
         return _act(arguments)
     except BrokenPipeError:
-        # The reader of the output (head, less) has exited. Without this, Python reports it again at
-        # exit.
+        # The reader (such as `head`) has exited. Redirect stdout, or Python would report the broken
+        # pipe again when it flushes at exit.
         os.dup2(os.open(os.devnull, os.O_WRONLY), sys.stdout.fileno())
         return EXIT_PIPE
     except (OSError, ConfigError) as error:
-        # A file of the run could not be written, or the command does not work on this system.
+        # An output file could not be written, or this system does not support the command.
         sys.stderr.write(f"chaos: {error}\n")
         return EXIT_USAGE
     except KeyboardInterrupt:
@@ -53,7 +53,7 @@ def _interrupted() -> int:
 
 
 def _act(arguments: Sequence[str] | None) -> int:
-    # These imports take half a second. In here, an interrupt during them is handled like any other.
+    # These imports take half a second. Doing them here lets `main` handle Ctrl-C during that time.
     from loguru import logger  # noqa: PLC0415 - see above
 
     from chaos.explore.command import add_explore_parser  # noqa: PLC0415 - see above
@@ -73,7 +73,7 @@ def _act(arguments: Sequence[str] | None) -> int:
     add_parser(commands)
     add_explore_parser(commands)
     options = parser.parse_args(arguments)
-    logger.remove()  # the logs of nodes are kept with their run
+    logger.remove()  # node logs go to the run's files, not to the terminal
     code: int = options.act(options)
     sys.stdout.flush()
     return code
@@ -91,7 +91,7 @@ def _restart() -> NoReturn:
 
 if __name__ == "__main__":
     if sys.argv[1:2] == ["run"] and not os.environ.get("PYTHONHASHSEED"):
-        # Application code that iterates over a set has to replay, too.
+        # Fix the hash seed, so that application code that iterates over a set is reproducible.
         os.environ["PYTHONHASHSEED"] = "0"
         _restart()
     if isinstance(sys.stdout, io.TextIOWrapper):  # on Windows, a pipe cannot encode every key

@@ -1,1 +1,1 @@
-"""Plays one scenario, simulated or on real processes, and writes the files of its run."""
+"""Runs one scenario, in the simulation or on real processes, and writes its output files."""

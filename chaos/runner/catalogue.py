@@ -1,4 +1,4 @@
-"""The scenarios that come with the project, and the command `list`, which shows them."""
+"""The built-in scenarios, and the `list` command that prints them."""
 
 import argparse
 import ast
@@ -12,12 +12,12 @@ SCENARIOS: Final = Path(__file__).parents[1] / "scenarios"
 
 
 def built_in() -> dict[str, Path]:
-    """Return the files of the built-in scenarios, in the order of their names."""
+    """Return the files of the built-in scenarios, sorted by name."""
     return {path.stem: path for path in sorted(SCENARIOS.glob("[!_]*.py"))}
 
 
 def add_list_parser(commands: "argparse._SubParsersAction[argparse.ArgumentParser]") -> None:
-    """Add the command `list`."""
+    """Add the `list` command."""
     parser = commands.add_parser(
         "list",
         help="list the built-in scenarios",

@@ -1,4 +1,4 @@
-"""What the commands that run scenarios share: argument checks, Ctrl-C and printing a run."""
+"""Shared by the commands that run scenarios: argument checks, Ctrl-C handling and output."""
 
 import argparse
 import os
@@ -30,7 +30,7 @@ CHAINS_SHOWN: Final = 3
 WAITING_SHOWN: Final = 20
 WAITS: Final = " waits at "
 SCENARIO_TASK: Final = "._guarded"
-"""End of the name of the task that plays the scenario in a virtual run."""
+"""Suffix of the name of the task that runs the scenario in a simulation."""
 DIGITS: Final = re.compile(r"\d+")
 EXIT_INTERRUPTED: Final = 128 + signal.SIGINT
 EXIT_CODES: Final = (
@@ -41,7 +41,7 @@ EXIT_CODES: Final = (
 
 
 def bad_paths(arguments: argparse.Namespace) -> str:
-    """Return why an output path cannot be written, to say so before a long run; empty: all can."""
+    """Return why an output path is not writable, or "", so that a long run can fail early."""
     if arguments.trace is not None and (why := why_no_folder(arguments.trace)):
         return f"--trace: {why}"
     if arguments.report is not None and (why := why_no_file(arguments.report)):
@@ -62,14 +62,13 @@ def rejected_if_untested(run: Run) -> Run:
 
 @contextmanager
 def ending_at_once() -> Iterator[None]:
-    """Let SIGINT end this process immediately while the block runs.
+    """Make SIGINT exit the process immediately during the block.
 
-    A simulated world lives in this process alone, so nothing has to be cleaned up. A
-    KeyboardInterrupt could be raised in any task, even in an actor, whose supervisor would take it
-    for a crash.
+    A simulation has no child processes, so there is nothing to clean up. A KeyboardInterrupt could
+    be raised in any task, including an actor, whose supervisor would treat it as a crash.
     """
     if signal.getsignal(signal.SIGINT) is not signal.default_int_handler:
-        yield  # SIGINT is ignored or has a handler of the caller's
+        yield  # SIGINT is ignored, or the caller has installed a handler
         return
     signal.signal(signal.SIGINT, _end)
     try:
@@ -83,11 +82,11 @@ def _end(_signal: int, _frame: FrameType | None) -> None:
     os._exit(EXIT_INTERRUPTED)
 
 
-# ---------------------------------------------------------------------- for people
+# ---------------------------------------------------------------------- text output
 
 
 def show(run: Run, report: Path | None = None, notes: Iterable[str] = ()) -> None:
-    """Print a run, further lines about it, and the path of its report."""
+    """Print a run's summary, the extra `notes`, and the path of its report."""
     _say(f"{run.scenario}: {run.verdict.value.upper()}")
     where = "virtual" if run.simulated else "real"
     _say(f"  seed {run.seed}, {counted(run.nodes, 'node')}, {run.duration_s:.1f} {where} seconds")
@@ -133,9 +132,9 @@ def _listed(counts: dict[str, int]) -> str:
 
 
 def folded(error: str, scenario: str) -> list[str]:
-    """Return the lines of an error, with equal ones counted.
+    """Return the lines of an error message, collapsing similar waiting tasks into a count.
 
-    Of waiting tasks, the scenario's own come first.
+    The scenario's own tasks are listed first.
     """
     lines = error.splitlines()
     of_scenario: list[str] = []
@@ -197,5 +196,5 @@ def _show_trace_command(run: Run, chain: int) -> None:
 
 
 def _say(line: str = "") -> None:
-    """Print a line; keys, names and errors in it cannot break the terminal."""
+    """Print a line, escaping any control characters from keys, names and errors."""
     sys.stdout.write(f"{harmless(line)}\n")

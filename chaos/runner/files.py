@@ -1,4 +1,4 @@
-"""Writes the files that a run leaves: traces of all nodes, their log, and the history.
+"""Writes a run's output files: the traces, the node log and the history.
 
 Traces end in `.trace` and are read with `python -m actors`; the rest is text and JSON.
 """
@@ -18,7 +18,7 @@ from chaos.world import World
 
 
 def why_no_folder(path: Path) -> str:
-    """Return why files cannot be written to a folder, which may not exist yet; empty: they can."""
+    """Return why files cannot be written to a folder that may not exist yet, or "" if they can."""
     if path.exists() and not path.is_dir():
         return f"{path} is a file; specify a folder for the traces of all nodes"
     there = next(each for each in (path, *path.absolute().parents) if each.exists())
@@ -28,7 +28,7 @@ def why_no_folder(path: Path) -> str:
 
 
 def why_no_file(path: Path) -> str:
-    """Return why a file cannot be written; empty: it can."""
+    """Return why a file cannot be written, or "" if it can."""
     if path.is_dir():
         return f"{path} is a folder; name a file"
     if not path.parent.is_dir():
@@ -43,9 +43,9 @@ def why_no_file(path: Path) -> str:
 
 
 def _why_not_in(folder: Path, path: Path) -> str:
-    """Return why a folder takes no new file; empty: it does.
+    """Return why no file can be created in `folder`, or "" if one can.
 
-    This is tried, since permissions do not show whether a file system is full or read-only.
+    This creates a file, since permissions do not show that a file system is full or read-only.
     """
     try:
         with tempfile.TemporaryFile(dir=folder):
@@ -55,10 +55,10 @@ def _why_not_in(folder: Path, path: Path) -> str:
 
 
 def keep(run: Run, folder: Path, world: World | None) -> Run:
-    """Write the files that are not those of nodes, and return the run with the folder's name."""
+    """Write the client and fault traces and `run.json`; return the run with `trace_dir` set."""
     folder.mkdir(parents=True, exist_ok=True)
     for old in folder.glob("*.trace"):
-        old.unlink()  # of an earlier run: the trace reader would mix them
+        old.unlink()  # left by an earlier run; the trace reader would merge it with this one
     if world:
         for trace in world.traces.logs(run.events, run.duration_s):
             write_ring(trace, folder / f"{trace.node}.trace")
@@ -68,7 +68,7 @@ def keep(run: Run, folder: Path, world: World | None) -> Run:
 
 
 def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str], end_s: float) -> None:
-    """Add the traces and the log of simulated nodes, whose run has ended at `end_s`."""
+    """Write the traces and log of the simulated nodes; `end_s` is when the run ended."""
     numbers: Counter[str] = Counter()
     for life in lives:
         name = life.node.config.node_id
@@ -78,7 +78,7 @@ def keep_lives(folder: Path, lives: Iterable[Life], log: Sequence[str], end_s: f
 
 
 def _trace_of(life: Life, end_s: float) -> TraceLog:
-    """Return the trace of one boot: its ring buffer, or more if the cluster kept more."""
+    """Return the trace of one boot: the records kept by the cluster, or else its ring buffer."""
     trace = life.node.system.trace
     log = TraceLog(
         trace.node,
@@ -90,7 +90,7 @@ def _trace_of(life: Life, end_s: float) -> TraceLog:
     )
     for record in life.ring if life.records is None else life.records:
         _, at_s, kind, actor, *_ = record
-        # The end of a run cuts all links, which is no part of its story.
+        # Ending the run closes all links. Keep these events out of the `story` timeline.
         if not (at_s >= end_s and kind == Kind.DECISION and actor.endswith("/peers")):
             log.append(record)
     return log

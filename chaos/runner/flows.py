@@ -1,7 +1,7 @@
 """Turns recorded frames into flows for the report: sender, receiver and messages.
 
-Frames are kept as bytes during a run; only the ones to show are decoded: those around violations
-and the last ones.
+Frames are kept as bytes during a run. Only those that the report shows are decoded: the frames
+around violations and at the end of the run.
 """
 
 from collections.abc import Iterable, Mapping, Sequence
@@ -40,7 +40,7 @@ def flows_of(
     """Decode the frames around the violations, and the last ones; at most `FLOWS_MAX`.
 
     Args:
-        frames: all frames, in order of time.
+        frames: all frames, in chronological order.
         violations: the violations, with the operations that contradict each other.
         history: the history of the same run.
         sessions: the upper half of the trace ids of each client.
@@ -62,7 +62,7 @@ def flows_of(
 def _window(violation: Violation, history: History) -> tuple[float, float]:
     operations = violation.operations
     if violation.key and not operations:
-        # Owners hold different replicas. The last write matters, not the time of the comparison.
+        # The replicas differ. Show the last write, not the time at which they were compared.
         operations = tuple(each for each in history.of_key(violation.key) if each.is_write)[-1:]
     moments = [each.invoke_s for each in operations] + [each.complete_s for each in operations]
     moments = moments or [violation.at_s]
@@ -70,7 +70,7 @@ def _window(violation: Violation, history: History) -> tuple[float, float]:
 
 
 class _Reader:
-    """Decodes frames, and remembers the client requests of each coordinator's rounds."""
+    """Decodes frames, and tracks which client requests each round serves, to attribute replies."""
 
     def __init__(self, sessions: Mapping[str, int]) -> None:
         self._sessions = sessions

@@ -8,9 +8,9 @@ from cluster.parsing.option_table import Option, options_of
 
 
 def by_field(options: Mapping[str, Any]) -> dict[str, Any]:
-    """Return the options under the names of their fields; of two names for one, the later wins.
+    """Return the options keyed by field name. If two names mean the same field, the later wins.
 
-    Names of fields and unknown names stay as they are.
+    Field names and unknown names are passed through unchanged.
 
     Raises:
         ConfigError: a node would refuse a value.
@@ -27,7 +27,7 @@ def by_field(options: Mapping[str, Any]) -> dict[str, Any]:
 
 
 def _as_text(option: Option, value: Any) -> str:
-    """Check a value as that of a TOML file, and write it as on a command line."""
+    """Validate a value as if it came from a TOML file, and return its command-line form."""
     written = value if isinstance(value, list | tuple) else [value]
     option.value(written, option.key)
     if value is False and not option.switch:

@@ -1,8 +1,8 @@
-"""One run of a scenario on real node processes, from their start to the files that it leaves.
+"""Runs a scenario on real node processes.
 
-The nodes are started with `--chaos` and a trace each. They end with the run, whatever ends it: an
-error of the scenario, Ctrl-C, or SIGKILL of this process. Their logs, traces and the history are
-kept if the run failed, or on demand.
+Each node is started with `--chaos` and its own trace file. The nodes always exit with the run, even
+after a scenario error, Ctrl-C or SIGKILL of this process. Logs, traces and the history are kept if
+the run failed, or on request.
 """
 
 import shutil
@@ -32,12 +32,12 @@ from cluster.plugins import StreamTransport
 
 NODES_MAX: Final = 15
 HORIZON_S: Final = 3600.0
-"""Seconds after which a run is ended as not live."""
+"""Seconds after which a run is aborted as a liveness failure."""
 VIRTUAL_NODES_DEFAULT: Final = 256
 OURS: Final = frozenset(
     ("node_id", "bind", "advertise", "seeds", "bootstrap_expect", "http", "trace", "chaos")
 )
-"""Options that the run sets itself."""
+"""Options that the runner sets, and a scenario may not."""
 
 
 def run_processes(
@@ -50,16 +50,16 @@ def run_processes(
     trace: bool = False,
     horizon_s: float = HORIZON_S,
 ) -> Run:
-    """Play a scenario on real processes; the seed decides what clients do, not when.
+    """Run a scenario on real processes. The seed determines what clients do, but not the timing.
 
     Args:
-        scenario: the scenario.
-        seed: seeds all choices.
-        nodes: number of nodes; None: as many as the scenario wants.
-        options: options of all nodes, over those of the scenario.
-        trace_dir: where a failed run leaves traces, logs and its history; None: nowhere.
-        trace: leave them whether or not the run failed.
-        horizon_s: most seconds that the run may take.
+        scenario: the scenario to run.
+        seed: the source of all random choices.
+        nodes: the number of nodes; None uses the scenario's.
+        options: node options that override the scenario's.
+        trace_dir: where to keep the traces, logs and history of a failed run; None discards them.
+        trace: keep these files even if the run passed.
+        horizon_s: the time limit of the run, in seconds.
 
     Raises:
         KeyboardInterrupt: the run was interrupted; all its processes have ended.
@@ -78,7 +78,7 @@ def flags_of(options: Mapping[str, Any]) -> list[str]:
     """Convert the options of a scenario to command-line arguments of a node.
 
     Raises:
-        ScenarioError: there is no such option, or the run sets it itself.
+        ScenarioError: an option is unknown, or reserved for the runner.
         ConfigError: a node would refuse a value.
     """
     table = {each.field: each for each in options_of(Config)}
@@ -105,7 +105,7 @@ class _ProcessStage(ScenarioStage):
     _counters: Mapping[str, float] = {}
 
     def play(self, folder: Path, horizon_s: float) -> None:
-        """Play the whole run; errors become its verdict."""
+        """Run the scenario, and record any error as its verdict."""
         try:
             flags = flags_of(self._options)
             with awaited(self._scenario.path):
@@ -118,7 +118,7 @@ class _ProcessStage(ScenarioStage):
             self.fail(*judged(error, self._scenario.path))
 
     async def _run(self, flags: list[str], folder: Path, horizon_s: float) -> None:
-        """Start the nodes, play the scenario, and end the nodes."""
+        """Start the nodes, run the scenario, and stop the nodes."""
         if not 1 <= self._nodes <= NODES_MAX:
             raise ScenarioError(f"a run on processes needs 1 to {NODES_MAX} nodes: {self._nodes}")
         values = checked_options(self._nodes, by_field(self._options))
@@ -156,7 +156,7 @@ class _ProcessStage(ScenarioStage):
         self._counters = await world.counters()
 
     async def _played(self, world: ProcessWorld) -> None:
-        """Play the scenario, then sample once more, so that crashes of the last second are seen."""
+        """Run the scenario, then take a final sample to catch crashes in its last second."""
         try:
             await self._scenario.play(world)
         except Exception:
@@ -167,7 +167,7 @@ class _ProcessStage(ScenarioStage):
         await world.take_samples()
 
     def result(self) -> Run:
-        """Return the run with its outcome and all that was recorded."""
+        """Return the run with its verdict and recorded data."""
         ended_s = self.world.ended_s if self.world else 0.0
         run = self.as_run(ended_s, simulated=False, counters=dict(self._counters))
         return attrs.evolve(run, command=f"{run.command} --processes")

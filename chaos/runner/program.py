@@ -1,4 +1,4 @@
-"""The name of this program, for its usage and for the commands that it prints."""
+"""The name of this program, for usage messages and the commands that it suggests."""
 
 import sys
 from typing import Final
@@ -9,5 +9,5 @@ AS_COMMAND: Final = "hypercache chaos"
 
 
 def program() -> str:
-    """Return the words with which this program was called."""
+    """Return the command by which this program was invoked."""
     return AS_COMMAND if sys.argv[:1] == [AS_COMMAND] else AS_MODULE

@@ -1,8 +1,8 @@
-"""Loads a scenario, and plays one simulated run of it from a seed.
+"""Loads a scenario and runs it once in the simulation, from a seed.
 
 A scenario is a Python file with `async def scenario(world)`, or any other callable that takes a
-world. However it ends, `run_simulated` returns a `Run`. Its verdict distinguishes mistakes of the
-scenario, failures of the product, and runs that did not end.
+world. `run_simulated` returns a `Run` however the scenario ends. Its verdict distinguishes mistakes
+in the scenario, product failures, and runs that did not finish.
 """
 
 import difflib
@@ -46,13 +46,13 @@ from cluster.errors import ConfigError, WrongContext
 
 NODES_DEFAULT: Final = 5
 HORIZON_S: Final = 4 * 3600.0
-"""Virtual seconds after which a run is ended as not live."""
+"""Virtual seconds after which a run is aborted as a liveness failure."""
 BOOTS_MAX: Final = 4
-"""Most boots of a node, as the process of a real one allows."""
+"""Maximum number of boots per node start, as in a real node process."""
 LOG_LINES_KEPT: Final = 20_000
 TRACEBACKS_MAX: Final = 5
 NOT_TRIO: Final = re.compile("no running event loop|no current event loop|unrecognized yield")
-"""How code for asyncio fails on trio."""
+"""Matches the errors that asyncio code raises when it runs on trio."""
 TRANSPORT_IGNORED: Final = "the simulation ignores the option transport; use --processes to test it"
 
 Play = Callable[[World], Awaitable[object]]
@@ -64,14 +64,14 @@ class BadScenario(ScenarioError):
 
 @attrs.frozen
 class Scenario:
-    """A function to play in a world, with the cluster that it wants.
+    """A scenario function, and the cluster that it needs.
 
     Attributes:
-        name: a name for people.
+        name: the name shown in output.
         play: called with the world.
         path: its file; empty if it has none.
-        nodes: number of nodes, unless the command gives one.
-        options: options of its nodes.
+        nodes: the number of nodes, unless the command line overrides it.
+        options: the options of all nodes.
     """
 
     name: str
@@ -84,8 +84,8 @@ class Scenario:
 def load(path: str | Path) -> Scenario:
     """Load a scenario from its file, or by the name of one in `chaos/scenarios`.
 
-    The module may define `NODES` (how many) and `OPTIONS` (of all nodes). As with
-    `python FILE`, it can import the modules beside it.
+    The module may define `NODES` (the number of nodes) and `OPTIONS` (node options). As with
+    `python FILE`, it can import modules from its own folder.
 
     Raises:
         BadScenario: there is no such file, it does not load, or it defines no `scenario`.
@@ -145,18 +145,18 @@ def run_simulated(
     horizon_s: float = HORIZON_S,
     on_error: Callable[[BaseException], object] | None = None,
 ) -> Run:
-    """Play a scenario under virtual time; equal arguments give equal runs.
+    """Run a scenario in virtual time. The same arguments always produce the same run.
 
     Args:
-        scenario: the scenario.
-        seed: seeds everything random.
-        nodes: number of nodes; None: as many as the scenario wants.
-        options: options of all nodes, over those of the scenario.
-        trace_dir: where a failed run leaves traces, log and history; None: nowhere.
-        trace: keep more of the traces, and leave them whether or not the run failed.
+        scenario: the scenario to run.
+        seed: the source of all randomness.
+        nodes: the number of nodes; None uses the scenario's.
+        options: node options that override the scenario's.
+        trace_dir: where to keep the traces, log and history of a failed run; None discards them.
+        trace: record longer traces, and keep the files even if the run passed.
         flows: keep frames, for the report.
-        buggify_sites: buggify sites of the product that are on.
-        horizon_s: most virtual seconds that the run may take.
+        buggify_sites: the buggify sites to enable.
+        horizon_s: the time limit of the run, in virtual seconds.
         on_error: receives the exception that ended the run, if any.
     """
     stage = _SimulatedStage(
@@ -182,18 +182,19 @@ def awaited(path: str) -> Iterator[None]:
     """Raise if a scenario forgets an `await` within the block.
 
     Raises:
-        NeverAwaited: it did; any other error is likely to be a consequence.
+        NeverAwaited: an `await` is missing. This replaces any other error, which it probably
+            caused.
     """
     file = Path(path).resolve() if path else None
     depth = sys.get_coroutine_origin_tracking_depth()
     failure: Exception | None = None
     with warnings.catch_warnings(record=True) as caught:
         warnings.filterwarnings("always", message=r"(?s)coroutine .* was never awaited")
-        if file is not None:  # origins make every coroutine dearer
+        if file is not None:  # origin tracking slows down every coroutine
             sys.set_coroutine_origin_tracking_depth(1)
         try:
             yield
-        except Exception as error:  # noqa: BLE001 - raised below, unless it is explained
+        except Exception as error:  # noqa: BLE001 - raised below, or chained to NeverAwaited
             failure = error
         finally:
             sys.set_coroutine_origin_tracking_depth(depth)
@@ -214,7 +215,7 @@ def awaited(path: str) -> Iterator[None]:
 
 
 class ScenarioStage:
-    """One run, during it and afterwards, in either kind of world."""
+    """The state and result of one run, in the simulation or on real processes."""
 
     world: World | None = None
     """None until the nodes have started."""
@@ -235,12 +236,12 @@ class ScenarioStage:
         self._error = error
 
     def is_worth_keeping(self, run: Run) -> bool:
-        """Whether the run left something to look at; after a usage error, only if nodes ran."""
+        """Whether to keep the files: the run failed and, for a usage error, had started nodes."""
         begun = self.world is not None
         return begun if run.verdict is Verdict.USAGE else run.verdict is not Verdict.HELD
 
     def as_run(self, ended_s: float, **more: Any) -> Run:
-        """Build the `Run`: how it ended and, if there was a world, what it recorded."""
+        """Build the `Run` from the verdict and, if the nodes started, the world's recorded data."""
         run = Run(
             scenario=self._scenario.name,
             seed=self._seed,
@@ -256,7 +257,7 @@ class ScenarioStage:
         world.history.close(ended_s)
         violations = tuple(world.violations)
         verdict = self._verdict
-        # If the scenario has failed, violations are the likely cause.
+        # Violations take precedence over a scenario failure, which they probably caused.
         if not verdict or (violations and verdict is Verdict.FAILED):
             verdict = verdict_of(violations)
         return attrs.evolve(
@@ -276,7 +277,7 @@ class ScenarioStage:
 
 
 class _SimulatedStage(ScenarioStage):
-    """One run under virtual time."""
+    """One run in virtual time."""
 
     def __init__(
         self,
@@ -293,7 +294,7 @@ class _SimulatedStage(ScenarioStage):
         self.cluster: SimulatedCluster | None = None
         self.lines: list[str] = []
         self.end_s = math.inf
-        """When the scenario has ended, and the nodes were cancelled."""
+        """The time at which the scenario ended and the nodes were cancelled."""
         self.world: SimulatedWorld | None = None
         self._buggify_sites = buggify_sites
         self._keep_frames = keep_frames
@@ -302,7 +303,7 @@ class _SimulatedStage(ScenarioStage):
         """Failures during bootstrap, before there was a world."""
 
     def log(self, message: Any) -> None:
-        """Keep a log line of a node; a sink of loguru."""
+        """Record a node's log line. This is a loguru sink."""
         if self.cluster is not None and len(self.lines) < LOG_LINES_KEPT:
             record = message.record
             node = record["extra"].get("node", "")
@@ -313,7 +314,7 @@ class _SimulatedStage(ScenarioStage):
             self.lines.append(f"{at_s:.6f} {node} {level} {record['message']}")
 
     def play(self, horizon_s: float) -> BaseException | None:
-        """Play the whole run. An exception becomes its verdict, and is returned."""
+        """Run the scenario. Record an exception as its verdict, and return that exception."""
         handler = logger.add(self.log, format="{message}", level="DEBUG")
         try:
             with awaited(self._scenario.path):
@@ -376,7 +377,7 @@ class _SimulatedStage(ScenarioStage):
         finally:
             world.check_all()
         for name in world.up():
-            await replicator_counters(cluster.lives[name])  # the life keeps them for `result`
+            await replicator_counters(cluster.lives[name])  # cached in the `Life` for `result`
 
     def _actor_crashed(self, node: str, report: CrashReport) -> None:
         if self.world is None:
@@ -397,10 +398,10 @@ class _SimulatedStage(ScenarioStage):
             Violation(property=NO_CRASH, text=text, at_s=at_s, nodes=(node,))
         )
 
-    # ------------------------------------------------------------------ what is left
+    # ------------------------------------------------------------------ the result
 
     def result(self) -> Run:
-        """Return the run with its outcome and all that was recorded."""
+        """Return the run with its verdict and recorded data."""
         cluster = self.cluster
         world = self.world
         run = self.as_run(world.now_s() if world else 0.0, simulated=True)
@@ -417,7 +418,7 @@ class _SimulatedStage(ScenarioStage):
 def command_of(scenario: Scenario, seed: int, nodes: int, options: Mapping[str, Any]) -> str:
     """Return the command that repeats a run in simulation.
 
-    Options of the scenario itself are left out.
+    Options that the scenario already sets are omitted.
     """
     parts = [f"{program()} run", shlex.quote(scenario.path or scenario.name)]
     parts += [f"--seed {seed}", f"--nodes {nodes}"]
@@ -435,9 +436,10 @@ def _digest(cluster: SimulatedCluster, world: SimulatedWorld) -> str:
 
 
 def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
-    """Return the verdict for an exception, and its text.
+    """Return the verdict and error message for an exception.
 
-    That includes `sys.exit` and the failures of pytest, which are no `Exception`. Ctrl-C is raised.
+    This also covers `sys.exit` and pytest failures, which do not derive from `Exception`.
+    KeyboardInterrupt is re-raised.
     """
     if BaseExceptionGroup("", [error]).subgroup(KeyboardInterrupt):
         raise KeyboardInterrupt from None
@@ -466,7 +468,7 @@ def judged(error: BaseException, path: str) -> tuple[Verdict, str]:
 
 
 def _traceback_of(error: BaseException) -> str:
-    """Return a new line and the traceback from the user's first frame on; empty without one."""
+    """Return a newline and the traceback from the first frame of user code, if there is one."""
     if isinstance(error, BaseExceptionGroup):
         return "".join(dict.fromkeys(map(_traceback_of, error.exceptions[:TRACEBACKS_MAX])))
     step = error.__traceback__
@@ -477,14 +479,14 @@ def _traceback_of(error: BaseException) -> str:
 
 
 def _unwrapped(error: BaseException) -> BaseException:
-    """Remove the groups that nurseries have put around a single exception."""
+    """Remove the exception groups that nurseries have wrapped around a single exception."""
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]
     return error
 
 
 def _error_line(error: BaseException, path: str) -> str:
-    """Describe an error in one line, after the innermost place in the scenario that led to it."""
+    """Describe an error in one line, prefixed with its innermost location in the scenario."""
     text = f"{type(error).__name__}: {error}".removesuffix(": ")
     if isinstance(error, SyntaxError):
         return text

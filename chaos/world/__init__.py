@@ -1,9 +1,9 @@
-"""The world of a scenario: nodes, clients, faults, and the checks at the end.
+"""The scenario API: nodes, clients, faults and checks.
 
-A scenario is `async def scenario(world)`. The same one runs simulated, with virtual time and all
-randomness from a seed, and on real processes. `World` is the interface of both, and all that a
-scenario may use. Plain calls start a fault immediately and return a handle; calls that take time
-are awaited.
+A scenario is `async def scenario(world)`. The same code runs on real processes and in the
+simulation, where time is virtual and all randomness derives from the seed. `World` is its only
+interface to either. Synchronous methods start a fault immediately and return a handle; methods that
+take time are async.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Iterator
@@ -71,14 +71,14 @@ class World(Application, OpenLoads, Changes, Settling):
     """
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
-        """Take over running nodes; see `WorldBase`."""
+        """Wrap nodes that are already running; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._down_events: Final[dict[str, int]] = {}
         self._stopping: Final[set[str]] = set()
-        """Nodes that count as stopped, but still run until their shutdown has ended."""
+        """Nodes that are marked as stopped, but are still shutting down."""
         self._has_reported_unseen = False
 
-    if not TYPE_CHECKING:  # type checkers find such mistakes only without this method
+    if not TYPE_CHECKING:  # `__getattr__` would hide misspelled names from type checkers
 
         def __getattr__(self, name: str) -> NoReturn:
             __tracebackhide__ = True
@@ -96,7 +96,7 @@ class World(Application, OpenLoads, Changes, Settling):
         await self.confirmed()
         await trio.sleep(seconds)
 
-    # ------------------------------------------------------------------ lives of nodes
+    # ------------------------------------------------------------------ node lifecycle
 
     async def crash(self, node: str) -> None:
         """Kill a node or worker like SIGKILL: no cleanup runs, and its memory is lost."""
@@ -126,7 +126,7 @@ class World(Application, OpenLoads, Changes, Settling):
     ) -> None:
         await self.confirmed()
         await self.take_evictions()
-        self.node(node, UP, PAUSED)  # something else may have ended it meanwhile
+        self.node(node, UP, PAUSED)  # another task may have stopped it in the meantime
         self.evictions.ended(node)
         self._to_state(node, state)
         self._down_events[node] = self.event("node", text, node, lasting=True)
@@ -188,7 +188,7 @@ class World(Application, OpenLoads, Changes, Settling):
         raise NotPossible(f"node {self.node(node)} has no simulated disk")
 
     async def disk_works(self, node: str) -> None:
-        """Wait until a node could start: with `--fsync-interval 0` it ends while its disk fails."""
+        """Wait until a node can start. With `--fsync-interval 0`, it exits if its disk fails."""
         self.node(node)
         await self.confirmed()
 
@@ -196,7 +196,7 @@ class World(Application, OpenLoads, Changes, Settling):
         """Start another node and return its name; it holds no keys until the ring changes.
 
         Args:
-            node: its name; empty: `n` and the next number.
+            node: its name; by default, `n` and the next free number.
         """
         if node in self.states:
             raise NotPossible(f"node {node} already exists")
@@ -217,14 +217,14 @@ class World(Application, OpenLoads, Changes, Settling):
                 self._set_skew(node, self._skew_of(node))
 
     async def status(self, node: str) -> Any:
-        """Return a node's answer to the topic `status`: identity, ring, readiness, clock, sizes."""
+        """Return a node's `status`: its identity, ring, readiness, clock and sizes."""
         await self.confirmed()
         return await self.ask(self.node(node), "status")
 
     # ------------------------------------------------------------------ load
 
     def workload(self, **options: Any) -> Workload:
-        """Run clients while a block runs: `async with world.workload(rate=100): ...`.
+        """Run clients during a block: `async with world.workload(rate=100): ...`.
 
         Args:
             options: fields of `chaos.clients.workload.WorkloadPlan`.
@@ -266,7 +266,7 @@ class World(Application, OpenLoads, Changes, Settling):
             subscriber = Subscriber(name, link, self._recorder, is_pattern=bool(number % 2))
             await subscriber.listen(stopping)
 
-    # ------------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------------ checks
 
     def check_all(self) -> None:
         """Check everything that has happened so far, and record violations.
@@ -295,7 +295,7 @@ class World(Application, OpenLoads, Changes, Settling):
         self._check_bounds()
 
     def _restarts_s(self) -> Iterator[float]:
-        """Yield the times at which nodes were restarted that may have forgotten writes."""
+        """Yield the time of each restart in which a node may have lost writes."""
         known: set[str] = set()
         for at_s, node, state in self.members:
             if state == STARTING and node in known and not self._keeps_everything(node):
@@ -303,7 +303,7 @@ class World(Application, OpenLoads, Changes, Settling):
             known.add(node)
 
     def _keeps_everything(self, node: str) -> bool:
-        """Whether a node has all that it has acknowledged, also after a crash."""
+        """Whether a node keeps every acknowledged write, even after a crash."""
         self.node(node)
         return False
 
@@ -314,7 +314,7 @@ class World(Application, OpenLoads, Changes, Settling):
         self._check_transactions(is_undisturbed=True)
 
     def _check_bounds(self) -> None:
-        """Check the sampled gauges against their limits, and note once which were never sampled."""
+        """Check the sampled gauges against their limits, and report missing gauges once."""
         seen = {gauge for sample in self.samples for gauge in sample.gauges}
         limits = {gauge: limit for gauge, limit in LIMITS.items() if gauge in seen}
         baseline = {gauge: limit for gauge, limit in BASELINE.items() if gauge in seen}

@@ -1,8 +1,8 @@
 """Checks that no Redis command waits for an owner that its node cannot reach.
 
-A machine that falls silent closes no connection. So each part of a node that chooses among owners
-has to follow the failure detector, or its first request to that machine waits until the deadline.
-That is why no command is repeated here.
+A host that fails silently does not close its connections. Any code that chooses among owners must
+therefore consult the failure detector, or its first request to that host waits until the deadline.
+Commands are never retried here, because a retry would hide that wait.
 """
 
 from typing import Final
@@ -13,17 +13,17 @@ from chaos.world import World
 from cluster.errors import ClusterError
 
 ANSWER_S: Final = 0.9
-"""Seconds that a command may take: less than a client needs to notice a silent node by itself."""
+"""Time limit of a command, in seconds: less than a client needs to detect a silent node itself."""
 KEYS_TRIED_MAX: Final = 200
-"""Keys to try in search of one whose first owner is the absent node."""
+"""Maximum number of keys to try when looking for one whose primary is the absent node."""
 NODES_MAX: Final = 3
-"""Most nodes whose port is tried."""
+"""Maximum number of nodes to check."""
 
 
 async def demand_commands_without(world: World, away: str) -> None:
-    """Report a command that fails or waits at a node which reaches all members but one.
+    """Report a violation if a command fails or times out at a node that misses only `away`.
 
-    No other fault may be left, and the other nodes have to be a majority of the owners of each key.
+    No other fault may be active, and the remaining nodes must include a quorum for every key.
     """
     nodes = [node for node in world.up() if await _misses_only(world, node, away)]
     key = await _key_of(world, nodes[0], away) if nodes else None
@@ -39,14 +39,14 @@ async def demand_commands_without(world: World, away: str) -> None:
 
 
 async def _misses_only(world: World, node: str, away: str) -> bool:
-    """Whether a node is ready, and reaches all members but this one."""
+    """Whether a node is ready and sees every member except `away` as alive."""
     members = (await world.ask(node, "members"))["members"]
     absent = [each["id"] for each in members if each["state"] != "alive"]
     return absent == [away] and bool((await world.ask(node, "status"))["ready"])
 
 
 async def _key_of(world: World, node: str, owner: str) -> str | None:
-    """Return an unused key with this first owner, by the ring of a node."""
+    """Return an unused key whose primary is `owner`, according to the ring at `node`."""
     for number in range(KEYS_TRIED_MAX):
         key = f"absent-{number}"
         if (await world.ask(node, "ring", key=key))["owners"][0] == owner:
@@ -55,7 +55,7 @@ async def _key_of(world: World, node: str, owner: str) -> str | None:
 
 
 async def _fault_at(node: str, link: RedisLink, key: str) -> str:
-    """Describe the first command that fails at a node; empty if all succeed."""
+    """Describe the first command that fails at a node, or return "" if all succeed."""
     commands: list[Command] = [
         ["DEL", key],
         ["SET", key, 1, "NX"],

@@ -1,8 +1,8 @@
-"""The base of every world: its nodes, clients and events, and the hooks that differ.
+"""The base class of every world: nodes, clients, events, and hooks for the implementations.
 
-Simulated worlds and those of real processes share everything but the abstract methods here. A world
-knows its nodes and clients by name and state. It keeps the history, the events and the violations
-found. Times are seconds since the start of the run.
+A world tracks its nodes and clients by name, and records the history, events and violations. The
+simulation and real processes differ in how they implement the hooks. Times are seconds since the
+start of the run.
 """
 
 import abc
@@ -35,7 +35,7 @@ from cluster.errors import ClusterError, Unavailable
 from cluster.net.simulation.fault_rules import FaultRule
 
 Stop = Callable[[], None]
-"""Ends a fault; calling it again does no harm."""
+"""An idempotent function that ends a fault."""
 
 UP: Final = "up"
 PAUSED: Final = "paused"
@@ -44,16 +44,16 @@ STOPPED: Final = "stopped"
 FAILED: Final = "failed"
 STARTING: Final = "starting"
 UNREACHABLE: Final = "unreachable"
-"""A state in `members` only: the node is up, but no other node reaches it."""
+"""Used only in `members`: the node is up, but no other node can reach it."""
 
 RING: Final = "ring"
-"""The control topic for the ring, and the kind of event that a ring change is."""
+"""The name of the ring's control topic, and the event kind of a ring change."""
 
 CONNECT_PATIENCE_S: Final = 30.0
 CONNECT_AGAIN_S: Final = 0.1
 
 SYNC_INTERVAL_S: Final = 10.0
-"""Longest time between two comparisons of replicas, unless the run sets another one."""
+"""Default for the maximum interval between anti-entropy comparisons, in seconds."""
 
 
 @attrs.frozen(kw_only=True)
@@ -62,7 +62,7 @@ class DiskFault:
 
     Attributes:
         delay_s: seconds that each access takes.
-        error: number of the error with which it ends; 0: none.
+        error: the errno with which each access fails; 0 for none.
         is_lost: whether all files are gone.
     """
 
@@ -76,9 +76,9 @@ class HeldPages:
     """How the pages of an ordered database differ from its last commit.
 
     Attributes:
-        missing: those that it refers to, but that cannot be read.
-        unused: the replicas of those that it does not refer to.
-        has_checkpoint_ahead: whether its leader is still going to write changes into pages.
+        missing: pages that the commit references but that cannot be read.
+        unused: replicas of pages that the commit does not reference.
+        has_checkpoint_ahead: whether the leader has a checkpoint still to write.
     """
 
     missing: list[str]
@@ -92,7 +92,7 @@ class DifferingLeaf:
 
     Attributes:
         owners: the two nodes.
-        leaf: its number among the leaves of all partitions.
+        leaf: its index among the leaves of all partitions.
         difference: the XOR of both digests. It stays the same while the same records differ.
     """
 
@@ -102,19 +102,19 @@ class DifferingLeaf:
 
 
 class WorldBase(abc.ABC):
-    """Names, states, events and hooks; see the module."""
+    """The state and hooks that all parts of `World` share."""
 
     simulated: ClassVar[bool]
     slowness: ClassVar[float] = 1.0
-    """Factor for time limits: real processes also wait for a processor."""
+    """Multiplier for timeouts, since real processes may have to wait for a CPU."""
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
-        """Create a world with these nodes, which run and reach each other already.
+        """Create a world from nodes that are already running and connected to each other.
 
         Args:
             seed: the source of all randomness.
             nodes: `n1`, `n2`, ...
-            nursery: runs tasks beside the scenario; it is cancelled at the end.
+            nursery: runs background tasks, and is cancelled when the scenario ends.
         """
         self.seed: Final = seed
         self.history: Final = History()
@@ -122,44 +122,43 @@ class WorldBase(abc.ABC):
         self.events: Final[list[RunEvent]] = []
         self.traces: Final = RunTraces()
         self.samples: Final[list[GaugeSample]] = []
-        """Gauges of each node, once a second."""
+        """The gauges of each node, sampled once a second."""
         self.memory_samples: Final[list[MemorySample]] = []
-        """The memory of each simulated node, once a second."""
+        """The memory use of each simulated node, sampled once a second."""
         self.members: Final[list[tuple[float, str, str]]] = []
         """Each change of a node's state: its time, the node, and the new state."""
         self.states: Final[dict[str, str]] = {}
-        """All nodes so far, by name: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`.
-        """
+        """Each node's state: `up`, `paused`, `crashed`, `stopped`, `failed` or `starting`."""
         self.clients: Final[list[str]] = []
         self._own_clients: Final[set[str]] = set()
-        """Those whose calls are steps of the scenario, and not a load beside it."""
+        """Clients that the scenario calls directly, as opposed to those of a background load."""
         self.planned: Final[list[Planned]] = []
-        """The plans of the ring changes that this world has begun."""
+        """The plans of the ring changes that the scenario has started."""
         self.at_rest: AtRest | None = None
-        """The replicas of each node after these changes, once the cluster was at rest."""
+        """The replica distribution after those changes, as recorded by `settle`."""
         self.evictions: Final = Evictions()
         self.may_evict = False
-        """Whether nodes may reach a memory limit, so that they are asked for their evictions."""
+        """Whether nodes may reach a memory limit, and so must be polled for evictions."""
         self.has_disks = False
         """Whether nodes have disks, so that they are not empty after a restart."""
         self.has_redis = False
         """Whether nodes serve Redis clients."""
         self.begins_readonly = False
-        """Whether their connections begin as if they had sent READONLY."""
+        """Whether Redis connections start in READONLY mode."""
         self.sync_interval_s = SYNC_INTERVAL_S
-        """The longest time between two comparisons of replicas."""
+        """The maximum interval between anti-entropy comparisons, in seconds."""
         self.clock_error_ms = 0
         """The largest error of any wall clock so far, in milliseconds."""
         self._recorder: Final = Recorder(self.history, self.now_s)
         self.recorded: Final = self._recorder.transactions
-        """The transactions of the clients of ordered databases."""
+        """The recorded transactions on ordered databases."""
         self._nursery: Final = nursery
         self._reported: Final[set[tuple[str, str]]] = set()
         for name in nodes:
             self.states[name] = UP
             self.members.append((0.0, name, UP))
 
-    # ------------------------------------------------------------------ who is there
+    # ------------------------------------------------------------------ nodes and names
 
     @property
     def nodes(self) -> tuple[str, ...]:
@@ -176,7 +175,7 @@ class WorldBase(abc.ABC):
         return [name for name, state in self.states.items() if state == UP]
 
     def someone(self) -> str:
-        """Return a node that can be asked.
+        """Return the first node that is up.
 
         Raises:
             Unavailable: none is up.
@@ -195,7 +194,7 @@ class WorldBase(abc.ABC):
         return [*self.states, *self.clients]
 
     def select(self, names: Names) -> Selection:
-        """Check names and patterns.
+        """Validate names and patterns, and return them as a `Selection`.
 
         Raises:
             UnknownName: one of them matches nothing.
@@ -203,7 +202,7 @@ class WorldBase(abc.ABC):
         return select(names, self.everyone())
 
     def node(self, name: str, *states: str) -> str:
-        """Check the name of one node, and that it is in one of these states, if any are given.
+        """Return `name` after checking that the node exists and is in one of `states`, if given.
 
         Raises:
             UnknownName: there is no such node.
@@ -222,14 +221,14 @@ class WorldBase(abc.ABC):
             self.states[name] = state
             self.members.append((self.now_s(), name, state))
 
-    # ------------------------------------------------------------------ what happened
+    # ------------------------------------------------------------------ events and violations
 
     def moment_s(self) -> float:
-        """Return the time, later than any that the history has recorded so far."""
+        """Return the current time, adjusted to be later than any time in the history."""
         return self.history.moment(self.now_s())
 
     def calls_so_far(self) -> int:
-        """Return a number that rises with every call of any client."""
+        """Return a counter that increases with every client call."""
         return len(self.history.operations) + len(self.recorded) + self.traces.outcomes.total()
 
     def event(self, kind: str, text: str, *subjects: str, lasting: bool = False) -> int:
@@ -247,7 +246,7 @@ class WorldBase(abc.ABC):
         self.events[number] = attrs.evolve(event, end_s=self.now_s(), text=text or event.text)
 
     def found(self, violations: list[Violation]) -> None:
-        """Add violations, each property once for each key."""
+        """Record violations, at most one per property and key (or text, if there is no key)."""
         for each in violations:
             subject = (each.property, each.key or each.text)
             if subject not in self._reported:
@@ -255,13 +254,13 @@ class WorldBase(abc.ABC):
                 self.violations.append(each)
 
     def node_failed(self, node: str, reason: str) -> None:
-        """Report that a node has ended without a fault."""
+        """Report that a node exited although no injected fault explains it."""
         self._to_state(node, FAILED)
         self.event("node", f"{node} failed: {reason}", node)
         self.product_failed(node, f"node {node} exited unexpectedly: {reason}")
 
     def product_failed(self, node: str, text: str) -> None:
-        """Report that a part of the product crashed without a fault."""
+        """Report a crash in the product that no injected fault explains."""
         self.found([Violation(property=NO_CRASH, text=text, at_s=self.now_s(), nodes=(node,))])
 
     # ------------------------------------------------------------------ clients
@@ -291,9 +290,9 @@ class WorldBase(abc.ABC):
             level: default level of its operations: ONE, QUORUM, ALL or LINEARIZABLE.
             timeout_s: default timeout of its operations, in seconds.
             patience_s: how long to try to connect, in seconds.
-            name: a name from `new_client`; empty: a new one.
+            name: a name from `new_client`; by default, a new one.
             near_s: near cache lease in seconds; 0 disables it.
-            direct: whether it uses the direct path; None: the client decides.
+            direct: whether it uses the direct path; by default, the client decides.
             host: the near cache that it shares with other clients; `near_s` is then its `age`.
 
         Raises:
@@ -326,7 +325,7 @@ class WorldBase(abc.ABC):
         """Connect a real trio client. Its calls are traced, but only your assertions check them.
 
         Args:
-            name: a name from `new_client`; empty: a new one.
+            name: a name from `new_client`; by default, a new one.
             options: arguments of `cluster.client.connect`, such as `timeout` or `serializer`.
         """
         self._own_clients.add(name := name or self.new_client())
@@ -351,14 +350,14 @@ class WorldBase(abc.ABC):
             yield cache
 
     def redis_link(self, name: str) -> AbstractAsyncContextManager[RedisLink]:
-        """Return the connection of a Redis client, if this world has such clients."""
+        """Return the connection for a Redis client, if this world supports them."""
         raise NotPossible(f"Redis clients such as {name} need simulated nodes with the option resp")
 
-    # ------------------------------------------------------------------ what differs
+    # ------------------------------------------------------------------ implementation hooks
 
     @abc.abstractmethod
     def now_s(self) -> float:
-        """Seconds since the start of the run."""
+        """Return the seconds since the start of the run."""
 
     @abc.abstractmethod
     def connect(
@@ -370,11 +369,11 @@ class WorldBase(abc.ABC):
         direct: bool | None = None,
         **options: Any,
     ) -> AbstractAsyncContextManager[Cache]:
-        """Connect a client of that name; the caller tries again after `Unavailable`."""
+        """Connect a client with this name. The caller retries after `Unavailable`."""
 
     @abc.abstractmethod
     async def ask(self, node: str, topic: str, **arguments: Any) -> Any:
-        """Ask a node about a control topic.
+        """Send a control request to a node and return its answer.
 
         Raises:
             ClusterError: it does not answer, or refuses.
@@ -386,7 +385,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def confirmed(self) -> None:
-        """Wait until all ordered faults are in force."""
+        """Wait until all injected faults have taken effect."""
 
     async def saved(self) -> None:
         """Wait until all writes that nodes have acknowledged by now are on their disks.
@@ -397,35 +396,35 @@ class WorldBase(abc.ABC):
         raise NotPossible("these nodes have no disks")
 
     def _break_disk(self, node: str, fault: DiskFault) -> Stop:
-        """Break the disk of a node.
+        """Inject a fault into a node's disk.
 
         Raises:
-            NotPossible: it has none, or none that can be broken.
+            NotPossible: the node has no simulated disk.
         """
         raise NotPossible(f"node {node} has no simulated disk: {fault}")
 
     def _busy(self, node: str, ms: float) -> Stop:
-        """Let a node take its frames only once in this time."""
+        """Make a node read its incoming frames only once every `ms`."""
         raise NotPossible(f"only a simulated {node} can be busy for {ms:g} ms: use lag")
 
     def _limit_cpu(self, nodes: Selection, share: float) -> Stop:
-        """Multiply the share of a core that these nodes get."""
+        """Multiply the CPU share of these nodes by `share`."""
         raise NotPossible(
             f"only simulated nodes can be limited to {share:g} of a core: let {nodes} lag"
         )
 
     def _note_stall(self, node: str) -> Stop:
-        """Note that a node cannot save anything until the returned function is called."""
+        """Record that a node cannot write to its disk until the returned function is called."""
         self.node(node)
         return lambda: None
 
     @property
     def majority_crashes(self) -> int:
-        """How often a majority of some owners has crashed with their disks."""
+        """How often a majority of some key's owners has lost unsynced writes in a crash."""
         return 0
 
     def doubts(self) -> list[Doubt]:
-        """Return the spans in which writes may be lost, since a majority crashed with its disks."""
+        """Return the periods whose writes may be lost because a majority crashed before syncing."""
         return []
 
     async def held_pages(self, database: int) -> HeldPages:
@@ -433,9 +432,9 @@ class WorldBase(abc.ABC):
         raise NotPossible(f"only simulated nodes show the pages of database {database}")
 
     def hasten_sweeps(self, *, ends_waits: bool = False) -> None:
-        """Let leaders of ordered databases look for unused pages now, and not in an hour.
+        """Make the leaders of ordered databases sweep unused pages now instead of in an hour.
 
-        With `ends_waits`, nodes also wait no longer for backups, nor for clients that have popped.
+        With `ends_waits`, nodes also stop waiting for backups and for clients to confirm pops.
         """
         del ends_waits
         raise NotPossible("only the sweeps of simulated nodes can be brought forward")
@@ -447,10 +446,10 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def take_samples(self, *, quiet: bool = False) -> None:
-        """Add to the samples, if this world has any.
+        """Sample the gauges of the nodes.
 
         Args:
-            quiet: whether the cluster has been left alone for a while.
+            quiet: whether the cluster has been idle for a while.
         """
 
     async def take_evictions(self) -> None:
@@ -464,11 +463,11 @@ class WorldBase(abc.ABC):
                     page = await self.ask(node, "evictions", after=self.evictions.after(node))
                     has_more = self.evictions.take(node, page, self.now_s())
             except ClusterError:
-                continue  # the next call asks it again; it still remembers these evictions
+                continue  # the node keeps its evictions, so the next call fetches them
 
     @abc.abstractmethod
     async def traffic(self) -> dict[str, float]:
-        """Return the counts of frames, and the counters of `gauges.work_of` for each node."""
+        """Return the frame counts, and each node's counters from `gauges.work_of`."""
 
     def differing_leaves(self) -> set[DifferingLeaf]:
         """Return the leaves in which the digests of two owners differ.
@@ -492,7 +491,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     def _lag(self, node: str, ms: float) -> Stop:
-        """Suspend a node for this time, again and again."""
+        """Repeatedly suspend a node for `ms`."""
 
     @abc.abstractmethod
     def _set_skew(self, node: str, ms: int) -> None:
@@ -504,11 +503,11 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     def _slow_actor(self, node: str, path: str, ms: float) -> Stop:
-        """Suspend one actor for this time, again and again."""
+        """Repeatedly suspend one actor for `ms`."""
 
     @abc.abstractmethod
     def _squeeze(self, node: str, path: str) -> Stop:
-        """Let the mailbox of one actor refuse messages."""
+        """Make one actor's mailbox refuse messages."""
 
     @abc.abstractmethod
     async def _crash(self, node: str) -> None:
@@ -516,7 +515,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     async def _restart(self, node: str) -> None:
-        """Start a node again, empty, under its name and address; return once it listens."""
+        """Restart a node with the same name and address; return once it listens."""
 
     @abc.abstractmethod
     async def _stop_node(self, node: str) -> None:
@@ -528,7 +527,7 @@ class WorldBase(abc.ABC):
 
     @abc.abstractmethod
     def _joined(self, name: str) -> None:
-        """Apply the network faults to a node or client that is new."""
+        """Apply the active network faults to a new node or client."""
 
     def spawn(self, function: Callable[..., Awaitable[object]], *arguments: object) -> None:
         """Run a background task until it finishes or the scenario ends."""
@@ -536,10 +535,10 @@ class WorldBase(abc.ABC):
 
 
 def level_of(text: str) -> Consistency:
-    """Return the level of this name.
+    """Return the consistency level with this name.
 
     Raises:
-        ScenarioError: there is none.
+        ScenarioError: the name is unknown.
     """
     try:
         return Consistency[text]

@@ -1,4 +1,4 @@
-"""The bursts of a world: connects their clients, chooses their keys, and judges their progress."""
+"""Bursts of concurrent calls on one key: connects the clients, picks the key, checks progress."""
 
 import random
 from collections.abc import AsyncIterator, Sequence
@@ -19,15 +19,15 @@ from cluster.environment import random_stream
 from cluster.errors import ClusterError
 
 CONNECT_S: Final = 0.3
-"""Seconds from the order of a burst to its first calls. Slower clients join in later."""
+"""Seconds that clients get to connect before a burst starts. Slower clients join later."""
 LEAD_MS_MAX: Final = 150
-"""How far a burst moves a clock at most: the checks of expiry have to allow for it."""
+"""Maximum clock jump in a burst. It is small because the expiry checks must allow for it."""
 KEYS_TRIED: Final = 20
-"""Most names that are tried to find a key of a certain owner."""
+"""Maximum number of keys to try when looking for one with a given owner."""
 
 
 class Bursts(Faults):
-    """The bursts of a world; see `chaos.clients.burst`."""
+    """Provides `burst`; see `chaos.clients.burst`."""
 
     _bursts = 0
 
@@ -64,7 +64,7 @@ class Bursts(Faults):
             key, owners = await self._owned_key(name, away, rng.choice(nodes))
             nodes = [node for node in nodes if node in owners] or nodes
         rng.shuffle(nodes)
-        # Calls at a third node would bring the clocks together that `_set_apart` separates.
+        # Calls through a third node would resynchronize the clocks that `_set_apart` separates.
         redis_nodes = nodes[:2] if apart_ms else nodes
         clients: list[AnyClient] = []
         async with trio.open_nursery() as nursery:
@@ -92,7 +92,7 @@ class Bursts(Faults):
             self.found(progress.check(calls, self.now_s()))
 
     async def _owned_key(self, prefix: str, owner: str, asked: str) -> tuple[str, list[str]]:
-        """Return a key, if possible one of this owner, and all its owners."""
+        """Return a key that `owner` holds, if one is found, and all owners of that key."""
         for number in range(KEYS_TRIED):
             key = f"{prefix}-{number}"
             owners = (await self.ask(asked, RING, key=key))["owners"]
@@ -101,10 +101,10 @@ class Bursts(Faults):
         return key, owners
 
     def _set_apart(self, owners: Sequence[str], ms: int, rng: random.Random) -> list[FaultHandle]:
-        """Let the second owner stamp writes below those that the first one has completed.
+        """Make the second owner stamp writes lower than those that the first has completed.
 
-        A node's stamps catch up with each frame that it gets. So the first owner's clock is set
-        ahead, and its frames reach the second one last.
+        Every frame that a node receives advances its hybrid clock. So this sets the first owner's
+        clock ahead, and delays its frames so that they reach the second owner last.
         """
         known = [node for node in owners if node in self.states]
         if not ms or len(known) <= 1:
@@ -123,7 +123,7 @@ class Bursts(Faults):
     async def _plain_redis_client(
         self, rng: random.Random, timeout_s: float, node: str = ""
     ) -> AsyncIterator[RedisClient]:
-        """Create a client that is connected to this node; without one, it connects when used."""
+        """Create a Redis client connected to `node`. Without `node`, it connects on first use."""
         name = self.new_client()
         async with self.redis_link(name) as link:
             if node:

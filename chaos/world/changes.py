@@ -1,8 +1,7 @@
-"""Ring changes: ask the cluster for new ring members or weights while it works.
+"""Ring changes: add, remove, replace or reweight members of a running cluster.
 
-A change begins when a node is asked for it. It ends once every replica is in place, or when it is
-cancelled. The world asks as an operator would, and polls the ring so that the timeline shows how
-long each change took.
+A change ends when every replica is in place, or when it is cancelled. The world requests it as an
+operator would, and polls the ring so that the timeline shows how long it took.
 """
 
 from collections.abc import Mapping
@@ -29,14 +28,14 @@ NAMED_MAX: Final = 5
 
 
 class Changes(WorldBase):
-    """The ring changes of a world; see the module."""
+    """Provides `change`, `cancel_change` and `changed`."""
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
         """Start without any ring change; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._dropped_s: Final[list[float]] = []
-        """Times at which records may be lost that only one node had: while the news of its removal
-        was spreading, or while it was void.
+        """Times at which records held by only one node may have been lost: while news of its
+        removal was spreading, or while it was excluded (`void`).
         """
 
     async def change(
@@ -52,11 +51,11 @@ class Changes(WorldBase):
         Args:
             kind: `join`, `leave`, `remove`, `replace` (the old node, the new one) or `weight`.
             nodes: the nodes that join, leave, and so on.
-            at: the node to ask; empty: the first that is up.
+            at: the node to ask; by default, the first that is up.
             patience_s: seconds to keep retrying if another change is in progress or a new node is
                 not yet known everywhere.
-            more: further arguments of the control topic `change`, such as `leave=["n1"]` in the
-                same change, or `accept_data_loss=True`. With `weight`: `weight=2.0`.
+            more: other arguments of the `change` control topic, such as `leave=["n1"]`,
+                `accept_data_loss=True` or, for a weight change, `weight=2.0`.
 
         Returns:
             The epoch of the ring during the change.
@@ -78,9 +77,9 @@ class Changes(WorldBase):
                     self.event_over(number, f"{_change_text(arguments)}: {error}")
                     raise
             await trio.sleep(LOOK_S)
-        epoch = int(answer["epoch"]) + 1  # one above the ring for which it was planned
+        epoch = int(answer["epoch"]) + 1  # the answer has the epoch before the change
         planned = Planned.of(answer, _weights(arguments))
-        if planned not in self.planned:  # else the same change was just requested at another node
+        if planned not in self.planned:  # the same change may have been requested at another node
             self.planned.append(planned)
         self.spawn(self._follow, number, epoch)
         if arguments.keys() & {REMOVE, REPLACE}:
@@ -101,7 +100,7 @@ class Changes(WorldBase):
     async def changed(
         self,
         *nodes: str,
-        timeout: float = CHANGED_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
+        timeout: float = CHANGED_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
     ) -> float:
         """Wait until nodes agree on one ring that is not changing.
 
@@ -131,7 +130,7 @@ class Changes(WorldBase):
         return self.now_s() - began_s
 
     async def rings_apart(self, *nodes: str) -> list[str]:
-        """Return why these nodes, or all that live, do not agree on one unchanging ring."""
+        """Return why these nodes (default: all running) do not agree on one stable ring."""
         seen: dict[str, SeenRing] = {}
         for node in nodes or self.living():
             try:
@@ -141,9 +140,9 @@ class Changes(WorldBase):
         return differences(seen)
 
     async def _note_dropped(self, epoch: int) -> None:
-        """Record the time from when the first node uses a ring newer than this epoch until all do.
+        """Record the period in which some nodes, but not all, use a ring newer than `epoch`.
 
-        Between the two, a removed node may take writes that readers with the new ring never see.
+        During it, a removed node may accept writes that readers with the new ring never see.
         """
         previous_poll_s = self.now_s()
         while True:
@@ -172,14 +171,14 @@ class Changes(WorldBase):
                     continue  # ask the next node
                 if ring.epoch > epoch:
                     members = ", ".join(ring.members)
-                    is_result = ring.epoch == epoch + 1  # else the next change has already begun
+                    is_result = ring.epoch == epoch + 1  # otherwise the next change has begun
                     text = f"{self.events[event_number].text}: now {members}" if is_result else ""
                     self.event_over(event_number, text)
                     return
 
 
 def _arguments(kind: str, nodes: list[str], more: Mapping[str, Any]) -> dict[str, Any]:
-    """Build the arguments of the control topic: texts and numbers, since it takes no lists."""
+    """Build the arguments of the control topic, which takes lists as comma-separated strings."""
     if kind not in CHANGES:
         raise ScenarioError(f"unknown change {kind!r:.80}; choose from {', '.join(CHANGES)}")
     if not nodes:
@@ -208,6 +207,6 @@ def _text(value: Any) -> Any:
 
 
 def _change_text(arguments: Mapping[str, Any]) -> str:
-    """Describe a change for people: `join n4, leave n1`."""
+    """Describe a change for the timeline, as in `join n4, leave n1`."""
     words = (f"{name} {value}" if value is not True else name for name, value in arguments.items())
     return ", ".join(words)

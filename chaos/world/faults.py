@@ -1,9 +1,9 @@
-"""The faults of a world: each is a plain call that returns a handle. All active faults add up.
+"""Fault injection. A fault is a synchronous call that returns a handle; active faults combine.
 
-A network fault concerns frames from some hosts to others. Patterns of names are resolved when the
-fault begins, and again for each host that joins while it lasts. Faults of a node end when its
-process ends, except for those of the machine: the error of its clock, the limit of its processor,
-and a slow or full disk.
+A network fault affects frames from one set of hosts to another. Name patterns are resolved when the
+fault begins, and again for each host that joins while it lasts. A node's faults end when its
+process exits, except for those of the machine: clock errors, CPU limits, and a slow, hanging or
+full disk.
 """
 
 import errno
@@ -48,7 +48,7 @@ class FaultHandle:
 
     @property
     def frames(self) -> int:
-        """The number of frames affected. Node processes add theirs when they or the run end."""
+        """The number of frames affected. Real nodes add theirs when they exit or the run ends."""
         return self._tally.frames
 
     @property
@@ -69,7 +69,7 @@ class FaultHandle:
 
 @attrs.define(eq=False)
 class NetworkFault:
-    """Fault rules of one kind between groups of hosts; hosts that join get rules, too.
+    """The rules of one network fault, which are extended to hosts that join later.
 
     Attributes:
         template: the rule without its sources and targets.
@@ -98,7 +98,7 @@ class NetworkFault:
                 self._add(sources.among(others), frozenset((name,)))
 
     def is_among(self, names: Sequence[str]) -> bool:
-        """Whether the fault concerns frames from one of these hosts to another."""
+        """Whether the fault affects any frames between these hosts."""
         return any(sources.among(names) and targets.among(names) for sources, targets in self.ways)
 
     def stop(self) -> None:
@@ -116,18 +116,18 @@ class NetworkFault:
 class Faults(WorldBase, NetworkFaults[FaultHandle]):
     """The faults that a scenario can inject.
 
-    Every method refuses unknown names with `UnknownName`.
+    Every method raises `UnknownName` for an unknown name.
     """
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
         """Start without faults; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._handles: Final[dict[FaultHandle, int]] = {}
-        """The active faults, each with the number of its event."""
+        """Maps each active fault to the number of its event."""
         self._network_faults: Final[dict[FaultHandle, NetworkFault]] = {}
         self._skews: Final[dict[str, int]] = {}
         self._all_skews: Final = {0}
-        """Each error that a clock has had so far, in milliseconds."""
+        """Every offset that any node's clock has had, in milliseconds."""
         self._wrong_ms: Final[dict[str, int]] = {}
 
     # ------------------------------------------------------------------ the network
@@ -211,7 +211,8 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     def crash_actor(self, node: str, path: str) -> None:
         """Crash one actor, as if it had raised an exception.
 
-        Its supervisor restarts it or gives up. Then the node exits, and its state is `crashed`.
+        If its supervisor gives up instead of restarting it, the node exits and its state becomes
+        `crashed`.
         """
         self._crash_actor(self.node(node, UP), path)
         self.event("fault", f"crash {node}/{path}", node)
@@ -232,9 +233,9 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._halting(f"slow {node}/{path} by {ms:g} ms", stop, node, path)
 
     def _halting(self, text: str, end: Stop, node: str, path: str) -> FaultHandle:
-        """Return the handle of a fault that holds up an actor.
+        """Return the handle of a fault that blocks an actor.
 
-        If that is the replicator or the journal, the node cannot save meanwhile, as in a `pause`.
+        Blocking the replicator or journal also keeps the node from saving, like a `pause`.
         """
         saves = path.rpartition("/")[2] in {"replicator", "journal"}
         handle = self._stalling(text, end, node) if saves else self._handle(text, end, node)
@@ -274,7 +275,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return self._traced(handle, node, "disk")
 
     def _traced(self, handle: FaultHandle, actor: str, verb: str) -> FaultHandle:
-        """Note for the traces which node or actor a fault affects, and how. Return its handle."""
+        """Record which node or actor a fault affects, and how, for the trace. Return `handle`."""
         self.traces.effects[self._handles[handle]] = actor, verb
         return handle
 
@@ -297,7 +298,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     def boot_with_wrong_clock(self, node: str) -> None:
         """Set a stopped node's clock two hours ahead, as if it booted before time was synced.
 
-        The checkers make no allowance for it: the clocks of the other nodes are right.
+        The checkers make no allowance for this, because the other nodes' clocks are correct.
         """
         self.node(node, CRASHED, STOPPED)
         self._wrong_ms[node] = WRONG_CLOCK_MS
@@ -305,7 +306,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
 
     @property
     def clocks_apart_s(self) -> float:
-        """Seconds between the clock that was furthest ahead so far and the one furthest behind."""
+        """The difference between the highest and lowest clock offsets so far, in seconds."""
         return (max(self._all_skews) - min(self._all_skews)) / MS_PER_S
 
     def _skew_of(self, node: str) -> int:
@@ -324,12 +325,12 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         move(ms)
         return self._handle(text, lambda: move(-ms), node, outlives=True)
 
-    # ------------------------------------------------------------------ all nodes, each differently
+    # ------------------------------------------------------------------ random faults on all nodes
 
     def busy_nodes(self, ms: float) -> FaultHandle:
         """Make each node read frames in batches, at its own interval of up to `ms`.
 
-        Simulated nodes take no time otherwise, so that their messages hardly ever share a frame.
+        Otherwise simulated work takes no time, so messages rarely share a frame.
         """
         _positive("busy_nodes", ms)
         rng = random_stream(self.seed, f"busy/{ms}")
@@ -350,12 +351,12 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
 
         return self._handle(text, end)
 
-    # ------------------------------------------------------------------ inside
+    # ------------------------------------------------------------------ helpers
 
     def _on_wire(
         self, text: str, sources: Names, targets: Names, both: bool, **rule: Any
     ) -> FaultHandle:
-        """Add a rule for the frames from sources to targets; with `both`, also for those back."""
+        """Add a rule for frames from sources to targets, and back if `both` is set."""
         senders = self.select(sources)
         receivers = self.select(targets)
         forth = (senders, receivers)
@@ -375,7 +376,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         except (ValueError, TypeError) as error:
             raise ScenarioError(f"{text}: {error}") from None
         handle = self._handle(text, fault.stop)
-        handle._tally = tally  # noqa: SLF001 - of this module
+        handle._tally = tally  # noqa: SLF001 - same module
         self._network_faults[handle] = fault
         self.traces.tallies[self._handles[handle]] = template.tally
         return handle
@@ -385,7 +386,8 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
     ) -> FaultHandle:
         """Record the event of a fault that has begun, and return its handle.
 
-        The fault ends with the process of `node`, unless it `outlives` it or no node is given.
+        The fault ends when the process of `node` exits, unless `outlives` is set or `node` is
+        empty.
         """
         handle = FaultHandle(text, "" if outlives else node, end, self._ended)
         subjects = (node,) if node else ()
@@ -393,7 +395,7 @@ class Faults(WorldBase, NetworkFaults[FaultHandle]):
         return handle
 
     def _disturbances(self, hosts: Sequence[str]) -> list[str]:
-        """Describe the active faults that disturb messages between these hosts, or in a node."""
+        """Describe the active faults in any node process, or on links between these hosts."""
         on_wire = [each for each, fault in self._network_faults.items() if fault.is_among(hosts)]
         return [each.text for each in self._handles if each.node or each in on_wire]
 

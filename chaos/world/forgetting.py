@@ -1,9 +1,9 @@
-"""Which acknowledged writes may be lost in a world with disks, by docs/operating/disk.md.
+"""Models which acknowledged writes nodes with disks may lose, per docs/operating/disk.md.
 
-A node forgets the writes of the last interval when it crashes, and all writes since its disk fell
-behind. It forgets everything if it loses its disk. A write may be lost only if a majority of its
-owners has forgotten it or stays away. This follows from the faults of the world alone, whatever the
-nodes have really saved. Times are seconds since the start of the run.
+A crashed node loses the writes of its last fsync interval, and all writes since its disk fell
+behind. A node that loses its disk loses everything. A write may disappear only if a majority of its
+owners has lost it or stays away. The model uses only the injected faults, never what the nodes
+actually saved. Times are seconds since the start of the run.
 """
 
 import math
@@ -15,13 +15,14 @@ import attrs
 from chaos.checkers.power_cuts import Doubt
 
 CATCH_UP_S: Final = 2.5
-"""How long a journal may take to catch up once its disk works again: its longest pause between two
-attempts, and a turn."""
+"""Seconds that a journal may need to catch up once its disk works again: its longest retry delay,
+plus one flush.
+"""
 
 
 @attrs.define
 class Stall:
-    """A time in which a node cannot save: its disk is slow or fails, or the node does not run."""
+    """A period in which a node cannot save: its disk is slow or failing, or it is paused."""
 
     from_s: float
     until_s: float = math.inf
@@ -29,14 +30,14 @@ class Stall:
 
 @attrs.define
 class MajorityCrash:
-    """A moment at which a majority of some owners had forgotten writes, and not recovered yet.
+    """A moment at which a majority of some key's owners had lost writes and not yet recovered.
 
     Attributes:
-        at_s: the moment.
+        at_s: the time of the crash.
         majority: how many nodes make a majority.
-        forgotten: by node, the spans whose writes it has forgotten.
-        recovering: those of these nodes that have not recovered since.
-        over_s: when fewer than a majority of them were left; a loss is reported before that.
+        forgotten: for each node, the periods whose writes it has lost.
+        recovering: the nodes in `forgotten` that are still recovering.
+        over_s: when fewer than a majority were still recovering. A loss is reported before then.
     """
 
     at_s: float
@@ -46,10 +47,10 @@ class MajorityCrash:
     over_s: float = math.inf
 
     def from_s(self, away: Collection[str]) -> float:
-        """Return since when a majority has forgotten the same writes, or stays away."""
+        """Return the earliest time whose writes a majority has lost, counting `away` as lost."""
         starts = (start for spans in self.forgotten.values() for start, _ in spans)
-        # A span from -inf is a lost disk. Nodes do not rely on such a node to go on without others,
-        # so `away` does not count then.
+        # A period that starts at -inf is a lost disk. The cluster does not rely on such a node to
+        # continue without absent owners, so `away` does not count then.
         lost = (at for at in starts if self._lack(at, away if math.isfinite(at) else ()))
         return min(lost, default=self.at_s)
 
@@ -64,27 +65,27 @@ class MajorityCrash:
 
 
 class Forgetting:
-    """The writes that each node has forgotten; see the module."""
+    """Tracks the writes that each node may have lost."""
 
     def __init__(self, interval_s: float) -> None:
-        """Start with nodes that have this `--fsync-interval`."""
+        """Start tracking nodes whose `--fsync-interval` is `interval_s`."""
         self._interval_s: Final = interval_s
         self._stalls: Final[dict[str, list[Stall]]] = {}
         self._forgotten: Final[dict[str, list[tuple[float, float]]]] = {}
-        """By node that has not recovered since: the spans whose writes it has forgotten."""
+        """For each node that has not yet recovered and saved, the periods whose writes it lost."""
         self._recovered_s: Final[dict[str, float]] = {}
         self.without_disk: Final[set[str]] = set()
         """The nodes that have lost a disk at any time."""
         self.crashes: Final[list[MajorityCrash]] = []
 
     def stall(self, node: str, now_s: float) -> Stall:
-        """Note that a node cannot save from now on; set `until_s` when it can."""
+        """Record that a node cannot save from now on. The caller sets `until_s` to end this."""
         stall = Stall(now_s)
         self._stalls.setdefault(node, []).append(stall)
         return stall
 
     def recovered(self, node: str, now_s: float) -> None:
-        """Note that a node has all its replicas."""
+        """Record that a node has recovered all its replicas."""
         self._recovered_s.setdefault(node, now_s)
         for crash in self.crashes:
             if node not in crash.recovering:
@@ -97,16 +98,16 @@ class Forgetting:
                     self._leave_behind(crash)
 
     def _leave_behind(self, crash: MajorityCrash) -> None:
-        """Drop the spans before a crash from the nodes that still recover from it.
+        """Drop the periods before a crash from the nodes that are still recovering from it.
 
-        A majority has recovered, and has all that is left of the writes of these spans.
+        A majority has recovered, so it holds every write of those periods that survived.
         """
         for node in crash.recovering.intersection(self._forgotten):
             spans = self._forgotten[node]
             spans[:] = [(start, end) for start, end in spans if end > crash.at_s]
 
     def _saved_s(self, node: str, now_s: float) -> float:
-        """Return up to when the disk of a node has to have its writes."""
+        """Return the time up to which a node's writes must be on its disk."""
         saved_s = now_s - self._interval_s
         for stall in sorted(self._stalls.get(node, ()), key=lambda each: -each.until_s):
             if stall.until_s + CATCH_UP_S > saved_s:
@@ -114,18 +115,18 @@ class Forgetting:
         return saved_s
 
     def ended(self, node: str, now_s: float, majority: int, *, is_clean: bool) -> None:
-        """Note that a node has crashed, or was shut down."""
+        """Record that a node crashed or was shut down."""
         is_stalled = any(each.until_s > now_s for each in self._stalls.get(node, ()))
         forgets = self._interval_s and (is_stalled or not is_clean)
         self._forget(node, self._saved_s(node, now_s) if forgets else now_s, now_s, majority)
 
     def lost_disk(self, node: str, now_s: float, majority: int) -> None:
-        """Note that a node has lost its disk, or got an old copy of it."""
+        """Record that a node lost its disk, or had it replaced by an old snapshot."""
         self.without_disk.add(node)
         self._forget(node, -math.inf, now_s, majority)
 
     def _forget(self, node: str, from_s: float, now_s: float, majority: int) -> None:
-        """Note the span that a node has forgotten, and a crash if a majority is affected now.
+        """Record the period whose writes a node lost, and a `MajorityCrash` if it completes one.
 
         Nodes that have recovered and saved since are no longer counted.
         """
@@ -140,7 +141,7 @@ class Forgetting:
             self.crashes.append(MajorityCrash(now_s, majority, forgotten, set(forgotten)))
 
     def doubt(self, crash: MajorityCrash, away: Collection[str] = ()) -> Doubt:
-        """Return the writes that a crash may have cost, if the others went on without `away`."""
+        """Return the period whose writes may be lost, if the cluster continued without `away`."""
         from_s = crash.from_s(away)
         stalls = (stall for of_node in self._stalls.values() for stall in of_node)
         is_late = any(

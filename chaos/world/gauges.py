@@ -1,9 +1,8 @@
-"""Limits for what may wait in a node: mailboxes, rounds, sessions and the like.
+"""Upper bounds for a node's queues and tables, such as mailboxes, rounds and sessions.
 
-The limits are far above what a healthy cluster needs, and far below what an unbounded queue would
-reach. Where the product itself promises to refuse more (`docs/reference/limits.md`), its own limit
-is used. Mailbox gauges show the fullest mailbox of the node: those of the replicator, of frames for
-a peer, and of replies for a client count.
+The bounds are far above what a healthy cluster needs, and far below what an unbounded queue would
+reach. Where the product documents a limit (`docs/reference/limits.md`), that limit is used. Mailbox
+gauges report the node's fullest mailbox, including those of peer links and client sessions.
 """
 
 from collections.abc import Callable, Mapping, Sequence
@@ -39,13 +38,13 @@ BASELINE: Final[Mapping[str, float]] = {
     "rounds to deliver": 0,
     "bytes of failed writes": 0,
 }
-"""The highest value that each gauge may have while there are no requests."""
+"""The highest value that each gauge may have in an idle cluster."""
 
 FRAMES: Final = "frames between nodes"
-"""The name of the frame count in the report's picture of the traffic."""
+"""The name of the frame count in the result of `WorldBase.traffic`."""
 
 REPAIRED: Final = "hypercache_dist_repair_keys_total"
-"""Counter of records moved by comparisons, if these are on."""
+"""The counter of records that anti-entropy has transferred, if it is enabled."""
 
 PROMISES_CLEARED: Final = "register_promises_settled"
 """The counter of attempts to clear abandoned promises."""
@@ -60,16 +59,16 @@ REPAIR_COUNTERS: Final = (
     "replica_reads",
     PROMISES_CLEARED,
 )
-"""Counters of the replicator that do not change while there are no requests."""
+"""Replicator counters that must not change in an idle cluster."""
 
 COMPARING: Final = "frames of comparisons"
-"""The most frames that a node has sent for its own comparisons and for those of its peers."""
+"""An upper bound on the frames that a node has sent for its own and its peers' comparisons."""
 
 PURGED: Final = "markers purged"
 """The tombstones and expired records that a node has purged."""
 
 FRAMES_OF_COMPARISON: Final = 3
-"""Request, reply and report: the frames of two owners that find no difference."""
+"""The frames of a comparison that finds no difference: request, reply and report."""
 SOONER: Final = 6
 """Extra comparisons after the last difference, while their interval grows back to its maximum."""
 
@@ -77,7 +76,7 @@ SOONER: Final = 6
 def gauges_of(
     actors: Sequence[Any], read: Callable[[Any, str], float], held: Mapping[str, float] | None
 ) -> dict[str, float]:
-    """Return the gauges of a node's actors, whose fields `read` gives, and of its replicator."""
+    """Return a node's gauges. `read` gets a field of an actor; `held` has replicator counts."""
     gauges = {
         "mailbox messages": max(read(each, "queue_len") for each in actors),
         "mailbox bytes": max(read(each, "queue_weight") for each in actors),
@@ -94,10 +93,10 @@ def gauges_of(
 
 
 def work_of(counters: Mapping[str, float]) -> dict[str, float]:
-    """Return the repairs, comparisons and purges among the counters of a node and its replicator.
+    """Extract the repair, comparison and purge counts from a node's counters.
 
-    A node asks itself each question of a comparison that it asks the peer, so each answer stands
-    for one frame. The report at the end of a comparison is one more.
+    In a comparison, a node puts each question both to its peer and to its own replicator, so each
+    answered digest corresponds to one frame. The final report adds one more.
     """
     clean_comparisons = counters.get("hypercache_dist_repair_clean_total", 0.0)
     other_comparisons = counters.get("hypercache_dist_repair_sessions_total", 0.0)
@@ -110,13 +109,12 @@ def work_of(counters: Mapping[str, float]) -> dict[str, float]:
 
 
 def frames_of_comparisons(nodes: int, idle_s: float, interval_s: float) -> float:
-    """Return the most frames that owners need to compare equal replicas.
+    """Return the maximum number of frames that owners need to compare equal replicas.
 
     Args:
-        nodes: number of nodes that live.
-        idle_s: how long there have been no requests, in seconds.
-        interval_s: the longest time between two comparisons, in seconds; the shortest is half of
-            it.
+        nodes: the number of running nodes.
+        idle_s: how long the cluster has been idle, in seconds.
+        interval_s: the maximum interval between comparisons, in seconds. The minimum is half of it.
     """
     pairs = nodes * (nodes - 1) / 2
     return FRAMES_OF_COMPARISON * pairs * (2 * idle_s / interval_s + SOONER)

@@ -1,7 +1,7 @@
 """Names of nodes and clients in a scenario, and patterns for them.
 
 A pattern also covers nodes and clients that join later: `n*` is every node, `c*` every client, `*`
-all of both. A pattern that matches nothing, now or later, is a mistake of the scenario.
+both. Any other pattern must match an existing name.
 """
 
 from collections.abc import Iterable, Sequence
@@ -22,11 +22,11 @@ _OPEN_PATTERNS: Final = ("*", "n*", "c*")
 
 @attrs.frozen
 class Selection:
-    """The nodes and clients that a fault concerns.
+    """The nodes and clients that a fault affects.
 
     Attributes:
         patterns: names and patterns.
-        without: names that are excluded, whatever the patterns say.
+        without: names that are excluded even if a pattern matches.
     """
 
     patterns: tuple[str, ...]
@@ -49,14 +49,14 @@ class Selection:
 
 
 def select(names: Names, known: Sequence[str]) -> Selection:
-    """Check the names and patterns of a scenario.
+    """Validate names and patterns, and return them as a `Selection`.
 
     Args:
         names: the names as the scenario gave them.
         known: all nodes and clients.
 
     Raises:
-        UnknownName: a name or pattern matches nothing, or there is none at all.
+        UnknownName: a name or pattern matches nothing, or `names` is empty.
     """
     patterns = _patterns(names)
     if not patterns:

@@ -1,4 +1,4 @@
-"""The open loads of a world: their calls, and what is demanded of a cluster under them."""
+"""Open-loop workloads, and the checks of a cluster under overload."""
 
 import math
 from collections import defaultdict
@@ -37,34 +37,35 @@ MIXES: Final[Mapping[str, Mapping[str, float]]] = {
     REDIS: {"get": 6, "set": 3, "incr": 1},
     ORDERED: {"transaction": 1, "push": 1},
 }
-"""The kinds of recorded calls, each with its operations."""
+"""The operation mix of each kind of recorded call."""
 
 WARM_UP_KEYS: Final = [f"warm-up-{number}" for number in range(40)]
-"""A client that has asked for so many keys uses the direct path, as those of a busy program do."""
+"""Reading this many keys switches a client to the direct path, as in a busy application."""
 FINISH_S: Final = 10.0
-"""How long the calls that are under way at the end of a load may go on."""
+"""Seconds that calls in flight get to finish when a load ends."""
 
 MULTIPLES: Final = (2, 5)
 BURST_S: Final = 4.0
-"""The loads of `demand_recovery`, as multiples of the capacity, and how long each lasts. Only the
-second half counts: by then the first calls that were too many have met their timeouts."""
+"""The overloads in `demand_recovery`, as multiples of the capacity, and their duration. Only the
+second half is measured: by then the first excess calls have timed out.
+"""
 CALM_SHARE: Final = 0.7
 RECOVERY_S: Final = 5.0
 RECOVERED_S: Final = 1.5
-"""The load after them, the time to recover under it, and the time for judging calls."""
+"""The load after an overload, the time allowed to recover under it, and the time measured then."""
 TRANSITIONS: Final = "hypercache_dist_member_transitions_total"
 
 
 class OpenLoads(Bursts, Transacting):
-    """Provides `open_load`, calls for it, and its checks; see `chaos.clients.open_load`."""
+    """Provides `open_load`, its calls and its checks; see `chaos.clients.open_load`."""
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
-        """Take over running nodes; see `WorldBase`."""
+        """Wrap nodes that are already running; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self._open_loads = 0
         self._call_sources = 0
         self._holds: Final[defaultdict[str, list[locks.Hold]]] = defaultdict(list)
-        """The blocks that ran under the locks of `recorded_calls`, by the name of the lock."""
+        """For each lock of `recorded_calls`, the periods in which a client held it."""
 
     @asynccontextmanager
     async def open_load(
@@ -146,13 +147,13 @@ class OpenLoads(Bursts, Transacting):
 
     @asynccontextmanager
     async def _python_clients(self, count: int, timeout_s: float) -> AsyncIterator[list[Client]]:
-        """Connect clients. Those that faults hold up for longer than a call join the list later."""
+        """Connect clients. Any that take longer than `timeout_s` are added to the list later."""
         connected: list[Client] = []
         has_all = trio.Event()
 
         async def connect(name: str) -> None:
             async with self.client(name=name, timeout_s=timeout_s, patience_s=math.inf) as client:
-                with suppress(ClusterError):  # without it, the client begins with coordinators
+                with suppress(ClusterError):  # the client then starts with coordinators
                     await client.cache.get_many(WARM_UP_KEYS)
                 connected.append(client)
                 if len(connected) == count:
@@ -173,7 +174,7 @@ class OpenLoads(Bursts, Transacting):
         for name, holds in self._holds.items():
             self.found(locks.check(name, holds, self.clocks_apart_s, doubts))
 
-    # ------------------------------------------------------------------ what must hold
+    # ------------------------------------------------------------------ checks
 
     async def demand_recovery(self, load: OpenLoad, capacity: float) -> None:
         """Overload the cluster, and report a violation unless it keeps serving and recovers.

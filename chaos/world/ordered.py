@@ -1,13 +1,15 @@
-"""Ordered databases in a world: their loads, and what is demanded of them after the faults.
+"""Workloads on ordered databases, and the checks that follow the faults.
 
-`settle` takes these steps for each database that was used:
+`settle` checks the following for each database that was used:
 
 1. A transaction with `WATCH` succeeds through each node that is ready.
-2. Each client that has blocked through all faults wakes when its queue gets elements.
-3. Clients that block at several nodes are served in order, except one that has left.
-4. All keys are read, also by a backup, and all queues emptied, until no element has to come back.
-5. A subscriber at each node hears that a key is set and expires, if the load had subscribers.
-6. After a sweep, nodes hold exactly the pages of the last commit.
+2. Each client that stayed blocked through all faults wakes when its queue gets an element.
+3. Clients that block at different nodes are served in order, skipping one that has disconnected.
+4. All keys can be read, and all queues emptied.
+5. If the load had subscribers, one at each node receives the events of a key that is set and
+   expires.
+6. A backup succeeds, and the elements of undone pops return to their queues.
+7. After a sweep, nodes hold exactly the pages of the last commit.
 """
 
 from collections.abc import AsyncIterator, Awaitable, Callable, Sequence
@@ -54,32 +56,33 @@ AT_REST_S: Final = 5.0
 """Seconds that a transaction may take in a healthy cluster."""
 AGAIN_S: Final = 0.2
 APART: Final = 3
-"""Most nodes that lose each other's messages in `demand_one_leader`."""
+"""Maximum number of nodes that `demand_one_leader` cuts off from each other."""
 IN_ORDER: Final = 4
-"""The clients of step 3: one leaves, two wait, one pushes."""
+"""The number of clients in step 3: one disconnects, two wait, and one pushes."""
 HEARD_S: Final = 5.0
-"""Seconds within which the subscribers of a healthy cluster hear that a new stamp has expired."""
+"""Seconds within which subscribers in a healthy cluster must see a new test key expire."""
 HEARD_ATTEMPTS: Final = 4
-"""Misbehaving sites still close links, which cuts subscribers off."""
+"""Buggify sites can still close links, which disconnects subscribers."""
 SWEPT_S: Final = 40.0
-"""Seconds within which pages that nothing refers to have to be removed."""
+"""Seconds within which unreferenced pages must be removed."""
 SWEEP_S: Final = 3.0
 """Seconds that a sweep takes in a healthy cluster."""
 PUT_BACK_S: Final = 2 * queues.PUT_BACK_S + UNREACHABLE_AFTER_S
-"""Seconds within which pops have to be undone, beside the time by which clocks were set back. A
-node may learn only by keep-alive that a worker has gone."""
+"""Seconds within which pops must be undone, not counting clock errors. A node may need TCP
+keep-alive to detect that a worker has gone.
+"""
 
 
 @attrs.define
 class _Used:
-    """A database.
+    """The state of one database under test.
 
     Attributes:
-        keys: of its clients.
-        sleepers: their queues, each with the event of its waking.
-        stamps: what its subscribers are compared with.
+        keys: the keys that its clients use.
+        sleepers: maps the queue of each blocked client to an event that is set when it wakes.
+        stamps: the writes and received keyspace events, for the checker.
         has_events: set when CONFIG SET has succeeded.
-        is_settled: set when its subscribers are to leave.
+        is_settled: set to make its subscribers disconnect.
     """
 
     keys: OrderedKeys
@@ -90,15 +93,15 @@ class _Used:
 
 
 class Transacting(Faults):
-    """Provides `transactions`; see the module.
+    """Provides `transactions` and its checks.
 
     Attributes:
-        may_lose_commits: set it first if a majority of some owners is to lose both memory and
-            disk. Nothing else excuses a lost commit.
+        may_lose_commits: set it before the workload if a majority of a key's owners will lose both
+            memory and disk. Otherwise a lost commit is a violation.
     """
 
     def __init__(self, seed: int, nodes: tuple[str, ...], nursery: trio.Nursery) -> None:
-        """Take over running nodes; see `WorldBase`."""
+        """Wrap nodes that are already running; see `WorldBase`."""
         super().__init__(seed, nodes, nursery)
         self.may_lose_commits = False
         self._used: Final[dict[int, _Used]] = {}
@@ -106,7 +109,7 @@ class Transacting(Faults):
 
     @asynccontextmanager
     async def transactions(self, **options: Any) -> AsyncIterator[None]:
-        """Run clients of an ordered database while a block runs.
+        """Run clients of an ordered database during a block.
 
         Args:
             options: fields of `chaos.clients.ordered.load.OrderedPlan`.
@@ -149,7 +152,7 @@ class Transacting(Faults):
             await each.wait()
 
     def _use(self, database: int) -> _Used:
-        """Return the keys and sleepers of a database, which is checked from now on."""
+        """Return the state of a database, registering it for the checks on first use."""
         keys = OrderedKeys(database, may_lose=self.may_lose_commits)
         return self._used.setdefault(database, _Used(keys))
 
@@ -175,10 +178,10 @@ class Transacting(Faults):
     async def _take_backups(
         self, keys: OrderedKeys, every_s: float, stopping: trio.Event, ended: trio.Event
     ) -> None:
-        """Take backups until `stopping`, and report one that fails for a lost page.
+        """Take backups until `stopping` is set, and report any that fails because a page is lost.
 
-        That is excused if commits may be lost, or if the backup took longer than its pages are
-        kept. Faults explain all other failures.
+        A lost page is allowed if commits may be lost, or if the backup took longer than its pages
+        are retained. Other failures are expected during faults.
         """
         rng = random_stream(self.seed, f"backups/{keys.database}/{len(self.clients)}")
         while not stopping.is_set():
@@ -203,7 +206,7 @@ class Transacting(Faults):
     def _start_client(
         self, keys: OrderedKeys, timeout_s: float, work: Callable[[OrderedClient], Awaitable[None]]
     ) -> trio.Event:
-        """Let a new client work beside the scenario, and return the event of its end."""
+        """Run a new client in the background, and return an event that is set when it finishes."""
         name = self.new_client()
         ended = trio.Event()
 
@@ -229,14 +232,14 @@ class Transacting(Faults):
             yield OrderedClient(name, link, keys, self._recorder, rng, timeout_s)
 
     async def demand_transactions(self, without: Sequence[str] = (), within_s: float = 0.0) -> bool:
-        """Check that a transaction succeeds through each ready node but these, in each database.
+        """Check that a transaction succeeds through every ready node, in each database.
 
         Args:
-            without: nodes that need not serve.
-            within_s: how long each is tried again; misbehaving sites still close links.
+            without: nodes to skip.
+            within_s: seconds to retry at each node, since buggify sites can still close links.
 
         Returns:
-            Whether all have succeeded.
+            Whether all transactions succeeded.
         """
         nodes = [node for node in await self._ready() if node not in without]
         for used in self._used.values():
@@ -251,7 +254,7 @@ class Transacting(Faults):
         """Check that `WATCH` survives while some nodes lose each other's database messages.
 
         Args:
-            hand_overs: how often a leader may hand over meanwhile, which ends all watches.
+            hand_overs: how many leader changes to tolerate. Each one invalidates all watches.
         """
         if not self._used:
             return
@@ -272,7 +275,7 @@ class Transacting(Faults):
             cut.stop()
 
     async def _watch_at(self, used: _Used, nodes: Sequence[str]) -> bool:
-        """Whether a watch at each node outlasts the transactions at the later ones."""
+        """Whether a watch at each node survives the transactions at the nodes after it."""
         async with self._ordered_client(used.keys) as client:
             await client.connect(nodes[0])
             reads = await client.watch([used.keys.at(TEXT, 0)])
@@ -307,11 +310,11 @@ class Transacting(Faults):
         self.found([Violation(LIVENESS, text, at_s=self.now_s())])
 
     async def _ordered_settle(self, timeout_s: float, *, until_idle: bool) -> None:
-        """Take the steps of the module; `until_idle` also waits for the last checkpoint."""
+        """Run the checks in the module docstring; `until_idle` also awaits the last checkpoint."""
         if not self._used or not await self.demand_transactions(within_s=timeout_s):
             return
         began_s = self.now_s()
-        # Backups come last: they keep unused pages, which may fill the room of another database.
+        # Backups come last: they retain unused pages, which may use up another database's memory.
         steps = self._try_at_rest, self._hear_events, self._back_up
         for step, used in product(steps, self._used.values()):
             try:
@@ -339,7 +342,7 @@ class Transacting(Faults):
             await at_rest.read_everything(clients[-1])
 
     async def _hear_events(self, used: _Used) -> None:
-        """Demand keyspace events at each node if a load has enabled them; end its subscribers."""
+        """Check keyspace events at each node if a load enabled them, then stop its subscribers."""
         try:
             if used.has_events.is_set() and not self.may_lose_commits:
                 async with self._ordered_client(used.keys) as client:
@@ -372,7 +375,7 @@ class Transacting(Faults):
     async def _still_deaf(
         self, writer: StampWriter, subscribers: dict[str, EventSubscriber]
     ) -> dict[str, EventSubscriber]:
-        """Set a stamp, and return the subscribers that do not hear its events, by their nodes."""
+        """Write an expiring key, and return the subscribers that miss its events, keyed by node."""
         await trio.sleep(AGAIN_S)
         try:
             stamp = await writer.stamp()
@@ -422,7 +425,7 @@ class Transacting(Faults):
             self.found([Violation(QUEUES, text, at_s=self.now_s())])
 
     async def _look_at_pages(self, database: int, *, until_idle: bool) -> None:
-        """Sweep until no unused page is left, and report pages that are lost or stay unused."""
+        """Sweep until no unused page is left, and report pages that are missing or stay unused."""
         deadline_s = self.now_s() + SWEPT_S
         while True:
             self.hasten_sweeps(ends_waits=True)
@@ -449,6 +452,6 @@ class Transacting(Faults):
             self.found(queues.check(transactions, healthy, self._clocks_s))
             for used in self._used.values():
                 self.found(events.check(used.stamps, is_undisturbed=is_undisturbed))
-            lost = LOST.removeprefix("ERR ")  # EXEC reports it behind EXECABORT
+            lost = LOST.removeprefix("ERR ")  # EXEC reports it after an EXECABORT prefix
             if refused := [each for each in transactions if lost in each.error]:
                 self.found([contradiction(DURABILITY, "a page is lost", refused[0])])

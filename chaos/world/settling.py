@@ -1,25 +1,26 @@
-"""Checks after the faults: whether a cluster recovers, agrees with itself, and falls silent.
+"""Checks that a cluster recovers, converges and becomes idle after the faults.
 
-`settle` performs these steps in this order, because each could hide what the one before looks for:
+`settle` runs these steps in order, because a later step could repair what an earlier one looks for:
 
-1. Every living node is ready and reaches all others, and QUORUM operations work on every set of
-   owners that the history has used (with keys of their own, since a read repairs what it reads).
-2. No node keeps hints for a node that lives: "hints drained".
+1. Every running node is ready and reaches all others, and QUORUM operations work on every set of
+   owners in the history. This step uses separate keys, since a read repairs what it reads.
+2. No node holds hints for a running node: "hints drained".
 3. Owners hold equal replicas, without any read: "convergence". If the ring has changed, no other
    node holds one: "owners only".
 4. A new client can read every key at QUORUM (the history's final reads).
-5. Keys whose owners all live are read at ALL. After that their replicas are equal: "convergence
+5. Keys whose owners are all running are read at ALL. Their replicas are then equal: "convergence
    after reads".
-6. Ordered databases work, and keep no pages that nothing refers to; see `ordered`.
-7. Each Redis port does transactions, scripts, pipelines and channels, and names itself as master.
-8. Without requests, nothing is repaired, and only comparisons send frames: "idle silence".
+6. Ordered databases work, and keep no unreferenced pages; see `ordered`.
+7. Each Redis port serves transactions, scripts, pipelines and channels, and reports itself as
+   master.
+8. In an idle cluster, nothing is repaired, and only anti-entropy sends frames: "idle silence".
 
-A failed check becomes a violation, never an exception. If too many owners are lost for good,
-nothing is promised. Checks that are skipped for that reason are recorded as events; if none is
-left, that is a violation, since such a run shows nothing.
+A failed check becomes a violation, never an exception. Keys that have lost too many owners have no
+guarantees, so their checks are skipped and recorded as events. If no key is left to check, that is
+a violation, since the run would prove nothing.
 
-Equal replicas and silence are promised only once the faults have ended. While one still holds up
-messages, a cluster that does not come to rest is "not live", and its silence is not judged.
+Convergence and silence are guaranteed only after the faults have ended. While a fault is still
+active, a failure to converge is reported as a liveness violation, and silence is not checked.
 """
 
 import math
@@ -65,44 +66,44 @@ POLL_S: Final = 0.5
 OPERATION_S: Final = 5.0
 """Seconds that an operation may take in a healthy cluster."""
 CALM_S: Final = 2.0
-"""Seconds after the last request until it causes no more messages."""
+"""Seconds that the messages caused by the last request take to die down."""
 REPAIR_S: Final = 5.0
 """Seconds in which read repair completes."""
 PROBES_MAX: Final = 2_000
-"""Keys to try in search of one for each set of owners; most sets have one among the first 100."""
+"""Maximum number of keys to try to cover every set of owners. The first 100 cover most sets."""
 PURGED_S: Final = 600.0
 """Seconds within which an owner purges a marker that another owner lacks."""
 OWN_KEYS_MAX: Final = 100
-"""Most keys of the application that are looked at, if the history has none."""
+"""Maximum number of application keys to check if the history has no keys."""
 AT_REST: Final = (HINTS_DRAINED, CONVERGENCE, CONVERGENCE_AFTER_READS, OWNERS_ONLY, PAGES_REMOVED)
-"""The properties that are promised only after the faults."""
+"""The properties that are guaranteed only after the faults have ended."""
 NAMED_MAX: Final = 5
 SETTLE: Final = "settle"
 """The text of the event that spans `settle`."""
 NOT_LOOKED_AT: Final = "not looked at: "
-"""The beginning of events that name a skipped check."""
+"""The prefix of events that name a skipped check."""
 
 Enough = Callable[[tuple[str, ...], list[str]], bool]
-"""Whether enough of these owners are among the living nodes."""
+"""A predicate: whether enough of these owners are among the running nodes."""
 
 Replicas = dict[str, dict[str, str | None]]
-"""Key -> owner -> version as text; None: it has no replica."""
+"""Key -> owner -> version as text, or None if that owner has no replica."""
 
 
 class Settling(Transacting):
-    """Provides `settle`; see the module."""
+    """Provides `settle` and `hints_drained`."""
 
     async def settle(
         self,
-        timeout: float = SETTLE_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
+        timeout: float = SETTLE_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
         *,
         idle_s: float = IDLE_S_DEFAULT,
     ) -> None:
         """Wait for the cluster to recover, then report any violated guarantees.
 
         Args:
-            timeout: seconds to recover, and again for each convergence.
-            idle_s: seconds for which to check that idle nodes are silent; 0: do not.
+            timeout: seconds to wait for recovery, and again for each convergence check.
+            idle_s: seconds for which to check that idle nodes are silent; 0 skips this check.
         """
         if not timeout > 0:
             raise ScenarioError(f"settle: the timeout must be above 0 seconds, not {timeout!r:.80}")
@@ -123,9 +124,9 @@ class Settling(Transacting):
         self.event_over(number)
 
     def _with_lasting_faults(self, violation: Violation) -> Violation:
-        """Turn what faults that have not ended may explain into a lack of liveness, and name them.
+        """Reclassify a violation as liveness if active faults may explain it, and name them.
 
-        Faults of clients explain that calls fail, but not that nodes differ.
+        A fault on client links can explain failed calls, but not differences between nodes.
         """
         is_liveness = violation.property == LIVENESS
         faults = self._disturbances(self.everyone() if is_liveness else self.nodes)
@@ -139,10 +140,10 @@ class Settling(Transacting):
     def _operation_s(self) -> float:
         return OPERATION_S * self.slowness
 
-    # ------------------------------------------------------------------ coming back
+    # ------------------------------------------------------------------ recovery
 
     async def _comes_back(self, own_keys: list[str], deadline_s: float) -> bool:
-        """Whether the cluster gets healthy and serves by the deadline; reports it if not."""
+        """Wait for the cluster to serve again, or report a violation; return whether it does."""
         reasons = await self.why_unwell()
         while reasons and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
@@ -156,7 +157,7 @@ class Settling(Transacting):
         return not reasons
 
     async def why_unwell(self) -> list[str]:
-        """Return why the cluster is not healthy yet; empty if it is."""
+        """Return the reasons why the cluster is not healthy yet, if any."""
         living = self.living()
         if not living:
             return ["no node is left"]
@@ -180,7 +181,7 @@ class Settling(Transacting):
             return [f"{node} does not answer: {error}"]
         is_guest = bool(ring.members) and node not in ring.members
         reasons = []
-        if not status["ready"] and not is_guest:  # a node without partitions never gets ready
+        if not status["ready"] and not is_guest:  # non-members never become ready
             reasons = [f"{node} is not ready: {status['reason']}"]
         states = {each["id"]: each["state"] for each in members}
         return reasons + [
@@ -190,7 +191,7 @@ class Settling(Transacting):
         ]
 
     async def _not_served(self, keys: list[str], deadline_s: float) -> list[str]:
-        """Return the sets of owners of these keys for which an operation at QUORUM fails."""
+        """Describe each set of owners of these keys on which a QUORUM operation fails."""
         try:
             probes = await self._probes(keys)
             patience_s = max(self._operation_s, deadline_s - self.now_s())
@@ -204,7 +205,7 @@ class Settling(Transacting):
             return [f"no client can work: {error}"]
 
     async def _refused(self, client: Client, key: str, deadline_s: float) -> str:
-        """Try to write and read a key until the deadline; return the error, empty on success."""
+        """Retry a write and a read until the deadline; return the last error, or "" on success."""
         while True:
             try:
                 await client.set(key, client.new_value())
@@ -217,10 +218,7 @@ class Settling(Transacting):
             await trio.sleep(POLL_S)
 
     async def _probes(self, used: list[str]) -> dict[str, str]:
-        """Find an unused key for each set of owners of the used keys.
-
-        Return it with these owners.
-        """
+        """Return an unused key, mapped to its owners, for each set of owners of the used keys."""
         keys = await self._with_owners_up(used, _is_quorum)
         wanted = {await self._owners(key): None for key in keys}
         probes: dict[str, str] = {}
@@ -238,12 +236,12 @@ class Settling(Transacting):
         return probes
 
     async def _owners(self, key: str) -> tuple[str, ...]:
-        """Return the owners of a key by the ring of some node, in order of their names."""
+        """Return a key's owners, sorted by name, according to the first node that is up."""
         body = await self.ask(self.someone(), "ring", key=key)
         return tuple(sorted(body["owners"]))
 
     async def _with_owners_up(self, keys: list[str], enough: Enough) -> list[str]:
-        """Return the keys of which enough owners live."""
+        """Return the keys that have enough running owners."""
         living = self.living()
         return [key for key in keys if enough(await self._owners(key), living)]
 
@@ -251,7 +249,7 @@ class Settling(Transacting):
 
     async def hints_drained(
         self,
-        timeout: float = HINTS_S_DEFAULT,  # noqa: ASYNC109 - of the interface; nothing is raised
+        timeout: float = HINTS_S_DEFAULT,  # noqa: ASYNC109 - public argument; never raises
     ) -> float:
         """Wait until no hints remain for running nodes, or report a violation.
 
@@ -282,7 +280,7 @@ class Settling(Transacting):
         return self.now_s() - began_s
 
     async def _hints(self) -> list[str]:
-        """Describe the hints that nodes keep for living nodes."""
+        """Describe the hints that are pending for running nodes."""
         living = self.living()
         return [
             f"{node} keeps {count} for {target}"
@@ -291,12 +289,12 @@ class Settling(Transacting):
             if target in living
         ]
 
-    # ------------------------------------------------------------------ agreeing
+    # ------------------------------------------------------------------ convergence
 
     async def _check_agreement(self, own_keys: list[str], timeout_s: float) -> None:
-        """Check that replicas are equal, that keys can be read, and that replicas are still equal.
+        """Check that replicas converge, that keys are readable, and that replicas then still agree.
 
-        The keys of the application are not read: no checker knows their values.
+        Application keys are not read, because no checker knows their values.
         """
         keys = [*self.history.keys(), *own_keys]
         await self._check_convergence(keys, CONVERGENCE, timeout_s)
@@ -340,7 +338,7 @@ class Settling(Transacting):
         self.found([self._with_writes(each, apart[each.key]) for each in found])
 
     def _with_writes(self, violation: Violation, replicas: Mapping[str, str | None]) -> Violation:
-        """Add the writes whose versions the owners hold, and point at the newest of them."""
+        """Attach the writes whose versions the owners hold, and name the newest in the text."""
         stamps = {replica.partition(" ")[0] for replica in replicas.values() if replica is not None}
         writes = [each for each in self.history.of_key(violation.key) if each.is_write]
         held = [each for each in writes if each.stamp in stamps]
@@ -356,7 +354,7 @@ class Settling(Transacting):
         return attrs.evolve(violation, text=text, at_s=newest.invoke_s, operations=tuple(held))
 
     async def _differing_replicas(self, keys: list[str]) -> Replicas:
-        """Return the keys whose living owners hold different replicas, with these."""
+        """Return the keys whose running owners disagree, with each owner's version."""
         apart: Replicas = {}
         living = self.up()
         try:
@@ -372,7 +370,7 @@ class Settling(Transacting):
     async def _check_owners_only(self, keys: list[str], timeout_s: float) -> None:
         """Check that only owners hold replicas of a key.
 
-        Without ring changes there can be no others.
+        This is skipped if the ring has never changed.
         """
         try:
             ring = SeenRing.of(await self.ask(self.someone(), RING))
@@ -389,7 +387,7 @@ class Settling(Transacting):
         self.found(strays_of.check(strays, self.now_s()))
 
     async def _strays(self, keys: list[str]) -> dict[str, dict[str, str]]:
-        """Return, by node, the keys that it holds but does not own, with their versions."""
+        """Return, for each node, the keys and versions that it holds but does not own."""
         strays: dict[str, dict[str, str]] = {}
         for key in keys:
             owners = await self._owners(key)
@@ -420,10 +418,10 @@ class Settling(Transacting):
         )
 
     async def _can_be_read(self, readable: list[str], complete: list[str]) -> bool:
-        """Read every key a last time: at QUORUM with a new client, then at ALL.
+        """Read every key a final time with new clients: at QUORUM, then at ALL.
 
-        Keys that were used at LINEARIZABLE are first read at that level: this read joins their one
-        order.
+        Keys that were used at LINEARIZABLE are first read at that level, so that the read is part
+        of their linearizability check.
         """
         refused: dict[str, str] = {}
         registers = {
@@ -457,7 +455,7 @@ class Settling(Transacting):
                 refused.setdefault(key, f"{type(error).__name__}: {error}")
 
     async def _check_redis_ports(self) -> None:
-        """Check that the Redis port of each node that is ready does all that clients were doing."""
+        """Probe the Redis port of each ready node with every kind of command that clients used."""
         if not self.has_redis:
             return
         if self.may_evict and self._used:
@@ -477,7 +475,7 @@ class Settling(Transacting):
     # ------------------------------------------------------------------ silence
 
     async def _falls_silent(self, idle_s: float) -> None:
-        """Report counters that still move in an idle cluster, unless calls or faults go on."""
+        """Report counters that rise in an idle cluster, unless calls or faults are still active."""
         await trio.sleep(CALM_S)
         calls = self.calls_so_far()
         try:
@@ -498,14 +496,14 @@ class Settling(Transacting):
             await self.take_samples(quiet=True)
 
     async def _moved_at_rest(self, idle_s: float) -> list[Violation]:
-        """Watch the counters for an idle time, and report those that have moved without need."""
+        """Watch the counters for `idle_s`, and return violations for unexplained increases."""
         before, after = await self._traffic_between_clearings(idle_s)
         frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
         moved = self._moved(before, after, frames_max)
         if not moved or self._moved(before, after, frames_max + _rise(COMPARING, before, after)):
             return moved
-        # Only comparisons were too long. They have to go down to keys while owners differ, as they
-        # do between the purge of a marker at one owner and that at the others.
+        # Only anti-entropy sent too many frames. That is expected while owners differ, for example
+        # after one has purged a marker and before the others do: comparisons then descend to keys.
         try:
             leaves = self.differing_leaves()
         except NotPossible as error:
@@ -516,7 +514,7 @@ class Settling(Transacting):
         return await self._not_purged(leaves)
 
     async def _not_purged(self, leaves: set[DifferingLeaf]) -> list[Violation]:
-        """Wait for the purges that end these differences, and report those that stay."""
+        """Wait for purges to remove these differences, and return a violation if any remain."""
         ring = SeenRing.of(await self.ask(self.someone(), RING))
         if not set(ring.members) <= set(self.living()):
             self._not_looked_at("silence after tombstones are purged: an owner is absent")
@@ -544,10 +542,10 @@ class Settling(Transacting):
     async def _traffic_between_clearings(
         self, idle_s: float
     ) -> tuple[dict[str, float], dict[str, float]]:
-        """Return the counters before and after an idle time.
+        """Return the counters before and after an idle period.
 
-        Owners clear a promise more than a minute after a fault has ended its proposer. An idle time
-        in which they do so is repeated, unless all promises should have been cleared before it.
+        Owners clear an abandoned promise more than a minute after its proposer failed, which causes
+        traffic. A period in which that happens is repeated, unless the clearing was overdue.
         """
         cleared_at_s = self.now_s() + self._promises_cleared_s
         while True:
@@ -573,7 +571,7 @@ class Settling(Transacting):
 
 
 def skipped_checks(run: Run) -> list[str]:
-    """Describe the checks that a run has not made, each with the reason."""
+    """Describe the checks that a run skipped, with the reasons."""
     texts = [each.text for each in run.events]
     skipped = [text.removeprefix(NOT_LOOKED_AT) for text in texts if text.startswith(NOT_LOOKED_AT)]
     if run.outcomes and OperationOutcome.OK.value not in run.outcomes:
@@ -584,7 +582,7 @@ def skipped_checks(run: Run) -> list[str]:
 
 
 def _rise(counter: str, before: Mapping[str, float], after: Mapping[str, float]) -> float:
-    """Return by how much a counter has risen at all nodes together."""
+    """Return the increase of a counter, summed over all nodes."""
     return sum(after[name] - before.get(name, 0.0) for name in after if name.endswith(counter))
 
 

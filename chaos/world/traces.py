@@ -1,4 +1,4 @@
-"""The part of a run that no node records: the calls of clients, and the hits of faults.
+"""Records what the nodes' traces lack: client calls, and the effects of injected faults.
 
 Both become trace records only if the files of the run are kept, since decoding frames is slow.
 """
@@ -20,7 +20,7 @@ from cluster.net.simulation.fault_rules import FaultTally, FrameHit
 from cluster.services.call_records import trace_of_calls
 
 KEPT: Final = 50_000
-"""Most calls, and most hits, that are kept: the newest."""
+"""Maximum number of calls, and of affected frames, to keep. The oldest are dropped."""
 FAILURES_SHOWN: Final = 3
 
 _ACTIONS: Final = {
@@ -29,19 +29,19 @@ _ACTIONS: Final = {
     "clear": Action.DELETE,
     "decr": Action.INCR,
 }
-"""By method, without `_many`. Other methods may both read and write, and count as a replace."""
+"""Maps method names, without `_many`, to actions. Any other method counts as a replace."""
 _LEVELS: Final = {each.value: each.name for each in Level}
 
 
 class RunTraces:
-    """Collects calls and hits. Their times are those of trio's clock.
+    """Collects client calls and the frames hit by faults, timed by trio's clock.
 
     Attributes:
         anchor_s: the wall clock minus trio's.
         start_s: the start of the run.
-        outcomes: how many calls have ended in each way.
-        tallies: of network faults, by the number of their event.
-        effects: of other faults, by the number of their event: on which node or actor, and a verb.
+        outcomes: the number of calls with each outcome.
+        tallies: the frame counts of network faults, by event number.
+        effects: the affected node or actor and a verb for each other fault, by event number.
     """
 
     def __init__(self) -> None:
@@ -53,7 +53,7 @@ class RunTraces:
         self._calls: Final = deque[tuple[str, Call]](maxlen=KEPT)
 
     def called(self, client: str, call: Call) -> None:
-        """Take a call that has ended."""
+        """Record a completed call."""
         self.outcomes[call.outcome] += 1
         self._calls.append((client, call))
 
@@ -64,7 +64,7 @@ class RunTraces:
             yield event if tally is None else attrs.evolve(event, frames=tally.frames)
 
     def own_calls(self, history: History) -> Iterator[OwnCall]:
-        """Yield the calls of the clients that record no operations, numbered after those."""
+        """Yield the calls of clients that are not in the history, numbered after its operations."""
         recording = {each.client for each in history.operations}
         calls = [(client, call) for client, call in self._calls if client not in recording]
         calls.sort(key=lambda pair: pair[1].started)
@@ -72,12 +72,12 @@ class RunTraces:
             yield _own_call(number, client, call, self.start_s)
 
     def newest_keys(self, most: int) -> list[str]:
-        """Return the keys of the newest calls; of a call with several, the first one."""
+        """Return up to `most` keys of the latest calls, taking the first key of a batch."""
         keys = dict.fromkeys(call.key for _, call in reversed(self._calls) if call.key)
         return [key.decode(errors="backslashreplace") for key in islice(keys, most)]
 
     def last_failures(self) -> Iterator[FailedCall]:
-        """Yield the last failed calls. Errors are preferred: the end of a run cancels calls."""
+        """Yield the last failed calls, preferring errors to cancellations at the end of the run."""
         failed = [(client, call) for client, call in self._calls if call.outcome != OK]
         errors = [(client, call) for client, call in failed if call.outcome != "cancelled"]
         for client, call in (errors or failed)[-FAILURES_SHOWN:]:
@@ -90,7 +90,7 @@ class RunTraces:
         for client in dict(self._calls):
             calls = (call for name, call in self._calls if name == client)
             yield trace_of_calls(client, calls, self.anchor_s)
-        # Each mark has its time, and a hit frame or the number of another fault's event.
+        # Each mark is a time, and either a frame that a fault hit or another fault's event number.
         marks: list[tuple[float, FrameHit | int]] = [(hit.at, hit) for hit in self.hits]
         marks += [(self.start_s + events[number].at_s, number) for number in self.effects]
         at = 0.0
@@ -111,7 +111,7 @@ class RunTraces:
 
 
 def _own_call(number: int, client: str, call: Call, start_s: float) -> OwnCall:
-    """Convert a call that has ended; `start_s` is the start of the run on its clock."""
+    """Convert a completed call; `start_s` is the start of the run on trio's clock."""
     action = _ACTIONS.get(call.name.removesuffix("_many"), Action.REPLACE)
     failure = OperationOutcome.FAILED if action is Action.GET else OperationOutcome.UNKNOWN
     return OwnCall(
