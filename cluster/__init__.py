@@ -1,8 +1,8 @@
 """HyperCache: a replicated, in-memory key-value store made of trio actors.
 
 Only modules with an `__all__` are public; docs/public-api.md lists them. All others are private.
-Every name is imported from the module that defines it, so that importing the pure parts
-(`cluster.core`) never pulls in the actor runtime or the network.
+Import each name from the module that defines it. This package re-exports nothing, so importing the
+pure parts (`cluster.core`) never loads the actor runtime or the network code.
 """
 
 from typing import TYPE_CHECKING

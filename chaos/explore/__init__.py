@@ -1,6 +1,6 @@
-"""The explorer: searches schedules of the real cores for races; see docs/internals/explorer.md.
+"""The explorer, which searches for races in the real cores; see docs/internals/explorer.md.
 
-A `world` has nodes and clients without actors, codec or clocks, and plays the steps of a
-`schedule`. `history` and `invariants` judge it. `search` lets an `adversary` draw `moves`, guided
-by `situations`.
+A `world` has nodes and clients without actors, codec or real clocks, and runs the steps of a
+`schedule`. `history` and `invariants` check the result. In the `search`, an `adversary` picks
+random `moves`, continuing from rare `situations`.
 """

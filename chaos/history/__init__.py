@@ -1,1 +1,1 @@
-"""What a run records, as plain data: operations, evictions, violations and its result."""
+"""The record of a run, as plain data: operations, evictions, violations and the result."""

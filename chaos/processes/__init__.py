@@ -1,1 +1,1 @@
-"""The world of real node processes."""
+"""The implementation of `World` on real node processes."""

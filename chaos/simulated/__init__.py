@@ -1,1 +1,1 @@
-"""The simulated world: a whole cluster in one process, under virtual time."""
+"""The simulated `World`: a whole cluster in one process, in virtual time."""

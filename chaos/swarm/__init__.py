@@ -1,7 +1,7 @@
-"""The swarm: many short random runs of a small cluster, each from its own seed.
+"""The swarm: many short runs with random faults, each from its own seed.
 
-`draw` makes a plan from a seed, `play` plays it in a simulated world, `trials` tries at its end
-whether the cluster is useful, and `judge` turns the run into a result. `pool` plays many plans on
-all cores, `shrink` reduces a failing plan to the parts that matter, `sometimes` reports rare paths
-that no run has taken, and `command` is `python -m chaos swarm`.
+`draw` generates a plan from a seed, and `play` runs it in the simulation. `trials` then checks for
+unnecessary evictions, errors and waits, and `judge` turns the run into a result. `pool` runs plans
+in parallel, `shrink` minimizes a failing plan, and `sometimes` reports rare paths that no run took.
+`command` is `python -m chaos swarm`.
 """

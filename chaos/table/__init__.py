@@ -1,7 +1,7 @@
-"""The table of illnesses: one node is sick for many minutes, beside a second event.
+"""The failure matrix: a long-lasting failure of one node, combined with a second event.
 
-A row is one of `illnesses`, a column one of `second_events`, and `cells` gives each pair its
-cluster. `play` plays a cell in the simulated world, with the released times and small sizes. A
-`case` is the state of that run: which node is sick, and which nodes count as healthy. The `load`
-calls all the time, and `chaos.checkers.usefulness.sick_node` judges the calls that fail.
+The rows are in `illnesses` and the columns in `second_events`; `cells` configures a cluster for
+each pair. `play` simulates one cell with the default timeouts and small sizes, while `case` tracks
+which node has failed and which are healthy. The `load` runs throughout, and
+`chaos.checkers.usefulness.sick_node` decides whether its failed calls were avoidable.
 """

@@ -1,22 +1,23 @@
 """The benchmark: `python -m cluster.bench`, or `hypercache bench`.
 
-`main` parses the options, measures and prints the results. Each kind of measurement has a module in
-`measurements`, whose docstring explains it:
+`main` parses the options, runs the measurements and prints the results. Each measurement is
+explained in its own module under `measurements`:
 
-| module | options |
-|---|---|
-| `contest`, `memory` | none of these, `--memory`: the product next to the bare stack |
-| `kpi`, `kpi_latency` | `kpi`: the key figures of the project |
-| `atomic`, `throughput` | `--atomic`: level LINEARIZABLE next to QUORUM |
-| `elastic` | `--elastic`: a ring that changes |
-| `resilience` | `--resilience`: a cluster with injected faults |
-| `option_costs` | `--tls`, `--compression`: a cluster with the option next to one without |
+| module | option | measures |
+|---|---|---|
+| `contest`, `memory` | default, `--memory` | the product, compared with the bare stack |
+| `kpi`, `kpi_latency` | `kpi` | the project's KPIs |
+| `atomic`, `throughput` | `--atomic` | LINEARIZABLE compared with QUORUM |
+| `disk` | `--disk` | the cost of `--data-dir` |
+| `elastic` | `--elastic` | the effect of ring changes |
+| `resilience` | `--resilience` | the effect of injected faults |
+| `option_costs` | `--tls`, `--compression` | the cost of that option |
 
-The folder `growth` has `--growth`: the cost of a key by the number of nodes. The folder
-`overload` has `--overload`: a cluster beyond its capacity, and a client beside others that flood.
+`growth` (`--growth`) measures the cost per key by cluster size. `overload` (`--overload`) measures
+a cluster beyond its capacity, and the effect of flooding clients on a quiet one.
 
-They share the load generators (`load`), the nodes and their counters (`nodes`), the stack that the
-product is compared with (`bare`), and figures with their bounds (`findings`, `results`, `report`).
+All share the load generators (`load`), the nodes and their counters (`nodes`), the baseline
+(`bare`), and the results with their targets (`findings`, `results`, `report`).
 """
 
 from cluster.unix import require_unix

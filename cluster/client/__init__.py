@@ -1,16 +1,16 @@
-"""The client library: programs connect to any nodes of a cluster and get, set and delete values.
+"""The Python client, which connects to any nodes of a cluster to get, set and delete values.
 
-There is one client for each way to run a program, all with the same methods:
+There are clients for trio, asyncio and threads, all with the same methods:
 
     from cluster.client import connect             # trio: `async with connect(...) as cache`
     from cluster.client.asyncio import connect     # asyncio: the same
     from cluster.client.blocking import connect    # threads: `with connect(...) as cache`
 
-    cache.set("user:1", {"name": "Ada"}, ttl=60)   # on trio and asyncio with `await` in front
+    cache.set("user:1", {"name": "Ada"}, ttl=60)   # with `await` on trio and asyncio
     user = cache.get("user:1")
 
-A pure core without I/O, the `machine`, decides which node to ask, what to retry and when to give
-up. One of the `drivers` runs it. The client shares messages and the ring with the nodes, but none
+A pure state `machine` decides which node to ask, what to retry and when to give up. One of the
+`drivers` does its I/O. The client shares the message and ring code with the nodes, but imports none
 of their services.
 """
 

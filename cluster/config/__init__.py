@@ -1,10 +1,10 @@
-"""The configuration of one node: all its options, how they are read, and how they must fit.
+"""A node's configuration: its options, and how they are loaded and validated.
 
-`Config` is a table (`parsing.option_table`): each field is an option, and flags, environment
-variables, TOML keys and `--help` are derived from it. `load` reads all sources, and refuses
-unknown, malformed or contradictory options with a one-line message. The object is immutable, so any
-code may share it. The options themselves are defined in the modules of this package, by topic.
-The manual shows the docstring of an option after its help text.
+Each field of `Config` is an option, from which `parsing.option_table` derives the flag, environment
+variable, TOML key and `--help` text. `load` reads all sources, and rejects unknown, malformed or
+contradictory options with a one-line message. The result is immutable, so any code may share it.
+The modules of this package define the options by topic. The manual shows an option's docstring
+after its help text.
 """
 
 import os

@@ -3,14 +3,14 @@
     async with launch_cluster(nodes=3) as cluster:
         async with connect(*cluster.addresses) as cache: ...
 
-Every node binds port 0 and prints the address that it got. The first node's address is the seed of
-the others, and with `--bootstrap-expect` they bootstrap the cluster together. Output goes to files,
-from which the `listening` and `ready` lines are read: so there is no pipe that can fill, and no
-hidden background task. Nodes end with the block: by SIGTERM, and after a grace period by SIGKILL.
-If the launcher itself is killed, `guard` ends the processes that it started, and only those.
+Every node binds port 0 and prints its address. The first node is the seed of the others, and they
+bootstrap the cluster together with `--bootstrap-expect`. The launcher reads the `listening` and
+`ready` lines from output files, so no pipe can fill up and no background task is needed. At the end
+of the block, nodes get SIGTERM, and SIGKILL after a grace period. If the launcher itself is killed,
+`guard` stops the processes that it started, and only those.
 
-The launcher does not watch the nodes. A node that dies stays dead until `restart()`; until then its
-ports are reserved for it.
+The launcher does not supervise the nodes. A node that exits stays down until `restart()`, and its
+ports stay reserved until then.
 """
 
 import io

@@ -1,4 +1,4 @@
-"""Nodes that a program starts by itself, so that there is no server to run.
+"""Embedded nodes, which an application starts itself instead of using a separate server.
 
     with cluster.local.node() as node:                  # in a thread: for scripts and tests
         cache = connect(node.address)
@@ -6,7 +6,7 @@
     node = cluster.local.shared("/var/lib/shop/cache")  # one process for all workers of a machine
     cache = connect(node.url)
 
-Each name is imported when it is first used: the users of a shared node do without trio.
+Names are imported on first use, so that users of a shared node do not load trio.
 """
 
 from importlib import import_module

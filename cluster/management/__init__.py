@@ -1,6 +1,6 @@
-"""The management wing: what people and their tools use to watch and steer a cluster.
+"""Monitoring and administration of a cluster.
 
-Neither the store nor the Redis wing imports this package. `control` answers the control topics,
-`http` is the port for HTTP (which also serves keys) with the console, and `diagnosis` has the
-checks of `hypercache doctor`.
+`control` answers the control topics, `http` serves the HTTP API (including keys) and the console,
+and `diagnosis` has the checks of `hypercache doctor`. Neither the store nor `cluster.redis` imports
+this package.
 """

@@ -1,9 +1,8 @@
 """Transports: connections that carry whole frames between hosts.
 
-`interface` defines them, `websocket` is the real network (over `tcp` and `tls`), `simulation` the
-simulated one, and `handshake` the handshake on either. In `simulation`, `fault_rules` describes the
-faults between two hosts. `frame_delivery` applies them, in the simulated network and, through
-`faulty_transport`, on connections of real nodes that are started with `--chaos`. Only the handshake
-looks into frames, and `frame_faults` for faults of one type of message. `plugged` puts a
-transport from outside the package in the place of `tcp`.
+`interface` defines them. `websocket` is the real network, built on `tcp` and `tls`; `plugged`
+replaces `tcp` with a plug-in transport. `simulation` has the simulated network, and the fault
+injection that also applies to real nodes started with `--chaos`. `handshake` opens a connection on
+either network. Frames are opaque here, except to the handshake and to faults that target one
+message type.
 """

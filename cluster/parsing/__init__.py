@@ -1,1 +1,1 @@
-"""From written text to checked values: options, TOML, text files and plain data."""
+"""Parses and validates input: options, URLs, TOML, text files and plain data."""

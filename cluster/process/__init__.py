@@ -1,5 +1,5 @@
-"""A node as a process of an operating system: output, signals, descriptors, memory, pauses.
+"""A node as an operating system process: output, signals, file descriptors, memory and pauses.
 
-This package does not depend on the store. Simulated nodes share one process and use none of it:
-threads, signals and limits of the system cannot be repeated by a seed.
+This package knows nothing about records or replication. Simulated nodes share one process and use
+none of its threads, signal handlers or system limits, which a seed cannot reproduce.
 """

@@ -1,6 +1,6 @@
-"""The Redis wing: all that serves clients of Redis, and the ordered databases behind it.
+"""The Redis ports, and the ordered databases behind them.
 
-The store never imports this package. `port` reads and answers commands, `ordered` is the actor of
-the ordered databases, and `core` has the pure rules of both. `channels` has PUBLISH and SUBSCRIBE,
-and `topics` lets management read and import ordered databases.
+`port` reads and answers commands, `ordered` is the actor for ordered databases, and `core` has the
+pure logic of both. `channels` implements PUBLISH and SUBSCRIBE, and `topics` lets management read
+and import ordered databases. The store never imports this package.
 """

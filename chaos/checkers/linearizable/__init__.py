@@ -1,1 +1,5 @@
-"""Checkers that search for one order of all operations on a key."""
+"""Checkers that search for a single order of all operations on a key.
+
+`linearizability` converts the operations to `steps`. `zones`, `linear_search` and `counters` decide
+whether an order exists, and `minimal_contradiction` picks the few operations to show if not.
+"""

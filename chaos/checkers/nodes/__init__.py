@@ -1,1 +1,1 @@
-"""Checkers of the nodes themselves: their replicas, rings, queues and counters."""
+"""Checkers for the state of nodes: their replicas, rings, queues and counters."""

@@ -1,4 +1,4 @@
-"""Checkers of ordered databases: `serializable` for lists that grow, `queues` for pushes and pops.
+"""Checkers for ordered databases: `serializable` transactions, `queues` and keyspace `events`.
 
-`precedence` is the graph in which the first one looks for a cycle.
+`precedence` is the dependency graph in which `serializable` looks for a cycle.
 """

@@ -1,4 +1,4 @@
-"""Checkers of usefulness: a store that evicts, refuses or waits without need breaks no other rule.
+"""Checkers for unnecessary evictions, errors and waits, which the safety checkers cannot see.
 
-The swarm gives them their input, by the trials of `chaos.swarm.trials`.
+Their input comes from `chaos.swarm.trials` and the failure matrix.
 """

@@ -1,6 +1,6 @@
-"""Redis clients of ordered databases.
+"""Redis clients for ordered databases.
 
-`keys` turns appends and reads into commands, `client` sends and records them, `load` draws what
-clients do while faults strike, `backups` reads all keys at once, `events` listens to keyspace
-events, and `at_rest` is what has to work afterwards.
+`keys` translates appends and reads into commands, which `client` sends and records. `load`
+generates the workload, `backups` reads all keys at once, and `events` subscribes to keyspace
+events. `at_rest` has the operations that must succeed after the faults.
 """

@@ -1,4 +1,4 @@
-"""Further subjects of the explorer, each a `WorldPart` of the world."""
+"""Optional features of the explorer's world, such as eviction or expiry. Each is a `WorldPart`."""
 
 from typing import Final
 

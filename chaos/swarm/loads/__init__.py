@@ -1,1 +1,1 @@
-"""Draws the special loads of a plan: bursts, large clusters and ordered databases."""
+"""The specialized workloads of a plan, such as bursts, locks, expiring keys and overload."""

@@ -1,5 +1,5 @@
-"""Trials of usefulness: loads that the swarm plays under known conditions, after the random faults.
+"""Trials: fixed workloads that expose unnecessary evictions, errors and waits.
 
-An eviction, an error or a wait may have any fault as its cause. So a trial begins on a cluster that
-has come to rest, and breaks at most one node itself. `chaos.checkers.usefulness` judges it.
+Random faults could excuse any of these. A trial therefore starts after the cluster has settled, and
+makes at most one node fail. `chaos.checkers.usefulness` checks the results.
 """

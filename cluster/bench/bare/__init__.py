@@ -1,1 +1,1 @@
-"""The bare stack: a yardstick with the same network hops as the product, and no guarantees."""
+"""The bare stack: a baseline with the same network hops as the product, but no guarantees."""

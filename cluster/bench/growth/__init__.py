@@ -1,7 +1,7 @@
-"""What a key costs as the cluster grows: `--growth` of the benchmark.
+"""`--growth`: measures the cost per key as the cluster grows.
 
-`real` measures node processes, beside Redis Cluster (`redis_cluster`; `redis_client` is the load of
-both). `simulated` counts in clusters that are too large for one machine's processes. `curves` turns
-costs into curves and holds them to their bounds; `picture` and `page` put them into the manual.
-`command` has the options.
+`real` compares node processes with Redis Cluster (`redis_cluster`), using `redis_client` to load
+both. `simulated` counts work in clusters that are too large to run on one machine. `curves` checks
+the costs against their bounds, `picture` and `page` render them for the manual, and `command`
+defines the options.
 """

@@ -1,5 +1,5 @@
-"""Generates load on a cluster, and counts the results.
+"""Generates load on a cluster and counts the results.
 
-`workload` measures the speed of a healthy cluster, in a process of its own (`process`, controlled
-by `generator`); `steady` measures what clients see of a cluster with faults.
+`workload` measures the speed of a healthy cluster. It runs in a separate `process`, which
+`generator` controls. `steady` measures what clients see during faults.
 """

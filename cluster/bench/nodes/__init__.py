@@ -1,4 +1,4 @@
-"""The measured nodes, their counters and their neighbours.
+"""Starts the nodes under test, reads their counters, and controls what competes for their CPU.
 
-`stage` is a cluster for injected faults, and `slowed` one that a single process can overload.
+`stage` is a cluster for fault injection. `slowed` is one that a single process can overload.
 """

@@ -1,7 +1,6 @@
-"""`--overload`: what a cluster does beyond its capacity, and with a node in trouble below it.
+"""`--overload`: measures a cluster beyond its capacity, and below it while one node has a fault.
 
-`command` has the options and runs the parts of a `plan`. `trials` measures three slowed nodes, and
-`neighbours` one node with badly behaved clients. The load comes from a process of its own
-(`arrivals`, controlled by `callers`), which makes the `calls` of one kind. `judging` turns its
-records into figures.
+`command` defines the options and runs the parts of a `plan`. `trials` measures three slowed nodes,
+and `neighbours` one node with misbehaving clients. A separate process (`arrivals`, controlled by
+`callers`) makes the `calls`, and `judging` computes the results from its records.
 """

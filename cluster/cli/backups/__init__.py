@@ -1,1 +1,1 @@
-"""The work of `export`, `import` and `restore`: moves keys into and out of a cluster."""
+"""Implements `export`, `import` and `restore`, which move keys out of and into a cluster."""

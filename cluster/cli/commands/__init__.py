@@ -1,1 +1,1 @@
-"""The commands of `hypercache`; `MODULES` in `cli.main` names the module of each."""
+"""The `hypercache` commands. `MODULES` in `cli.main` maps each to its module."""

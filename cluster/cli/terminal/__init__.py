@@ -1,1 +1,1 @@
-"""Output of commands for people and pipes: tables, quoting and progress."""
+"""Command output for terminals and pipes: tables, quoting and progress."""

@@ -1,1 +1,1 @@
-"""The parts of `limiting`, `django` and `flask`, and `runtimes`, which `caching` also uses."""
+"""Helpers for `limiting`, `django` and `flask`. `caching` also uses `runtimes`."""

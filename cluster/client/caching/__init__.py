@@ -6,15 +6,14 @@
     def report(user):
         return build_report(user)
 
-One caller in the whole cluster calls the function, and the others wait for its result. If a result
-is requested in the last `refresh` seconds before it expires, the function is called again in the
-background, so that no caller waits for a result that is in use. `get_or_load` does all of this;
-this module adds keys that are made from the arguments, and results such as rows and models
-(`results`).
+One caller in the whole cluster runs the function, and the others wait for its result. If a result
+is requested in the last `refresh` seconds before it expires, it is recomputed in the background, so
+callers do not wait for popular results. `get_or_load` implements this. This package adds `keys`
+derived from the arguments, and support for `results` such as rows and models.
 
-A failing cache does not stop the function. The function is called directly if the cluster does not
-answer, or if no key can be made that distinguishes the call or the function from others. Callers
-get `Contended` only if `timeout` is set and another caller takes longer than that for the result.
+Cache failures do not reach the caller. The function is called directly if the cluster does not
+answer, or if no unambiguous key can be built for the call. Callers get `Contended` only if
+`timeout` is set and another caller takes longer than that to compute the result.
 """
 
 import functools

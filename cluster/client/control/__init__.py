@@ -1,1 +1,1 @@
-"""Control requests of a client to single nodes."""
+"""Control requests, which a client sends to individual nodes."""

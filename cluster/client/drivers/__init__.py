@@ -1,15 +1,16 @@
-"""The drivers that run the client's machine: one each for trio, asyncio and threads.
+"""The drivers that do the I/O for the client's state machine: for trio, asyncio and threads.
 
-A module imports only modules from the lines below its own:
+Each module imports only those listed below it:
 
-    trio_block                                      the `async with` block of a client on trio
-    on_trio   on_asyncio   on_threads               the drivers
-    plain_sockets   background   leader_followers   for on_threads: sockets | background threads
-                                                    | which calling thread leads and runs
-    client_connections                              the connections of every driver
-    framing                                         encoding of frames
-    time_check                                      asks the nodes for the time
-    base   host   limits   access                   interface of a driver | clock and randomness
-                                                    | limits | tls, token and route
-    loops                                           which event loop runs the program
+    trio_block                         the `async with` block of a trio client
+    on_trio, on_asyncio, on_threads    the drivers
+    plain_sockets, background          sockets and background threads for `on_threads`
+    leader_followers                   decides which calling thread does the I/O
+    client_connections                 connection handling shared by all drivers
+    framing                            encodes frames
+    time_check                         asks the nodes for the time
+    base, limits                       the driver interface and common limits
+    host                               the clock and randomness without trio
+    access                             the TLS, token and route arguments of `connect`
+    loops                              detects the running event loop
 """

@@ -1,1 +1,1 @@
-"""Access control: identities, their permissions, limits and turns, credentials, failed attempts."""
+"""Access control logic: identities, credentials, permissions, limits and fair scheduling."""

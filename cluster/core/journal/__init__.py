@@ -1,5 +1,6 @@
-"""The journal: what a node keeps on its disk, so that a full stop of the cluster loses nothing.
+"""The logic of the journal, from which a node reloads its data after a restart.
 
-`frames` is the form of the files, `replay` what their contents mean, and `upkeep` decides when they
-are written again. The states that are saved come from `storage.unsaved`.
+`frames` defines the file format, and `replay` rebuilds the table from the files. `upkeep` decides
+when to rewrite the whole table and delete old segments. `storage.unsaved` supplies the changes to
+save.
 """

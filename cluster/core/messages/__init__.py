@@ -1,1 +1,1 @@
-"""Messages between nodes, and between clients and nodes, as plain data: a file per conversation."""
+"""Messages between nodes, and between clients and nodes, as plain data: one module per protocol."""

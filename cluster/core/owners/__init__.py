@@ -1,1 +1,1 @@
-"""Which owners of a partition may be asked, and which of their replicas vote."""
+"""Tracks the owners of each partition: which to ask, and whose replicas count towards quorums."""

@@ -1,7 +1,9 @@
-"""The rules that the replicator runs; they share its one table and its one clock.
+"""The replicator's logic. All parts share one record table and one clock.
 
-`requests` has the entry points, and `dispatch` passes the frames of peers to them. Reads and writes
-reach a quorum in `replication`, and those of level LINEARIZABLE in `paxos`; `upkeep` changes
-registers without a client. `recovery` gives and takes whole partitions, `digest_responder` answers
-anti-entropy, and `eviction` and `purging` free memory. `common` has what several of them use.
+* `requests` has the entry points, and `dispatch` routes the frames of peers to them.
+* `replication` runs quorum reads and writes, and `paxos` runs those at LINEARIZABLE.
+* `upkeep` does background work on registers.
+* `recovery` transfers whole partitions, and `digest_responder` answers anti-entropy.
+* `eviction` and `purging` free memory.
+* `common` has the types that these parts share.
 """

@@ -1,1 +1,1 @@
-"""The ring as all actors and clients read it: its members, their partitions, and plans."""
+"""The ring that actors and clients share: its members, their partitions, and plans for changes."""

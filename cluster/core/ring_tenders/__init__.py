@@ -1,1 +1,1 @@
-"""Decides which absent members to make void or to remove, for the actors that tend the ring."""
+"""Decides when to exclude (`void`) or remove an absent member. The ring tenders act on this."""

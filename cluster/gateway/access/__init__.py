@@ -1,1 +1,1 @@
-"""Who may do what at the ports of a node, and how much of it."""
+"""Access control for all ports of a node: authentication, permissions and resource limits."""

@@ -1,1 +1,1 @@
-"""The websocket port, at which clients and other nodes connect."""
+"""The websocket port, to which clients and other nodes connect."""

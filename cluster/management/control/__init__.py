@@ -1,1 +1,1 @@
-"""The control topics: questions and orders to one node, by websocket or HTTP."""
+"""The control topics: management requests to one node, over websocket or HTTP."""

@@ -1,6 +1,6 @@
-"""Finds what is wrong with a cluster, and what to do, from the answers of its nodes.
+"""Diagnoses a cluster from the answers of its nodes, and suggests remedies.
 
-`hypercache doctor` and the console both ask the nodes and show these findings. Everything here is
-pure: no questions are sent. `situation` puts the answers together, `advice` says what is safe to do
-in it, and `checks` runs the checks of the other modules.
+`hypercache doctor` and the console query the nodes and show these findings; this package is pure
+and sends no requests. `situation` combines the answers, `checks` runs the checks of the other
+modules, and `advice` decides which actions are safe.
 """

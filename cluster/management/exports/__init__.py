@@ -1,1 +1,1 @@
-"""The files of `hypercache export`: their format, and how compressed ones are read."""
+"""The file format of `hypercache export`, and the reading of compressed exports."""

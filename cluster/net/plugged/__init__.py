@@ -1,5 +1,5 @@
-"""The adapter for a `StreamTransport` from outside the package.
+"""The adapter for a `StreamTransport` plug-in.
 
-Each of its streams becomes a `TcpStream`. So TLS, websockets, limits and injected faults are the
-same code as over TCP, and the default path has no step for plug-ins.
+It wraps each stream as a `TcpStream`. TLS, websockets, limits and fault injection therefore use the
+same code as over TCP, and plug-in support adds no overhead to the default path.
 """

@@ -1,1 +1,5 @@
-"""The simulated network in memory, and faults for it and for real connections."""
+"""The simulated in-memory network, and fault injection for simulated and real connections.
+
+`fault_rules` describes the faults between two hosts, and `frame_delivery` applies them.
+`faulty_transport` adds them to the connections of a real node.
+"""

@@ -1,4 +1,4 @@
-"""The rules of the Redis wing. They are as pure as those in `cluster.core`.
+"""The logic of the Redis ports, which is pure like `cluster.core`.
 
-`commands` has the commands on one key, and `ordered` the ordered databases.
+`commands` implements the single-key commands, and `ordered` the ordered databases.
 """

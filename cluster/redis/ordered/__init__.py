@@ -1,1 +1,1 @@
-"""The actor of the ordered databases; their rules are in `redis.core.ordered`."""
+"""The actor for ordered databases. Their logic is in `redis.core.ordered`."""

@@ -1,7 +1,7 @@
-"""The port for clients of Redis (`--resp`): reads their commands, and executes them in the store.
+"""The Redis ports (`--resp` and `--resp-ordered`), which read commands and execute them.
 
-`parsing` splits what arrives into commands, `batches` executes those about keys, `keyspace` those
-about all keys, `transactions` those between MULTI and EXEC, and `connection` all others. `actor`
-listens on the port, and `lone_commands` serves plain commands that arrive alone. The commands
-themselves are in `redis.core.commands`, and `records` is their way to the cluster.
+`actor` listens, and `parsing` splits the input into commands. `batches` executes commands on given
+keys, `keyspace` those on all keys, `transactions` those between MULTI and EXEC, and `connection`
+the rest. `lone_commands` is the fast path for plain commands that are not pipelined. The commands
+themselves are in `redis.core.commands`, and reach the cluster through `records`.
 """

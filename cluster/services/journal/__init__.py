@@ -1,1 +1,1 @@
-"""The journal, which keeps the records of a node on a disk: the actor, its files, loading."""
+"""The journal actor, which saves a node's records to disk and loads them at startup."""

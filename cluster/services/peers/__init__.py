@@ -1,1 +1,1 @@
-"""The actors that connect to other nodes: `peers`, a link for each peer, and two for seeds."""
+"""The actors that connect to other nodes: `peers`, one link per peer, and two that find seeds."""

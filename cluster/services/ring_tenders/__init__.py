@@ -1,1 +1,1 @@
-"""The actors that ask the ring keeper for changes: to join, and for members that are away."""
+"""Actors that request ring changes automatically: to join, and to handle absent members."""

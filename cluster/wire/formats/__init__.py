@@ -1,1 +1,1 @@
-"""How plain values become the bytes of a frame: msgpack, JSON and compression."""
+"""Serializes plain values into the bytes of a frame: msgpack, JSON and compression."""

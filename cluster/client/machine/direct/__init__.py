@@ -1,13 +1,14 @@
-"""The direct path, on which a client asks the owners of a key itself.
+"""The direct path, on which a client contacts a key's owners without a coordinator.
 
-A module imports only modules from the lines below its own:
+Each module imports only those listed below it:
 
-    path                  sends rounds, and follows them to their end
-    unsent   outcomes     gathers keys in rounds | completes keys or hands them over
-    choice                which operations take the direct path
-    owners                which owners are asked
-    rounds                the requests of a round, and the count of its answers
-    cluster_clock         the clock of the nodes, and the stamps of writes
+    path             sends rounds and tracks them until they finish
+    unsent           batches keys into rounds
+    outcomes         completes a key, or hands it over to a coordinator
+    choice           decides which operations take the direct path
+    owners           chooses the owners to ask
+    rounds           the requests of a round, and the tally of its answers
+    cluster_clock    follows the nodes' clocks to stamp writes
 
 `polls` is independent of these modules: it sends the polls of a shared near cache to the replicas.
 """

@@ -1,13 +1,15 @@
-"""Requests to coordinators that wait for their answers.
+"""Requests to coordinators that have not been answered yet.
 
-A module imports only modules from the lines below its own:
+Each module imports only those listed below it:
 
-    answers                           matches answers to requests
-    operations                        passes each event to the modules below
-    inquiries                         finds requests that were lost
-    retries   resends   fail_fast     refused keys | lost requests | silent nodes
-    placement                         sends keys to nodes, or lets them wait for one
-    open_operations                   admits and completes operations
-    requests   explain                requests by id | texts of errors
-    refusals   bundles   budget       the steps after a refusal | bundles | the retry budget
+    answers              matches answers to requests
+    operations           dispatches each event to the modules below
+    inquiries            detects lost requests
+    retries, resends     retries refused keys; resends lost requests
+    fail_fast            fails calls whose nodes are silent, without sending them
+    placement            sends keys to nodes, or queues them until one is available
+    open_operations      admits and completes operations
+    requests, explain    indexes requests by id; builds error messages
+    refusals, budget     the reaction to each refusal; the retry budget
+    bundles              combines small requests to the same node
 """

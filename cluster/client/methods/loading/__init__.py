@@ -1,1 +1,1 @@
-"""The parts of `get_or_load` and `cached`; `loads` has the rules."""
+"""Implements `get_or_load`, on which `cached` is built. Start reading at `loads`."""

@@ -1,1 +1,1 @@
-"""Small things that several parts of a coordinator use; each part takes only those it needs."""
+"""State and helpers shared by the parts of a coordinator, such as settings, counters and output."""

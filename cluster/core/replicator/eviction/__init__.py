@@ -1,1 +1,1 @@
-"""Eviction: removing values before they expire, where memory is short; `evictor` says how."""
+"""Evicts values when memory is short. Start reading at `evictor`."""

@@ -1,1 +1,1 @@
-"""Linearizable operations: one order of all operations on a key, by CASPaxos."""
+"""Linearizable operations, which CASPaxos puts into a single order per key."""

@@ -1,1 +1,1 @@
-"""Removes tombstones and retired registers, once no owner can need them again."""
+"""Removes tombstones and retired registers once no owner can need them again."""

@@ -1,1 +1,1 @@
-"""The replicator's side of a transfer: gives and takes pages, and decides which replicas vote."""
+"""The replicator's side of a transfer: sends and merges pages, and decides which replicas vote."""

@@ -1,1 +1,1 @@
-"""How requests reach a quorum of owners, and how the other owners get the records."""
+"""Quorum reads and writes, and the delivery of records to the remaining owners."""

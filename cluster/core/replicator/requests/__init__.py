@@ -1,1 +1,1 @@
-"""The entry points of the core: for requests of clients, and for those of other nodes."""
+"""The replicator's entry points for requests from clients and from other nodes."""

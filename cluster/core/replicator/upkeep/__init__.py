@@ -1,1 +1,1 @@
-"""Work on registers that a node does by itself, and for which no client waits."""
+"""Background work on registers, such as clearing abandoned promises."""

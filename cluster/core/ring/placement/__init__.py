@@ -1,1 +1,1 @@
-"""Which members own which partition; `assign` is the entry point."""
+"""Assigns partitions to members. `assign` is the entry point."""

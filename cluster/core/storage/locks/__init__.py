@@ -1,1 +1,1 @@
-"""What a table knows about its locks: their kinds, and which of them eviction spares."""
+"""Tracks the locks in a record table by kind, and decides which are protected from eviction."""

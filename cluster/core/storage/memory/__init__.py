@@ -1,1 +1,1 @@
-"""The memory limit of a table, and what it remembers for eviction."""
+"""The memory limit of a record table, and the popularity counts and watermarks of eviction."""

@@ -1,1 +1,1 @@
-"""What the console needs to browse keys: their databases, readable values, and safe edits."""
+"""The console's key browser: listing databases, displaying values, and editing them safely."""

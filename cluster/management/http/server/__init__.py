@@ -1,13 +1,13 @@
 """An HTTP server for trio: HTTP/1.1 and HTTP/2 on one port, for one ASGI application.
 
-`h11` and `h2` implement the protocols without I/O. This package adds the sockets, tasks and time
-limits. An error on a connection ends that connection and nothing else. No scope is shielded, so a
-stop never exceeds its time limits.
+`h11` and `h2` implement the protocols without I/O. This package adds the sockets, tasks and
+timeouts. An error on a connection closes only that connection. No cancel scope is shielded, so a
+shutdown never exceeds its time limit.
 
-    server.py    accepts, counts, limits and ends connections
-    http_connection.py      one connection: its bytes, and how long it may be silent
-    http1.py     requests of HTTP/1.1 and 1.0, one after the other
-    http2.py     requests of HTTP/2, side by side
-    goaway.py    handles clients that close an HTTP/2 connection
-    http_exchange.py  one request and its answer, as the application sees them
+    server             accepts, counts, limits and closes connections
+    http_connection    the I/O and idle timeout of one connection
+    http1              HTTP/1.1 and 1.0 requests, one at a time
+    http2              concurrent HTTP/2 requests
+    goaway             handles clients that close an HTTP/2 connection
+    http_exchange      one request and its response, as the application sees them
 """

@@ -1,6 +1,5 @@
-"""Redis's commands on one key, as pure functions of its value and expiry.
+"""Single-key Redis commands, as pure functions of the key's value and expiry.
 
-`table` lists all commands, `interface` is what a function reads and changes, and `cell` is that for
-a record. `calls` is how a call travels to the node that executes it, and `answers` how its answer
-is written.
+`table` lists all commands. They access a key through `interface`, which `cell` implements for a
+record. `calls` encodes a call for the node that executes it, and `answers` encodes replies as RESP.
 """

@@ -1,5 +1,5 @@
-"""The connection of one Redis client, from its parsed commands to its answers.
+"""One Redis connection, from parsed commands to replies.
 
-`executor` executes the commands in order, once they have passed `checks`. `subscriptions` has the
-channels that the client listens to. Answers and messages of channels leave through `writer`.
+`checks` validates commands, and `executor` runs them in order. `subscriptions` tracks the client's
+channels, and `writer` sends replies and channel messages.
 """

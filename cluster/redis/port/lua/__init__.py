@@ -1,7 +1,7 @@
-"""Runs one Lua script of a Redis client, which can reach its commands and nothing else.
+"""Runs a Redis client's Lua script in a sandbox, from which it can only call Redis commands.
 
-`compiler` compiles it once, `runner` starts it within `sandbox.lua`, and `replies` converts answers
-in both directions. `cjson`, `cmsgpack`, `bit` and `structs` are the libraries of Redis. `patterns`
-finds out beforehand how much work a text pattern is. `bridge` has what these functions need when a
-script calls them.
+`compiler` compiles the script once, `runner` runs it in `sandbox.lua`, and `replies` converts
+between Redis replies and Lua values. `cjson`, `cmsgpack`, `bit` and `structs` are the libraries
+that Redis provides, and `bridge` passes their arguments and results. `patterns` estimates the cost
+of a pattern match in advance, since a running match cannot be interrupted.
 """

@@ -1,4 +1,4 @@
-"""How commands reach the records of their keys, and which errors they get if they do not.
+"""Connects Redis commands to the records of their keys, and maps failures to Redis errors.
 
-`store` is the way in. `repeats` decides which errors may make a client send its commands again.
+`store` is the entry point. `repeats` decides when an error that clients retry is safe to return.
 """

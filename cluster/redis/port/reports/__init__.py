@@ -1,1 +1,1 @@
-"""What the Redis ports tell about themselves: to programs that ask, and to operators."""
+"""Introspection of the Redis ports: INFO, COMMAND, CONFIG, SENTINEL, WAIT and metrics."""

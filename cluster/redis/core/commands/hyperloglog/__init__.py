@@ -1,4 +1,5 @@
 """HyperLogLog: estimates how many distinct elements were added to a string.
 
-`sketch` is the mathematics, `encoding` the strings that Redis stores, and `commands` joins the two.
+`sketch` has the algorithm, `encoding` the string format that Redis uses, and `commands` the
+commands.
 """

@@ -1,5 +1,5 @@
-"""How the answers to writes outlive the leader that has given them.
+"""Preserves the replies to writes across leader changes.
 
-A write is executed once, so its node has to get that one answer, whoever leads. Small answers are
-`stored` with the commit. Large ones travel `ahead` of it to the node that waits for them.
+A write is executed only once, so its node must get the original reply even from a later leader.
+Small replies are `stored` with the commit. Large ones are sent `ahead` of it to the waiting node.
 """

@@ -1,8 +1,7 @@
-"""Redis's commands on the rows of an ordered database.
+"""Redis commands on the rows of an ordered database.
 
-`database` executes a command. One on a single key is the function of `redis.core.commands` that
-ordinary databases use, too; `keys`, `elements` and `members` give it a value that lies in rows, as
-`layout` describes. The other modules have the commands that need more than one key, and streams.
-Each of these functions names its command by `@ON_ROWS.executes`, and `database` imports their
-modules.
+`database` executes a command. Single-key commands reuse the functions in `redis.core.commands`;
+`keys`, `elements` and `members` adapt them to values stored in rows, as `layout` describes. The
+other modules implement multi-key commands and streams. Their functions register with
+`@ON_ROWS.executes` when `database` imports them.
 """

@@ -1,6 +1,7 @@
-"""Keyspace events: what happened to which key, for the clients that subscribe to it.
+"""Keyspace events, which notify subscribers of changes to keys.
 
-`noting` watches a command, and `naming` tells its events. The leader keeps the wanted ones in a
-`log` until their commit, and `announcing` then sends them to all nodes. There `chains` and a
-`survey` of the heads tell whether any are missing. The rules: docs/protocol/keyspace-events.md.
+`noting` records the effects of a command, and `naming` derives its events. The leader holds the
+enabled ones in a `log` until they commit, and `announcing` then sends them to all nodes. Each node
+uses `chains` and a `survey` of the heads to detect missing events. See
+docs/protocol/keyspace-events.md.
 """

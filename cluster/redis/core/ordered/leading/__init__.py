@@ -1,6 +1,6 @@
 """The leader of an ordered database.
 
-`leader` commits, `execution` runs one transaction, `waiters` queues blocking pops, `redelivery`
-puts back elements that may not have arrived, `tasks` recognizes those of kombu, and `space`
-removes pages that are no longer needed. `shared` has what the leaders of one node have in common.
+`leader` commits, `execution` runs one transaction, and `waiters` queues blocking pops. `redelivery`
+puts back popped elements that may not have reached their client, and `tasks` recognizes kombu's
+tasks. `space` removes unused pages, and `shared` has the state that all leaders on a node share.
 """

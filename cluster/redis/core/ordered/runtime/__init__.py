@@ -1,5 +1,6 @@
-"""What the senders and leaders of one node run on.
+"""The runtime for the senders and leaders of one node.
 
-Their procedures are `flows`, which the `scheduler` runs. The `host` is what the node provides, with
-its `limits` and `counts`. `tracing` links the requests of a commit to its batches.
+Their procedures are `flows`, which the `scheduler` runs without an event loop. `host` is the
+interface to the node, `limits` bounds the work, and `counts` feeds the metrics. `tracing` links a
+commit's requests to its batches.
 """

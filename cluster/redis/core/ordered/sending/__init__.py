@@ -1,8 +1,8 @@
-"""How the transactions of one node reach the leader of an ordered database.
+"""Forwards a node's transactions to the leader of an ordered database.
 
-A transaction is `pending` until its client has the outcome. It waits in a queue, and leaves with
-others in a `batch`, whose times are in `deadlines`. The `route` knows which node leads, and
-`relays` finds a way to it around a broken link. Blocking `pops` sleep between their attempts.
-`roll_calls` ask the Redis port which clients have left.
-The `sender` drives these parts, and `outcomes` does the bookkeeping when a transaction ends.
+A transaction is `pending` until it has an outcome. It is queued and then sent in a `batch`, which
+is timed by `deadlines`. `route` tracks the leader, and `relays` routes around a broken link.
+Blocking `pops` sleep between attempts, and `roll_calls` ask the Redis port which clients have
+disconnected. The `sender` drives these parts, and `outcomes` does the bookkeeping when a
+transaction ends.
 """
