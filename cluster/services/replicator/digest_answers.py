@@ -34,6 +34,12 @@ from cluster.services.messages.replicator import (
     PurgingStatus,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.internal_messages import (
+    BurstCheckDue,
+    DigestQueriesDue,
+    DigestRebuildDue,
+    PurgeDue,
+)
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.options import ReplicatorOptions
 from cluster.services.timer import AT_ONCE_S, Timer
@@ -59,26 +65,6 @@ _PURGED: Final = {
 }
 
 
-@attrs.frozen
-class _Calm:
-    """Time to check whether a burst has ended, and to register new deletes and expiries."""
-
-
-@attrs.frozen
-class _Build:
-    """Time to rebuild digests after a burst."""
-
-
-@attrs.frozen
-class _Purge:
-    """Time to purge deleted and expired records."""
-
-
-@attrs.frozen
-class _Answer:
-    """Time to answer questions."""
-
-
 @attrs.define
 class _Asked:
     """A queued query.
@@ -102,7 +88,7 @@ class _Asked:
     partitions: Iterator[int] | None = None
 
 
-DigestTimer: TypeAlias = _Calm | _Build | _Purge | _Answer
+DigestTimer: TypeAlias = BurstCheckDue | DigestRebuildDue | PurgeDue | DigestQueriesDue
 
 
 class DigestAnswers:
@@ -156,10 +142,10 @@ class DigestAnswers:
         )
         self._show_purging()
         self._waiting: deque[_Asked] = deque()
-        self._answer_timer: Final = Timer(_Answer())
-        self._calm_timer: Final = Timer(_Calm())
-        self._build_timer: Final = Timer(_Build())
-        self._purge_timer: Final = Timer(_Purge())
+        self._answer_timer: Final = Timer(DigestQueriesDue())
+        self._calm_timer: Final = Timer(BurstCheckDue())
+        self._build_timer: Final = Timer(DigestRebuildDue())
+        self._purge_timer: Final = Timer(PurgeDue())
 
     def _show_purging(self) -> None:
         """Register the metrics for pending and completed purges."""

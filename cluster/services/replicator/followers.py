@@ -12,8 +12,6 @@ from collections.abc import Iterator
 from itertools import islice
 from typing import Final
 
-import attrs
-
 from actors import Context, Ref
 from cluster.core.messages.following import Changed
 from cluster.core.storage.changes import KeyChanges
@@ -21,6 +19,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.front_door import OVER, SendInvalidations
 from cluster.services.messages.replicator import Followed
+from cluster.services.replicator.internal_messages import FollowerGone, InvalidationsDue
 from cluster.services.timer import Timer
 
 AT_ONCE: Final = 20
@@ -35,25 +34,13 @@ IDLE_PAUSE_S: Final = 0.05
 """Polling interval while there are no changes."""
 
 
-@attrs.frozen
-class _Tell:
-    """The next invalidations are due."""
-
-
-@attrs.frozen
-class _Gone:
-    """A session has ended."""
-
-    session: "Ref[SendInvalidations]"
-
-
 class Followers:
     """Tracks followers, and sends them invalidations."""
 
     def __init__(self, table: RecordTable, registry: Registry) -> None:
         """Register the metrics. `table` records no changes until the first follower arrives."""
         self._table: Final = table
-        self._timer: Final = Timer(_Tell())
+        self._timer: Final = Timer(InvalidationsDue())
         self._watched: Final[set[Ref[SendInvalidations]]] = set()
         """Open sessions that have followed partitions at some point."""
         self._unsent: Iterator[tuple[Ref[SendInvalidations], int, bytes]] = iter(())
@@ -70,7 +57,7 @@ class Followers:
             "Clients unsubscribed from invalidations for reading too slowly.",
         ).labels()
 
-    def follow(self, ctx: Context[_Tell | _Gone], message: Followed) -> None:
+    def follow(self, ctx: Context[InvalidationsDue | FollowerGone], message: Followed) -> None:
         """Subscribe a client to the changes in the given partitions."""
         session = message.session
         changes = self._table.changes
@@ -81,15 +68,15 @@ class Followers:
         changes.follow(session, message.partitions)
         if session not in self._watched:
             self._watched.add(session)
-            ctx.watch(session, _Gone(session))
+            ctx.watch(session, FollowerGone(session))
 
-    def on_gone(self, message: _Gone) -> None:
+    def on_gone(self, message: FollowerGone) -> None:
         """Forget a client whose session has ended."""
         self._watched.discard(message.session)
         if self._table.changes is not None:
             self._table.changes.leave(message.session)
 
-    def send_next(self, ctx: Context[_Tell | _Gone]) -> None:
+    def send_next(self, ctx: Context[InvalidationsDue | FollowerGone]) -> None:
         """Send one slice of invalidations, and schedule the next."""
         changes = self._table.changes
         assert changes is not None, "the timer runs only while changes are recorded"

@@ -8,8 +8,6 @@ story.
 from functools import partial
 from typing import Final, Never
 
-import attrs
-
 from actors import Context
 from cluster.core.replicator.eviction.evictor import Evictor
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -22,6 +20,7 @@ from cluster.services.decisions import NO_PEER, DecisionSums, SumsDue
 from cluster.services.key_events import trace_eviction
 from cluster.services.messages.replicator import Eviction, EvictionPage, GetEvictions
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.internal_messages import EvictionDue
 from cluster.services.timer import Timer
 
 PAUSE_S: Final = 0.002
@@ -32,11 +31,6 @@ BUGGIFIED_LATE_S: Final = 0.2
 
 PAGE_MAX: Final = 1_000
 """Maximum number of evictions per `EvictionPage`."""
-
-
-@attrs.frozen
-class Evict:
-    """The next slice of eviction is due."""
 
 
 _EVICTED: Final = {
@@ -94,7 +88,7 @@ class MemoryManager:
             table.evictions.on_eviction = partial(trace_eviction, node.trace)
         self._memory_limit: Final = memory_limit
         self._node: Final = node
-        self._timer: Final = Timer(Evict(), self._late_s)
+        self._timer: Final = Timer(EvictionDue(), self._late_s)
         self._has_logged_eviction = False
         self._coordinator: Final = coordinator
         self._decisions: Final = decisions
@@ -136,7 +130,7 @@ class MemoryManager:
         self.refusals_recorded = self.refusals.value
         self._decisions.add(ctx, "refuses writes, as its memory is full", NO_PEER, count)
 
-    def arm(self, ctx: Context[Evict]) -> None:
+    def arm(self, ctx: Context[EvictionDue]) -> None:
         """Schedule eviction if memory must be freed. Requires an evictor."""
         evictor = self.evictor
         assert evictor is not None, "without one there is nothing to arm"

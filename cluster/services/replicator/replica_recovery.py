@@ -14,8 +14,6 @@ writes* are explained in `core.replicator.recovery.stray_writes`.
 from collections.abc import Callable, Mapping, Sequence
 from typing import Final, TypeAlias
 
-import attrs
-
 from actors import Context, Ref
 from cluster.core.journal.ledger import JournalLedger
 from cluster.core.journal.saved_state import SavedState
@@ -45,6 +43,13 @@ from cluster.services.messages.replicator import (
 )
 from cluster.services.messages.ring_keeper import FrameObserved, TargetProgress
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.internal_messages import (
+    FreeDroppedDue,
+    OwnerWaitEnded,
+    RecoveryReportsDue,
+    StrayWritesDue,
+    VoidCheckDue,
+)
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.timer import Timer
 from cluster.wire.messages import ToPeer
@@ -81,34 +86,11 @@ _COUNTERS: Final = {
 }
 
 
-@attrs.frozen
-class _News:
-    """Reports to peers are due."""
-
-
-@attrs.frozen
-class _FreeDropped:
-    """Time to remove some records of dropped replicas."""
-
-
-@attrs.frozen
-class _PassOnStrays:
-    """Time for the next batch of stray writes."""
-
-
-@attrs.frozen
-class _WaitOver:
-    """The other owners have had their time to start."""
-
-
-@attrs.frozen
-class _CheckNeed:
-    """Time to check whether the void members are needed."""
-
-
 NEED_CHECK_S: Final = 1.0
 
-RecoveryTimer: TypeAlias = _CheckNeed | _News | _FreeDropped | _PassOnStrays | _WaitOver | SumsDue
+RecoveryTimer: TypeAlias = (
+    VoidCheckDue | RecoveryReportsDue | FreeDroppedDue | StrayWritesDue | OwnerWaitEnded | SumsDue
+)
 
 
 class ReplicaRecovery:
@@ -158,11 +140,11 @@ class ReplicaRecovery:
         self._progress: Final[dict[str, TargetProgress]] = {}
         """Each node's latest count of the partitions that it lacks for a target ring."""
         self._table: Final = coordinator.replicas.table
-        self._free_timer: Final = Timer(_FreeDropped())
-        self._stray_timer: Final = Timer(_PassOnStrays())
-        self._wait_timer: Final = Timer(_WaitOver())
-        self._need_timer: Final = Timer(_CheckNeed())
-        self._news_timer: Final = Timer(_News())
+        self._free_timer: Final = Timer(FreeDroppedDue())
+        self._stray_timer: Final = Timer(StrayWritesDue())
+        self._wait_timer: Final = Timer(OwnerWaitEnded())
+        self._need_timer: Final = Timer(VoidCheckDue())
+        self._news_timer: Final = Timer(RecoveryReportsDue())
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
         """Whether buggify has delayed the next reports to peers."""

@@ -55,37 +55,41 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.digest_answers import (
-    DigestAnswers,
-    DigestTimer,
-    _Answer,
-    _Build,
-    _Calm,
-    _Purge,
+from cluster.services.replicator.digest_answers import DigestAnswers
+from cluster.services.replicator.followers import Followers
+from cluster.services.replicator.internal_messages import (
+    BurstCheckDue,
+    DigestQueriesDue,
+    DigestRebuildDue,
+    EvictionDue,
+    ExpirySweepDue,
+    FollowerGone,
+    FreeDroppedDue,
+    InternalMessage,
+    InvalidationsDue,
+    JournalAnswerDue,
+    OwnerWaitEnded,
+    PopularityReportDue,
+    PurgeDue,
+    RecoveryReportsDue,
+    StrayWritesDue,
+    TickDue,
+    VoidCheckDue,
 )
-from cluster.services.replicator.followers import Followers, _Gone, _Tell
 from cluster.services.replicator.mail import PeerMail
-from cluster.services.replicator.memory_manager import Evict, MemoryManager
+from cluster.services.replicator.memory_manager import MemoryManager
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
-from cluster.services.replicator.messaging.journal_exchange import JournalExchange, _AnswerDue
+from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
 from cluster.services.replicator.messaging.peer_frames import PeerFrames
-from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 from cluster.services.replicator.messaging.ring_follower import RingFollower
-from cluster.services.replicator.messaging.timers import ReplicatorTimers, _Expire, _Tick
+from cluster.services.replicator.messaging.timers import ReplicatorTimers
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes
 from cluster.services.replicator.record_queries import RecordQueries
-from cluster.services.replicator.replica_recovery import (
-    RecoveryTimer,
-    ReplicaRecovery,
-    _CheckNeed,
-    _FreeDropped,
-    _News,
-    _PassOnStrays,
-    _WaitOver,
-)
+from cluster.services.replicator.replica_recovery import ReplicaRecovery
 
 
 class _Phase(Enum):
@@ -129,18 +133,7 @@ class ReplicatorParts:
     journal: JournalExchange | None
 
 
-ReplicatorMessage: TypeAlias = (
-    ToReplicator
-    | _Tick
-    | _Expire
-    | Evict
-    | _Report
-    | _Tell
-    | _Gone
-    | DigestTimer
-    | RecoveryTimer
-    | _AnswerDue
-)
+ReplicatorMessage: TypeAlias = ToReplicator | InternalMessage
 _Context: TypeAlias = Context[ReplicatorMessage]
 
 
@@ -200,7 +193,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 message.on_taken()
             case PeerBatch():
                 parts.peers.serve(ctx, message)
-            case _Tick():
+            case TickDue():
                 parts.timers.tick()
             case ClientGone():
                 parts.clients.on_gone(message)
@@ -212,7 +205,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             # The journal.
             case BeginTurn() | ContinueTurn():
                 self._journal.keep_question(ctx, message)
-            case _AnswerDue():
+            case JournalAnswerDue():
                 self._journal.on_timer()
             case ChangesSaved():
                 self._journal.on_saved(ctx, message)
@@ -245,11 +238,11 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.queries.merge_records(ctx, message)
             case ComparedEqual():
                 parts.digests.note_equal(message)
-            case _Answer():
+            case DigestQueriesDue():
                 parts.digests.answer_some(ctx)
-            case _Calm():
+            case BurstCheckDue():
                 parts.digests.check_calm(ctx)
-            case _Build():
+            case DigestRebuildDue():
                 parts.digests.rebuild_some(ctx)
 
             # The rebalancer, and the recovery of replicas.
@@ -261,35 +254,35 @@ class Replicator(Behaviour[ReplicatorMessage]):
                 parts.recovering.merge_page(message)
             case PartitionsPulled():
                 parts.recovering.judge_pulled(ctx, message)
-            case _News():
+            case RecoveryReportsDue():
                 parts.recovering.announce(ctx)
-            case _CheckNeed():
+            case VoidCheckDue():
                 parts.recovering.check_need(ctx)
-            case _WaitOver():
+            case OwnerWaitEnded():
                 parts.recovering.end_wait_for_owners()
             case SumsDue():
                 parts.recovering.decisions.on_due(ctx)
 
             # Freeing memory.
-            case _Expire():
+            case ExpirySweepDue():
                 parts.timers.sweep_expired(ctx)
-            case Evict():
+            case EvictionDue():
                 parts.memory.evict(ctx)
-            case _Report():
+            case PopularityReportDue():
                 parts.popular.report()
-            case _Purge():
+            case PurgeDue():
                 parts.digests.purge_some(ctx)
-            case _FreeDropped():
+            case FreeDroppedDue():
                 parts.recovering.free_dropped(ctx)
-            case _PassOnStrays():
+            case StrayWritesDue():
                 parts.recovering.pass_on_stray_writes(ctx)
 
             # Clients with a near cache.
             case Followed():
                 parts.followers.follow(ctx, message)
-            case _Tell():
+            case InvalidationsDue():
                 parts.followers.send_next(ctx)
-            case _Gone():
+            case FollowerGone():
                 parts.followers.on_gone(message)
 
             # Inspection, statistics and clean shutdown.

@@ -22,6 +22,7 @@ from cluster.services.inboxes import ToJournal
 from cluster.services.messages.front_door import RootsChanged
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
 from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch
+from cluster.services.replicator.internal_messages import JournalAnswerDue
 from cluster.services.timer import Timer
 
 
@@ -31,11 +32,6 @@ class _OpenQuestion:
 
     question: JournalQuestion
     message_id: int
-
-
-@attrs.frozen
-class _AnswerDue:
-    """The journal's question may have been kept for long enough."""
 
 
 class JournalExchange:
@@ -72,7 +68,7 @@ class JournalExchange:
         self._trace: Final = trace
         self._flush = 0
         """The number of the most recently started flush."""
-        self._timer: Final = Timer(_AnswerDue())
+        self._timer: Final = Timer(JournalAnswerDue())
         self._on_saved: Final = on_saved
         self._send_released: Final = send_released
         self._open_question: _OpenQuestion | None = None
@@ -101,7 +97,7 @@ class JournalExchange:
         """Defer a request until the batch ends, so that the journal never sees a partial batch."""
         self._open_question = _OpenQuestion(question, ctx.message_id)
 
-    def answer_question(self, ctx: Context[_AnswerDue]) -> None:
+    def answer_question(self, ctx: Context[JournalAnswerDue]) -> None:
         """Answer the pending request at the end of a batch, or set the timer if it is not due."""
         asked = self._open_question
         if asked is None:

@@ -6,8 +6,6 @@ evict may never see a key's reads. Reports only guide eviction, and are not ackn
 
 from typing import Final
 
-import attrs
-
 from actors import Context
 from cluster.core.messages.popularity import PopularKeys
 from cluster.core.owners.routes import Routes
@@ -16,6 +14,7 @@ from cluster.core.storage.memory.popularity import reports_for
 from cluster.core.storage.table import RecordTable
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.internal_messages import PopularityReportDue
 from cluster.services.replicator.mail import PeerMail
 from cluster.services.timer import Timer
 from cluster.wire.handshake import POPULAR_KEYS_TAG
@@ -27,11 +26,6 @@ KEYS_MAX: Final = 1_000
 """Maximum number of keys per report, which a peer processes in about 1 ms."""
 
 
-@attrs.frozen
-class _Report:
-    """Timer: the next report is due."""
-
-
 class PopularityReports:
     """Sends and receives popularity reports. A node that does not evict does neither."""
 
@@ -41,13 +35,13 @@ class PopularityReports:
         self._popularity: Final = table.popularity if isinstance(table, EvictingTable) else None
         self._routes: Final = routes
         self._mail: Final = mail
-        self._timer: Final = Timer(_Report())
+        self._timer: Final = Timer(PopularityReportDue())
         self._reported: Final = node.registry.counter(
             "hypercache_dist_popular_keys_reported_total",
             "Keys whose rising popularity this node has reported to their other replicas.",
         ).labels()
 
-    def arm(self, ctx: Context[_Report]) -> None:
+    def arm(self, ctx: Context[PopularityReportDue]) -> None:
         """Set the timer if keys were used since the last report."""
         popularity = self._popularity
         if (

@@ -2,8 +2,6 @@
 
 from typing import Final
 
-import attrs
-
 from actors import Context
 from cluster.core.replicator.recovery.clock_trust import ClockTrust
 from cluster.core.replicator.requests.coordinator import Coordinator
@@ -11,8 +9,14 @@ from cluster.core.values import MS_PER_S
 from cluster.services.messages.failure_detector import ProbeNow
 from cluster.services.messages.peers import ReplyOverdue
 from cluster.services.node_context import NodeContext
-from cluster.services.replicator.memory_manager import Evict, MemoryManager
-from cluster.services.replicator.messaging.popularity_reports import PopularityReports, _Report
+from cluster.services.replicator.internal_messages import (
+    EvictionDue,
+    ExpirySweepDue,
+    PopularityReportDue,
+    TickDue,
+)
+from cluster.services.replicator.memory_manager import MemoryManager
+from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 from cluster.services.timer import Timer
 
 EXPIRE_INTERVAL_S: Final = 0.5
@@ -25,16 +29,6 @@ EXPIRE_SLICE: Final = 500
 
 BUGGIFIED_LATE_S: Final = 0.05
 """Under buggify, the extra delay of a tick, and the shortened interval between sweeps."""
-
-
-@attrs.frozen
-class _Tick:
-    """A deadline or a resend is due."""
-
-
-@attrs.frozen
-class _Expire:
-    """Time to remove the values of expired records."""
 
 
 class ReplicatorTimers:
@@ -55,10 +49,12 @@ class ReplicatorTimers:
         self._clock: Final = clock
         self._time: Final = coordinator.time
         self._table: Final = coordinator.replicas.table
-        self._tick: Final = Timer(_Tick(), self._late_s)
-        self._sweep: Final = Timer(_Expire())
+        self._tick: Final = Timer(TickDue(), self._late_s)
+        self._sweep: Final = Timer(ExpirySweepDue())
 
-    def arm(self, ctx: Context[_Tick | _Expire | Evict | _Report]) -> None:
+    def arm(
+        self, ctx: Context[TickDue | ExpirySweepDue | EvictionDue | PopularityReportDue]
+    ) -> None:
         """Set the timers that are needed after a batch of changes."""
         wanted = self._coordinator.wake_at
         if wanted is not None:
@@ -84,7 +80,7 @@ class ReplicatorTimers:
             else:
                 self._node.refs.peers.tell(ReplyOverdue(node))
 
-    def sweep_expired(self, ctx: Context[_Expire]) -> None:
+    def sweep_expired(self, ctx: Context[ExpirySweepDue]) -> None:
         """Remove one slice of expired values, and schedule the next if any record has an expiry."""
         self._sweep.fired()
         if not self._clock.is_trusted:
