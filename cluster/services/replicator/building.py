@@ -10,10 +10,10 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.memory.limit import make_memory_limit
 from cluster.core.telemetry.metrics import Counter
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.held_replies import HeldReplies, ReservedReplies
-from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.memory_manager import MemoryManager, refusal_counter
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
@@ -59,17 +59,17 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
     replicas = coordinator.replicas
     dispatcher = Dispatcher(coordinator, ledger, tombstone_ttl_ms=options.tombstone_ttl_ms)
     voting = dispatcher.voting
-    mail = PeerMail(coordinator, node.trace)
+    links = PeerLinks(coordinator, node.trace)
 
     # Components that maintain the local replicas.
     readiness = Readiness(coordinator, voting, options.on_serving)
-    recovering = ReplicaRecovery(node, dispatcher, mail, on_change=readiness.check, journal=ledger)
+    recovering = ReplicaRecovery(node, dispatcher, links, on_change=readiness.check, journal=ledger)
     decisions = recovering.decisions  # shared, since an actor has only one `SumsDue` timer
     memory = MemoryManager(
         node, coordinator, replicas.table, replicas.memory_limit, decisions, refusals
     )
-    digests = DigestAnswers(node, coordinator, mail, voting, options)
-    popular = PopularityReports(node, replicas.table, coordinator.routes, mail)
+    digests = DigestAnswers(node, coordinator, links, voting, options)
+    popular = PopularityReports(node, replicas.table, coordinator.routes, links)
     timers = ReplicatorTimers(node, coordinator, memory, popular, dispatcher.recovery.clock_trust)
 
     # Components that send and measure the output.
@@ -88,7 +88,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         node,
         time,
         coordinator.output,
-        mail=mail,
+        links=links,
         reply_routes=reply_routes,
         pushes=pushes,
         metrics=metrics,
@@ -113,11 +113,11 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
             on_saved=recovering.on_saved,
             send_released=outbox.send_released,
         )
-    clients = ClientFrames(dispatcher, mail, reply_routes, metrics, spans, reserved, node.trace)
+    clients = ClientFrames(dispatcher, links, reply_routes, metrics, spans, reserved, node.trace)
     peers = PeerFrames(
         node,
         dispatcher,
-        mail=mail,
+        links=links,
         outbox=outbox,
         digests=digests,
         recovering=recovering,
@@ -125,7 +125,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         popular=popular,
         spans=spans,
     )
-    ring = RingFollower(coordinator, mail, digests, recovering, readiness, journal)
+    ring = RingFollower(coordinator, links, digests, recovering, readiness, journal)
     followers = Followers(replicas.table, node.registry)
     queries = RecordQueries(
         coordinator, dispatcher.replica, digests, dispatcher.recovery.counters, voting
@@ -135,7 +135,7 @@ def build_replicator(node: NodeContext, options: ReplicatorOptions) -> BuiltRepl
         clients=clients,
         peers=peers,
         ring=ring,
-        mail=mail,
+        links=links,
         outbox=outbox,
         timers=timers,
         pushes=pushes,

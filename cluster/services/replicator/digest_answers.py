@@ -34,13 +34,13 @@ from cluster.services.messages.replicator import (
     PurgingStatus,
 )
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.internal_messages import (
     BurstCheckDue,
     DigestQueriesDue,
     DigestRebuildDue,
     PurgeDue,
 )
-from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.options import ReplicatorOptions
 from cluster.services.timer import AT_ONCE_S, Timer
 
@@ -66,7 +66,7 @@ _PURGED: Final = {
 
 
 @attrs.define
-class _Asked:
+class _QueuedQuery:
     """A queued query.
 
     Attributes:
@@ -98,7 +98,7 @@ class DigestAnswers:
         self,
         node: NodeContext,
         coordinator: Coordinator,
-        mail: PeerMail,
+        links: PeerLinks,
         voting: VotingReplicas,
         options: ReplicatorOptions,
     ) -> None:
@@ -110,7 +110,7 @@ class DigestAnswers:
         self._routes: Final = coordinator.routes
         self._table: Final = table
         self._replicas: Final = coordinator.replicas
-        self._answer: Final = mail.answer
+        self._answer: Final = links.answer
         self._journal: Final = options.journal
         self._compared: dict[str, float] = {}
         """See `PurgingStatus.compared`."""
@@ -140,14 +140,14 @@ class DigestAnswers:
             is_current=coordinator.routes.is_current,
             note_floor=coordinator.routes.known_boots.journals.note_floor,
         )
-        self._show_purging()
-        self._waiting: deque[_Asked] = deque()
+        self._register_metrics()
+        self._waiting: deque[_QueuedQuery] = deque()
         self._answer_timer: Final = Timer(DigestQueriesDue())
-        self._calm_timer: Final = Timer(BurstCheckDue())
+        self._burst_timer: Final = Timer(BurstCheckDue())
         self._build_timer: Final = Timer(DigestRebuildDue())
         self._purge_timer: Final = Timer(PurgeDue())
 
-    def _show_purging(self) -> None:
+    def _register_metrics(self) -> None:
         """Register the metrics for pending and completed purges."""
         registry = self._node.registry
         table = self._table
@@ -186,18 +186,18 @@ class DigestAnswers:
         if any(each.asker == sender and each.question == question for each in self._waiting):
             return  # a resend of a query that is still queued
         if len(self._waiting) < WAITING_MAX:
-            self._enqueue(ctx, _Asked(sender, question, ring, partial(self._answer, sender)))
+            self._enqueue(ctx, _QueuedQuery(sender, question, ring, partial(self._answer, sender)))
             return
         self._answer(sender, self._responder.refuse(question, FailureCode.OVERLOADED))
 
-    def _enqueue(self, ctx: Context[DigestTimer], asked: _Asked) -> None:
+    def _enqueue(self, ctx: Context[DigestTimer], asked: _QueuedQuery) -> None:
         if not self._waiting:
             self._answer_timer.restart(ctx, AT_ONCE_S)
         self._waiting.append(asked)
 
     def watch(self, ctx: Context[DigestTimer]) -> None:
-        """Schedule `check_calm`, unless it is already scheduled."""
-        self._calm_timer.set_after(ctx, BURST_CHECK_S)
+        """Schedule `check_burst`, unless it is already scheduled."""
+        self._burst_timer.set_after(ctx, BURST_CHECK_S)
 
     def statistics(self) -> dict[str, int]:
         """Return counters and gauges by name.
@@ -224,9 +224,9 @@ class DigestAnswers:
         """Register new tombstones and expiring records for purging."""
         self.purge.note_new_markers(self._time.wall_ms)
 
-    def check_calm(self, ctx: Context[DigestTimer]) -> None:
+    def check_burst(self, ctx: Context[DigestTimer]) -> None:
         """Detect the start or end of a write burst, and schedule rebuilding and purging."""
-        self._calm_timer.fired()
+        self._burst_timer.fired()
         digests = self._table.digests
         was_burst = digests.in_burst
         digests.check_burst()
@@ -291,30 +291,32 @@ class DigestAnswers:
         often = self._node.environment.buggify("purge_often")
         return BUGGIFIED_PURGE_S if often else PURGE_INTERVAL_S
 
-    def note_equal(self, told: ComparedEqual) -> None:
+    def note_equal(self, result: ComparedEqual) -> None:
         """Record that a comparison found replicas equal, which allows purging tombstones."""
         self._note_new_markers()
         journals = self._routes.known_boots.journals
-        if told.partitions:
-            is_legacy = told.flushes is None
-            journals.note_comparison(told.node_id, told.boot, told.told_ms, is_legacy=is_legacy)
-        if told.flushes and told.flushes != UNNUMBERED:
-            journals.note_reached(told.node_id, JournalPosition(told.boot, told.flushes))
-        if shared := self._responder.shared(told.node_id):
-            equal = max(0.0, len(told.partitions) - len(told.except_leaves) / LEAVES)
-            self._compared[told.node_id] += equal / len(shared)
+        if result.partitions:
+            is_legacy = result.flushes is None
+            journals.note_comparison(
+                result.node_id, result.boot, result.told_ms, is_legacy=is_legacy
+            )
+        if result.flushes and result.flushes != UNNUMBERED:
+            journals.note_reached(result.node_id, JournalPosition(result.boot, result.flushes))
+        if shared := self._responder.shared(result.node_id):
+            equal = max(0.0, len(result.partitions) - len(result.except_leaves) / LEAVES)
+            self._compared[result.node_id] += equal / len(shared)
             if equal:
-                self._baseline_bytes[told.node_id] = self._table.marker_bytes
+                self._baseline_bytes[result.node_id] = self._table.marker_bytes
         self.purge.compared(
-            told.node_id,
-            told.at_ms,
-            told.partitions,
-            told.except_leaves,
+            result.node_id,
+            result.at_ms,
+            result.partitions,
+            result.except_leaves,
             self._time.wall_ms,
-            told.boot,
-            told.lacking_leaves,
-            purges_early=told.purges_early,
-            flushes=UNNUMBERED if told.flushes is None else told.flushes,
+            result.boot,
+            result.lacking_leaves,
+            purges_early=result.purges_early,
+            flushes=UNNUMBERED if result.flushes is None else result.flushes,
         )
 
     # ------------------------------------------------------------------ queries
@@ -343,14 +345,14 @@ class DigestAnswers:
         """The total work done so far, in the units of `SLICE_RECORDS`."""
         return self._table.digests.work + self._responder.work
 
-    def _rebuild_for(self, asked: _Asked, work_max: int) -> bool:
+    def _rebuild_for(self, asked: _QueuedQuery, work_max: int) -> bool:
         """Continue rebuilding the digests that a query needs. Return whether all are current."""
         if asked.partitions is None or asked.view is not self._responder.view:
             # The query has not been validated yet, or the ring has changed since.
-            asked.partitions = self._examine(asked)
+            asked.partitions = self._validate(asked)
         return self._table.digests.refresh(asked.partitions, work_max)
 
-    def _examine(self, asked: _Asked) -> Iterator[int]:
+    def _validate(self, asked: _QueuedQuery) -> Iterator[int]:
         """Validate a query against the current ring, and return the partitions that it needs."""
         view = self._responder.view
         asked.view = view
@@ -365,7 +367,7 @@ class DigestAnswers:
             return iter(())
         return iter(self._responder.needs(asked.asker, question))
 
-    def _answer_to(self, asked: _Asked) -> DigestReply | RecordsReply | list[int]:
+    def _answer_to(self, asked: _QueuedQuery) -> DigestReply | RecordsReply | list[int]:
         """Build the answer. For `GetDigests`, that is all roots or one partition's leaves."""
         question = asked.question
         if not isinstance(question, GetDigests):
@@ -379,12 +381,12 @@ class DigestAnswers:
     def ask_own(self, ctx: Context[DigestTimer], asked: DigestQuestion) -> None:
         """Queue a query from this node's anti-entropy actor."""
         answer = ctx.answer_later(asked).send
-        self._enqueue(ctx, _Asked(asked.node_id, asked.request, asked.ring, answer))
+        self._enqueue(ctx, _QueuedQuery(asked.node_id, asked.request, asked.ring, answer))
 
     def get_digests(self, ctx: Context[DigestTimer], asked: GetDigests) -> None:
         """Queue a query for all roots, or for the leaves of one partition."""
         answer = ctx.answer_later(asked).send
-        self._enqueue(ctx, _Asked(asker="", question=asked, ring=None, answer=answer))
+        self._enqueue(ctx, _QueuedQuery(asker="", question=asked, ring=None, answer=answer))
 
     def get_root_sums(self, ctx: Context[DigestTimer], asked: GetRootSums) -> None:
         """Answer, for each given peer, with the sum of the roots of the shared partitions.

@@ -22,12 +22,12 @@ from cluster.services.messages.replicator import Followed
 from cluster.services.replicator.internal_messages import FollowerGone, InvalidationsDue
 from cluster.services.timer import Timer
 
-AT_ONCE: Final = 20
+FOLLOWERS_PER_SLICE: Final = 20
 """Followers served per slice: about 3 ms of work under a heavy write load."""
 
 PAUSE_S: Final = 0.01
 """Minimum pause between slices."""
-PAUSE_FOR_EACH_S: Final = 0.001
+PAUSE_PER_FOLLOWER_S: Final = 0.001
 """Pause per invalidation sent. Sending one takes at most a seventh of this, even under heavy
 load."""
 IDLE_PAUSE_S: Final = 0.05
@@ -86,10 +86,10 @@ class Followers:
             self._table.report_changes_to(None)
             self._unsent = iter(())
             return
-        turn = list(islice(self._unsent, AT_ONCE))
+        turn = list(islice(self._unsent, FOLLOWERS_PER_SLICE))
         if not turn:  # all were sent: continue with the changes collected since
             self._unsent = changes.take()
-            turn = list(islice(self._unsent, AT_ONCE))
+            turn = list(islice(self._unsent, FOLLOWERS_PER_SLICE))
         for session, number, changed_keys in turn:
             if session.tell(SendInvalidations(Changed(number, changed_keys))):
                 self._sent.value += 1
@@ -97,5 +97,5 @@ class Followers:
                 changes.leave(session)
                 session.tell_control(OVER)
                 self._dropped.value += 1
-        pause_s = max(PAUSE_S, PAUSE_FOR_EACH_S * len(turn)) if turn else IDLE_PAUSE_S
+        pause_s = max(PAUSE_S, PAUSE_PER_FOLLOWER_S * len(turn)) if turn else IDLE_PAUSE_S
         self._timer.restart(ctx, pause_s)

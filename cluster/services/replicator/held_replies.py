@@ -36,7 +36,7 @@ from cluster.core.replicator.common.own_replicas import OwnReplicas
 from cluster.core.reserved_keys import PREFIX, reserved_prefix
 from cluster.core.storage.promises import AWAITED
 from cluster.services.hops import flush_id
-from cluster.services.replicator.mail import AnswersByNode, RepliesBySession
+from cluster.services.replicator.destinations import AnswersByNode, RepliesBySession
 
 HELD_MAX_S: Final = 60.0
 """Age at which held replies may be dropped; equal to the longest request timeout."""
@@ -193,7 +193,7 @@ class ReservedReplies:
         if output is not None:
             self._note_output(output)
         for session_id in [each for each in replies if each in self.sessions]:
-            free = self._hold_of_session(session_id, replies.pop(session_id), now)
+            free = self._hold_for_session(session_id, replies.pop(session_id), now)
             if free:
                 replies[session_id] = free
 
@@ -210,7 +210,7 @@ class ReservedReplies:
             if reserved_prefix(done.keys[0]) == PREFIX:
                 self._flush = max(self._flush, ledger.flush_of(done.keys))
 
-    def _hold_of_session(
+    def _hold_for_session(
         self, session_id: int, replies: list[ClientReply | ReplicaReply], now: float
     ) -> list[ClientReply | ReplicaReply]:
         """Hold a session's replies that must wait, and return those that can be sent now."""

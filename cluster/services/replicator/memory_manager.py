@@ -95,12 +95,12 @@ class MemoryManager:
         self.refusals: Final = refusals
         self.refusals_recorded = self.refusals.value
         """The value of `refusals` at the last `record_refusals`, which is due when they differ."""
-        self._show(node.registry, table)
+        self._register_metrics(node.registry, table)
         self._expired: Final = node.registry.counter(
             "hypercache_dist_expired_total", "Values removed after their time to live."
         ).labels()
 
-    def _show(self, registry: Registry, table: RecordTable) -> None:
+    def _register_metrics(self, registry: Registry, table: RecordTable) -> None:
         """Register the memory and eviction metrics, which exist even without a limit."""
         memory_limit = self._memory_limit
         evictor = self.evictor

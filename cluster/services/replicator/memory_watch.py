@@ -21,20 +21,20 @@ from cluster.core.telemetry.metrics import Counter
 from cluster.services.decisions import Decision
 from cluster.services.node_context import NodeContext
 
-LOOK_S: Final = 0.1
-NEAR_LOOK_S: Final = 0.02
+INTERVAL_S: Final = 0.1
+NEAR_INTERVAL_S: Final = 0.02
 """Minimum intervals between measurements: normally, and close to the system's memory limit."""
 
-FAR_LOOK_S: Final = 1.0
+INTERVAL_MAX_S: Final = 1.0
 FILLING_BYTES_PER_S: Final = 2 << 30
 """Measuring costs as much as several requests. The next measurement therefore waits as long as the
-spare memory would last at this rate, which no node reaches, but at most `FAR_LOOK_S`."""
+spare memory would last at this rate, which no node reaches, but at most `INTERVAL_MAX_S`."""
 
 RECOVERED_FACTOR: Final = 2
 """The warning is cleared only when this multiple of the records would not trigger it, which
 prevents flapping."""
 
-BUGGIFIED_LOOK_S: Final = 0.5
+BUGGIFIED_INTERVAL_S: Final = 0.5
 BUGGIFIED_RATE: Final = 0.15
 """The interval at which buggify decides whether a container is full, and the probability."""
 
@@ -45,15 +45,15 @@ _EMPTY: Final = Spare("a simulated container", 1024 * MIB, 1024 * MIB, 64 * MIB)
 def pause_s(spare: Spare) -> float:
     """Return the number of seconds until the next measurement."""
     if is_near(spare):
-        return NEAR_LOOK_S
-    return min(max(spare.above_reserve / FILLING_BYTES_PER_S, LOOK_S), FAR_LOOK_S)
+        return NEAR_INTERVAL_S
+    return min(max(spare.above_reserve / FILLING_BYTES_PER_S, INTERVAL_S), INTERVAL_MAX_S)
 
 
 class MemoryWatch:
     """Measures memory use at intervals, and updates the memory limit.
 
     Attributes:
-        look_at: when the next measurement is due.
+        measure_at: when the next measurement is due.
     """
 
     def __init__(
@@ -77,10 +77,10 @@ class MemoryWatch:
         self._machine: Final = machine
         is_simulated = node.environment.is_buggified and self._replicas.memory_limit is None
         has_work = machine is not None or is_simulated
-        self.look_at = -inf if has_work else inf  # immediately, or never
+        self.measure_at = -inf if has_work else inf  # immediately, or never
         self._has_warned = False
 
-    def look(self) -> None:
+    def measure(self) -> None:
         """Measure memory use, update the limit, and schedule the next measurement."""
         machine = self._machine
         limit = self._replicas.memory_limit
@@ -97,20 +97,20 @@ class MemoryWatch:
         """In a simulation, let buggify choose whether the container is full."""
         is_full = self._node.environment.buggify("container_is_full", BUGGIFIED_RATE)
         self._replicas.limit_by_spare(_FULL if is_full else _EMPTY, self._refusals)
-        self.look_at = self._time.now + BUGGIFIED_LOOK_S
+        self.measure_at = self._time.now + BUGGIFIED_INTERVAL_S
 
     def _watch_container(self, machine: MachineMemory) -> None:
         """Without `--memory-max`, limit the records by the memory that the system has left."""
         spare = machine.spare()
         self._replicas.limit_by_spare(spare, self._refusals)
         self._warn_early(spare)
-        self.look_at = self._time.now + pause_s(spare)
+        self.measure_at = self._time.now + pause_s(spare)
 
     def _adapt_memory_max(self, machine: MachineMemory, limit: MemoryLimit) -> None:
         """With `--memory-max`, apply its current value and the actual size of the process."""
         limit.resize(machine.memory_max())
-        self._count_waste(limit, machine.resident_bytes())
-        self.look_at = self._time.now + LOOK_S
+        self._charge_overhead(limit, machine.resident_bytes())
+        self.measure_at = self._time.now + INTERVAL_S
 
     def _warn_early(self, spare: Spare) -> None:
         """Warn once before writes are refused, and again only after memory has recovered."""
@@ -127,7 +127,7 @@ class MemoryWatch:
             )
             self._warn(text, "finds its memory running out")
 
-    def _count_waste(self, limit: MemoryLimit, resident_bytes: int) -> None:
+    def _charge_overhead(self, limit: MemoryLimit, resident_bytes: int) -> None:
         """Charge memory beyond the process's planned size to the limit, and warn once."""
         limit.count_waste(resident_bytes)
         if limit.wasted and not self._has_warned:

@@ -90,11 +90,13 @@ class ReplicatorMetrics:
     Each series is cached, because looking it up by its labels costs more than updating it.
     """
 
-    def __init__(self, node: NodeContext, counters: Counters, of_redis: Container[int]) -> None:
+    def __init__(
+        self, node: NodeContext, counters: Counters, redis_sessions: Container[int]
+    ) -> None:
         registry = node.registry
         self._trace: Final = node.trace
         self._path: Final = f"/{node.node_id}/replicator"
-        self._of_redis: Final = of_redis
+        self._redis_sessions: Final = redis_sessions
         """The sessions of the Redis port, which records its slow commands itself."""
         self._requests: Final = registry.counter(
             "hypercache_dist_operations_total",
@@ -170,7 +172,7 @@ class ReplicatorMetrics:
 
         The Redis port records its commands itself, and reserved keys belong to ordered databases.
         """
-        if done.session_id in self._of_redis or done.verb == "command":
+        if done.session_id in self._redis_sessions or done.verb == "command":
             return
         if done.keys[0].startswith(RESERVED_PREFIX):
             return

@@ -56,7 +56,7 @@ class Pushes:
         self._hint_queue: Final = hint_queue
         self._anti_entropy: Final = anti_entropy
         self._under_way: dict[int, Deliver] = {}
-        self.untold: dict[str, dict[NodeId, dict[int, None]]] = {}
+        self.unreported: dict[str, dict[NodeId, dict[int, None]]] = {}
         """Partitions with missed writes that could not be reported because a mailbox was full, by
         the receiving actor's path and then by the node that missed them."""
 
@@ -108,23 +108,23 @@ class Pushes:
 
     def _tell_missed(self, actor: Ref[Missed], output: Effects) -> None:
         """Report missed writes. If the mailbox is full, keep their partitions for a retry."""
-        untold = self.untold.pop(actor.path, {})
+        unreported = self.unreported.pop(actor.path, {})
         for node, missed in output.missed.items():
-            partitions = untold.pop(node, {})  # left over from earlier reports
+            partitions = unreported.pop(node, {})  # left over from earlier reports
             report = Missed(node, missed.keys, missed.records, tuple(partitions))
             if hops := self._trace.hops:
                 for subject in (*missed.chains, *write_ids(missed.records)):
                     hops.carry(subject, f"{node} lacks the write")
             if not actor.tell(report):
                 partitions.update(dict.fromkeys(self._partitions(missed.keys)))
-                untold[node] = partitions
+                unreported[node] = partitions
         # Retry the earlier reports for nodes that have no new missed writes.
-        for node in [each for each in untold if each not in output.missed]:
-            report = Missed(node, keys=[], records=[], partitions=tuple(untold[node]))
+        for node in [each for each in unreported if each not in output.missed]:
+            report = Missed(node, keys=[], records=[], partitions=tuple(unreported[node]))
             if actor.tell(report):
-                del untold[node]
-        if untold:
-            self.untold[actor.path] = untold
+                del unreported[node]
+        if unreported:
+            self.unreported[actor.path] = unreported
 
     def _partitions(self, keys: Sequence[bytes]) -> list[int]:
         return [partition_of(key, self._shift) for key in keys]

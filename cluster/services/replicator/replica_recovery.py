@@ -43,6 +43,7 @@ from cluster.services.messages.replicator import (
 )
 from cluster.services.messages.ring_keeper import FrameObserved, TargetProgress
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.internal_messages import (
     FreeDroppedDue,
     OwnerWaitEnded,
@@ -50,7 +51,6 @@ from cluster.services.replicator.internal_messages import (
     StrayWritesDue,
     VoidCheckDue,
 )
-from cluster.services.replicator.mail import PeerMail
 from cluster.services.timer import Timer
 from cluster.wire.messages import ToPeer
 
@@ -86,7 +86,7 @@ _COUNTERS: Final = {
 }
 
 
-NEED_CHECK_S: Final = 1.0
+VOID_CHECK_S: Final = 1.0
 
 RecoveryTimer: TypeAlias = (
     VoidCheckDue | RecoveryReportsDue | FreeDroppedDue | StrayWritesDue | OwnerWaitEnded | SumsDue
@@ -100,7 +100,7 @@ class ReplicaRecovery:
         self,
         node: NodeContext,
         dispatcher: Dispatcher,
-        mail: PeerMail,
+        links: PeerLinks,
         *,
         on_change: Callable[[], None],
         journal: JournalLedger | None = None,
@@ -110,7 +110,7 @@ class ReplicaRecovery:
         Args:
             node: the node's context.
             dispatcher: provides the coordinator and the recovery logic.
-            mail: sends messages to peers.
+            links: sends messages to peers.
             on_change: called when the voting replicas of this node or a peer may have changed.
             journal: saves the replica states; None without a disk.
         """
@@ -122,15 +122,15 @@ class ReplicaRecovery:
         self._node: Final = node
         self._coordinator: Final = coordinator
         self._environment: Final = node.environment
-        self._mail: Final = mail
+        self._links: Final = links
         self._on_change: Final = on_change
-        self._show_replicas()
+        self._register_replica_metrics()
         self._lost: Final = node.registry.counter(
             "hypercache_dist_possible_data_loss_total",
             "Partitions returned to service despite possible write loss, after too many owners "
             "restarted at once.",
         ).labels()
-        self._show_loss()
+        self._register_loss_metrics()
         self._has_begun_wait = False
         """Whether the wait of `MAJORITY_WAIT_S` for the other owners has started."""
         self._saved = SavedState()
@@ -143,14 +143,14 @@ class ReplicaRecovery:
         self._free_timer: Final = Timer(FreeDroppedDue())
         self._stray_timer: Final = Timer(StrayWritesDue())
         self._wait_timer: Final = Timer(OwnerWaitEnded())
-        self._need_timer: Final = Timer(VoidCheckDue())
-        self._news_timer: Final = Timer(RecoveryReportsDue())
+        self._void_timer: Final = Timer(VoidCheckDue())
+        self._report_timer: Final = Timer(RecoveryReportsDue())
         self._rebalancer: Ref[PullPartitions] | None = None
         self._is_late = False
         """Whether buggify has delayed the next reports to peers."""
         self.decisions: Final = DecisionSums(node.trace)
 
-    def _show_replicas(self) -> None:
+    def _register_replica_metrics(self) -> None:
         """Register the replica state metrics."""
         registry = self._node.registry
         registry.gauge(
@@ -173,7 +173,7 @@ class ReplicaRecovery:
         ).follow(self._without_quorum)
         registry.follow(self.recovery.counters, _COUNTERS)
 
-    def _show_loss(self) -> None:
+    def _register_loss_metrics(self) -> None:
         """Register the gauges for the window of possible data loss."""
         registry = self._node.registry
         judge = self.recovery.judge
@@ -242,16 +242,16 @@ class ReplicaRecovery:
                 Until then, the node pulls nothing and its replicas do not vote.
         """
         dropped_before = self.recovery.counters.copies_dropped
-        aside_before = len(self.recovery.stray_writes.aside)
+        quarantined_before = len(self.recovery.stray_writes.aside)
         self.recovery.enter_ring(view, founding, confirmed=confirmed)
-        if aside := len(self.recovery.stray_writes.aside) - aside_before:
-            self._report_set_aside(ctx, aside)
+        if quarantined := len(self.recovery.stray_writes.aside) - quarantined_before:
+            self._report_quarantined(ctx, quarantined)
         if dropped := self.recovery.counters.copies_dropped - dropped_before:
             what = "drops partitions that it no longer owns"
             record_decision(self._node.trace, ctx, what, amount=dropped)
         self._view = view
         if view.void:
-            self._need_timer.restart(ctx, NEED_CHECK_S)
+            self._void_timer.restart(ctx, VOID_CHECK_S)
         if confirmed and self._journal is not None and not self._has_begun_wait:
             # After this wait, a majority of the owners may continue without the absent ones.
             self._has_begun_wait = True
@@ -262,7 +262,7 @@ class ReplicaRecovery:
         self._plan_freeing(ctx)
         self._plan_stray_writes(ctx)
 
-    def _report_set_aside(self, ctx: Context[RecoveryTimer], count: int) -> None:
+    def _report_quarantined(self, ctx: Context[RecoveryTimer], count: int) -> None:
         text = (
             f"{count} records are quarantined: this node may have accepted them while it ran as a "
             "separate cluster, and forwards them only if that is proven"
@@ -283,7 +283,7 @@ class ReplicaRecovery:
         if self.recovery.stray_writes:
             self._stray_timer.set_after(ctx, self.recovery.stray_writes.pause_s)
 
-    def pass_on_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
+    def forward_stray_writes(self, ctx: Context[RecoveryTimer]) -> None:
         """Forward the next batch of stray writes, and schedule the one after it."""
         self._stray_timer.fired()
         are_unproven = bool(self.recovery.stray_writes.aside)
@@ -343,15 +343,15 @@ class ReplicaRecovery:
         # The announcer also counts replicas that are complete in memory, but not on the disk.
         unsynced = self.recovery.announcer.unsynced.bit_count()
         waits_for_disk = unsynced > 0 and not self.voting.unsynced
-        self._pass_on_progress(
+        self._forward_progress(
             TargetProgress(view.epoch, settings.node_id, settings.boot, unsynced, waits_for_disk)
         )
 
-    def _pass_on_progress(self, said: TargetProgress) -> None:
+    def _forward_progress(self, progress: TargetProgress) -> None:
         """Send a node's progress to the ring keeper if it has changed."""
-        if self._progress.get(said.node_id) != said:
-            self._progress[said.node_id] = said
-            self._keeper.tell_control(said)
+        if self._progress.get(progress.node_id) != progress:
+            self._progress[progress.node_id] = progress
+            self._keeper.tell_control(progress)
 
     def subscribe(self, message: SubscribeToPulls) -> None:
         """Tell the rebalancer which partitions to pull, now and after each change."""
@@ -429,7 +429,7 @@ class ReplicaRecovery:
             self.decisions.flush(ctx)
         self._lost.value += len(verdict.lost)
 
-    def check_need(self, ctx: Context[RecoveryTimer]) -> None:
+    def check_void_members(self, ctx: Context[RecoveryTimer]) -> None:
         """Ask void members to return if this node is impaired or cannot reach another member.
 
         While a member is void, quorums cannot tolerate another failure, and the void member cannot
@@ -437,9 +437,9 @@ class ReplicaRecovery:
         """
         view, routes, time = self._view, self._coordinator.routes, self._coordinator.time
         assert view is not None, "a ring has set the timer"
-        self._need_timer.fired()
+        self._void_timer.fired()
         if view.void:
-            self._need_timer.restart(ctx, NEED_CHECK_S)
+            self._void_timer.restart(ctx, VOID_CHECK_S)
         others = {each.id for each in view.members} - view.void - {routes.node_id}
         limit = self._coordinator.replicas.memory_limit
         is_impaired = (
@@ -512,7 +512,7 @@ class ReplicaRecovery:
                 else:
                     self._report_too_large(ctx)
                 self._pull_discarded(ctx)
-            self._take_peer_progress(batch, message)
+            self._forward_peer_progress(batch, message)
             self._on_change()
         return answers
 
@@ -522,14 +522,14 @@ class ReplicaRecovery:
         if view is not None and view.founded:  # the bootstrap ring is not tracked
             self._keeper.tell(FrameObserved(peer, view.epoch, view.digest))
 
-    def _take_peer_progress(self, batch: PeerBatch, report: WarmBits) -> None:
+    def _forward_peer_progress(self, batch: PeerBatch, report: WarmBits) -> None:
         """Forward a peer's ring change progress, unless a newer report has already arrived."""
         if not report.epoch:
             return  # the peer knows of no ring change
         if self.recovery.peer_news.is_latest(batch.sender, batch.boot, report):
             unsynced = int.from_bytes(report.unsynced, "little").bit_count()
             waits_for_disk = any(each.holds_up_change for each in report.disk)
-            self._pass_on_progress(
+            self._forward_progress(
                 TargetProgress(report.epoch, batch.sender, batch.boot, unsynced, waits_for_disk)
             )
 
@@ -563,30 +563,30 @@ class ReplicaRecovery:
         due = announcer.wake_at
         if due is None:
             return
-        timer_due = self._news_timer.due
+        timer_due = self._report_timer.due
         if timer_due is not None and timer_due <= due:
             return  # the timer already fires early enough
         if self._is_late:
             return  # buggify has delayed the timer
         self._is_late = self._environment.buggify("replicator_tells_warmth_late")
         if self._is_late:
-            self._news_timer.set(ctx, due + BUGGIFIED_LATE_S)
+            self._report_timer.set(ctx, due + BUGGIFIED_LATE_S)
         elif due <= ctx.now():
             self._send_reports(ctx)
         else:
-            self._news_timer.set(ctx, due)
+            self._report_timer.set(ctx, due)
 
     def announce(self, ctx: Context[RecoveryTimer]) -> None:
         """Send the due reports to peers when the timer fires."""
-        self._news_timer.fired()
+        self._report_timer.fired()
         self._is_late = False
         self._send_reports(ctx)
 
     def _send_reports(self, ctx: Context[RecoveryTimer]) -> None:
         """Send peers the reports that are due, and set the timer for the next ones."""
-        header = self._mail.header()
+        header = self._links.header()
         for node, message in self.recovery.announcer.due():
-            self._mail.peers.send(node, Outgoing(header, [message], urgent=True))
+            self._links.peers.send(node, Outgoing(header, [message], urgent=True))
         wake_at = self.recovery.announcer.wake_at
         if wake_at is not None:
-            self._news_timer.set_by(ctx, wake_at)
+            self._report_timer.set_by(ctx, wake_at)

@@ -55,6 +55,7 @@ from cluster.services.messages.replicator import (
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, VoteCast
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.digest_answers import DigestAnswers
 from cluster.services.replicator.followers import Followers
 from cluster.services.replicator.internal_messages import (
@@ -76,7 +77,6 @@ from cluster.services.replicator.internal_messages import (
     TickDue,
     VoidCheckDue,
 )
-from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.memory_manager import MemoryManager
 from cluster.services.replicator.memory_watch import MemoryWatch
 from cluster.services.replicator.messaging.client_frames import ClientFrames
@@ -118,7 +118,7 @@ class ReplicatorParts:
     clients: ClientFrames
     peers: PeerFrames
     ring: RingFollower
-    mail: PeerMail
+    links: PeerLinks
     outbox: ReplicatorOutbox
     timers: ReplicatorTimers
     pushes: Pushes
@@ -158,8 +158,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._checks_invariants: Final = node.environment.checks_invariants
         self._phase = _Phase.IDLE
         self._known_boots: Final = self._routes.known_boots
-        self._boots_told = self._known_boots.as_rows()
-        self._positions_told = self._known_boots.journals.as_rows()
+        self._sent_boots = self._known_boots.as_rows()
+        self._sent_positions = self._known_boots.journals.as_rows()
         """The peer boots and journal positions that the front door has been sent."""
         self._idle_waiters: list[Reply[None]] = []
         """Pending `WaitIdle` requests, with which a clean shutdown waits for all replies."""
@@ -168,8 +168,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         """Restore the saved state, if any, and request the current peers and ring."""
         if self._parts.journal is not None:
             self._restore(ctx, self._parts.journal)
-        self._parts.mail.peers.catch_up(ctx, self._node.refs)
-        self._parts.mail.ring.catch_up(ctx, self._node.refs)
+        self._parts.links.peers.catch_up(ctx, self._node.refs)
+        self._parts.links.ring.catch_up(ctx, self._node.refs)
 
     def receive(self, ctx: _Context, message: ReplicatorMessage) -> None:  # noqa: PLR0915 - one case for each message
         """Dispatch a message to its handler. The output is sent in `settled`."""
@@ -241,7 +241,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case DigestQueriesDue():
                 parts.digests.answer_some(ctx)
             case BurstCheckDue():
-                parts.digests.check_calm(ctx)
+                parts.digests.check_burst(ctx)
             case DigestRebuildDue():
                 parts.digests.rebuild_some(ctx)
 
@@ -257,7 +257,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case RecoveryReportsDue():
                 parts.recovering.announce(ctx)
             case VoidCheckDue():
-                parts.recovering.check_need(ctx)
+                parts.recovering.check_void_members(ctx)
             case OwnerWaitEnded():
                 parts.recovering.end_wait_for_owners()
             case SumsDue():
@@ -275,7 +275,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
             case FreeDroppedDue():
                 parts.recovering.free_dropped(ctx)
             case StrayWritesDue():
-                parts.recovering.pass_on_stray_writes(ctx)
+                parts.recovering.forward_stray_writes(ctx)
 
             # Clients with a near cache.
             case Followed():
@@ -332,7 +332,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         self._parts.outbox.flush(ctx)
         if self._checks_invariants:  # only in simulations
             self._coordinator.check_invariants()
-        self._follow_changes(ctx)
+        self._after_changes(ctx)
 
     async def stopping(self, ctx: _Context) -> None:  # noqa: ARG002 - the signature of `Behaviour`
         """Log any stray writes that have not been forwarded."""
@@ -356,8 +356,8 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._phase is _Phase.CHANGING:
             return
         self._phase = _Phase.CHANGING
-        if self._time.now >= self._parts.memory_watch.look_at:
-            self._parts.memory_watch.look()
+        if self._time.now >= self._parts.memory_watch.measure_at:
+            self._parts.memory_watch.measure()
         recovery = self._parts.recovering.recovery
         if self._time.now >= recovery.sizes.look_at:
             recovery.compare_sizes()
@@ -367,7 +367,7 @@ class Replicator(Behaviour[ReplicatorMessage]):
         assert self._parts.journal is not None, "only a node with a disk has such messages"
         return self._parts.journal
 
-    def _follow_changes(self, ctx: _Context) -> None:
+    def _after_changes(self, ctx: _Context) -> None:
         """Notify other actors of the batch's changes, and schedule the resulting work."""
         if self._announcer.has_news:
             self._parts.recovering.settled(ctx)
@@ -376,10 +376,10 @@ class Replicator(Behaviour[ReplicatorMessage]):
         # `as_rows` returns the same object until the rows change, so identity checks suffice.
         known = self._known_boots
         if (
-            known.as_rows() is not self._boots_told
-            or known.journals.as_rows() is not self._positions_told
+            known.as_rows() is not self._sent_boots
+            or known.journals.as_rows() is not self._sent_positions
         ):
-            self._tell_new_boots()
+            self._send_new_boots()
         if self._memory.refusals.value != self._memory.refusals_recorded:
             self._memory.record_refusals(ctx)
         self._parts.timers.arm(ctx)
@@ -389,14 +389,14 @@ class Replicator(Behaviour[ReplicatorMessage]):
         if self._idle_waiters:
             self._reply_if_idle()
 
-    def _tell_new_boots(self) -> None:
+    def _send_new_boots(self) -> None:
         """Send new peer boots and journal positions to the front door."""
-        before = self._boots_told, *self._positions_told
-        self._boots_told = self._known_boots.as_rows()
-        self._positions_told = self._known_boots.journals.as_rows()
+        before = self._sent_boots, *self._sent_positions
+        self._sent_boots = self._known_boots.as_rows()
+        self._sent_positions = self._known_boots.journals.as_rows()
         news = (
             tuple(sorted(set(rows).difference(told)))
-            for rows, told in zip((self._boots_told, *self._positions_told), before, strict=True)
+            for rows, told in zip((self._sent_boots, *self._sent_positions), before, strict=True)
         )
         self._node.refs.front_door.tell_control(BootsKnown(*news))
 

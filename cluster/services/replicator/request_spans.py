@@ -53,7 +53,7 @@ SYSTEM: Final = "hypercache"
 
 
 @attrs.define
-class _Open:
+class _OpenRequest:
     """A traced request that has not been answered yet."""
 
     request: ClientRequest
@@ -69,7 +69,7 @@ class RequestSpans:
 
     def __init__(self, spans: Spans) -> None:
         self._spans: Final = spans
-        self._open: Final[dict[int, _Open]] = {}
+        self._open: Final[dict[int, _OpenRequest]] = {}
 
     def received(
         self, session_id: int, requests: Iterable[ClientRequest | AboutRequests], now: float
@@ -86,7 +86,9 @@ class RequestSpans:
                 continue
             trace_id = given[:TRACE_ID_BYTES]
             context = trace_id + self._spans.new_id() if given else self._spans.root()
-            self._open[chain] = _Open(request, context, parent=given[TRACE_ID_BYTES:], started=now)
+            self._open[chain] = _OpenRequest(
+                request, context, parent=given[TRACE_ID_BYTES:], started=now
+            )
 
     def sent(self, sends: Mapping[str, list[NodeRequest]], now: float) -> None:
         """Start spans for messages to other nodes, and add their contexts to the messages.
@@ -102,7 +104,7 @@ class RequestSpans:
                     traces = [self._context_of_call(each, node, now) for each in found]
                     messages[at] = attrs.evolve(message, traces=traces)
 
-    def _context_of_call(self, request: _Open | None, node: str, now: float) -> bytes:
+    def _context_of_call(self, request: _OpenRequest | None, node: str, now: float) -> bytes:
         """Return the context of a request's span for a node, starting it if needed.
 
         The context is empty if the request is not traced.
@@ -160,7 +162,7 @@ class RequestSpans:
         for chain in [chain for chain in self._open if client_of(chain) == client]:
             self._end(chain, self._open.pop(chain), "client_gone", now)
 
-    def _end(self, chain: int, done: _Open, error: str, now: float) -> None:
+    def _end(self, chain: int, done: _OpenRequest, error: str, now: float) -> None:
         """Emit a request's span, and a child span for each node that it contacted."""
         trace_id = done.context[:TRACE_ID_BYTES]
         request_span_id = done.context[-SPAN_ID_BYTES:]

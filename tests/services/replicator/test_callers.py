@@ -4,7 +4,7 @@
 `heard` returns whether the frame counts, and `gone` whether the session is now disconnected.
 """
 
-from cluster.services.replicator.mail import ENDED_MAX, ReplyRoutes
+from cluster.services.replicator.destinations import ENDED_MAX, ReplyRoutes
 
 FIRST, SECOND = object(), object()
 SESSION, OTHER_SESSION = 7, 8

@@ -8,7 +8,7 @@ from cluster.core.storage.table import RecordTable
 from cluster.core.telemetry.metrics import Registry
 from cluster.services.messages.front_door import SendInvalidations
 from cluster.services.messages.replicator import Followed
-from cluster.services.replicator.followers import AT_ONCE, Followers
+from cluster.services.replicator.followers import FOLLOWERS_PER_SLICE, Followers
 
 ALL_PARTITIONS = b"\xff\xff"
 
@@ -81,11 +81,13 @@ def test_many_are_told_in_turns_so_that_requests_have_theirs():
         delay_s, _ = shell.timers["_Tell"]
         waited_s += delay_s
         shell.tick()
-        assert sum(len(session.told) for session in sessions) == min(250, turn * AT_ONCE)
+        assert sum(len(session.told) for session in sessions) == min(
+            250, turn * FOLLOWERS_PER_SLICE
+        )
     assert waited_s >= 0.2, "more clients, longer pauses"
     shell.write()
     shell.tick()
-    assert sum(len(session.told) for session in sessions) == 250 + AT_ONCE
+    assert sum(len(session.told) for session in sessions) == 250 + FOLLOWERS_PER_SLICE
 
 
 def test_while_nobody_follows_there_is_neither_a_timer_nor_a_note():

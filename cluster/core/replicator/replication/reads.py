@@ -160,7 +160,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
         self._rounds.open(round_)
         # The local replica may have lost its vote since `submit`.
         if round_.refused or round_.joint:
-            self._fail_if_hopeless(round_)
+            self._fail_if_quorum_impossible(round_)
 
     def _ask_first_owners(self, round_: ReadRound) -> None:
         """Ask as many owners as the round still needs, and schedule a hedge if others remain."""
@@ -234,7 +234,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
     def refused(self, round_: ReadRound) -> None:
         """Ask another owner after a refusal, and fail the round if too few remain."""
         self._ask_another(round_)
-        self._fail_if_hopeless(round_)
+        self._fail_if_quorum_impossible(round_)
 
     def on_answer(self, round_: ReadRound, sender: NodeId, reply: NodeReply) -> bool:
         """Count an answer, and finish the round if it is complete. Return False if invalid."""
@@ -264,25 +264,25 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             self._finish(round_)
         elif round_.joint is not None and not any(map(round_.awaits, round_.asked)):
             self._ask_another(round_)  # the answers so far do not satisfy both quorums
-            self._fail_if_hopeless(round_)
+            self._fail_if_quorum_impossible(round_)
         return True
 
     def _finish(self, round_: ReadRound) -> None:
         """Finish a round: give reads their records, and continue writes that asked first."""
         if not round_.asked.keys() <= round_.answers.keys():
-            self._note_missing(round_)
+            self._note_unanswered(round_)
         if round_.stamps_only:
             self._settle(round_, self._continue_write)
             return
         records = round_.replicas if round_.confirms_replicas else self._compare(round_).records
         round_.found, round_.with_watermarks = without_watermarks(records), records
-        self._settle(round_, self._give_records)
+        self._settle(round_, self._copy_records)
 
     def _continue_write(self, _round: ReadRound, part: RequestPart) -> None:
         """Continue a write whose owners have reported their highest stamps."""
         self._agenda.append(WriteFinal(part.request, part.indices))
 
-    def _give_records(self, round_: ReadRound, part: RequestPart) -> None:
+    def _copy_records(self, round_: ReadRound, part: RequestPart) -> None:
         """Copy a part's records from the round into its request."""
         request = part.request
         # Only a fill has a `kind` here. It must stamp its records above any eviction watermark.
@@ -334,7 +334,7 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             for position in positions
         ]
 
-    def _note_missing(self, round_: ReadRound) -> None:
+    def _note_unanswered(self, round_: ReadRound) -> None:
         """Record the wait for owners that have not answered, and count a successful hedge."""
         now = self._time.now
         for node, asked_at in round_.asked.items():
@@ -401,9 +401,9 @@ class ReadCoordinator(RequestHandler[ReadRound]):
             if node in round_.asked and round_.awaits(node):
                 del round_.asked[node]
                 self._ask_another(round_)
-                self._fail_if_hopeless(round_)
+                self._fail_if_quorum_impossible(round_)
 
-    def _fail_if_hopeless(self, round_: ReadRound) -> None:
+    def _fail_if_quorum_impossible(self, round_: ReadRound) -> None:
         """Fail a round if the owners that have answered or still can answer are not a quorum."""
         able = {*round_.answers, *self._others(round_)}
         if round_.answers.is_quorum(round_.need, round_.joint, able):

@@ -80,7 +80,7 @@ from cluster.core.storage.clock import (
 from cluster.core.storage.record import stamp_of
 from cluster.core.values import BootId, NodeId, Stamp
 
-_FOR_GOOD: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
+_PERMANENT_REFUSALS: Final = frozenset((FailureCode.INVALID, FailureCode.TOO_OLD))
 """Refusals that a resend cannot fix, so a delivery fails immediately."""
 
 LARGE_KEYS: Final = 100
@@ -401,7 +401,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         if not registers or round_.origin != Origin.CLIENT:
             return False
         round_.move(registers)
-        self._leave_to_registers(round_, registers, was_sent=False)
+        self._continue_as_registers(round_, registers, was_sent=False)
         self._move_to_new_rounds(round_, filter(round_.is_open_at, range(len(round_.keys))))
         self._rounds.close(round_)
         self._settle(round_)
@@ -431,7 +431,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
         """Handle a refusal: end the round if it cannot succeed, or else leave it to be resent."""
         self._output.send_held()  # the round may need the slower owners now
         is_delivery = _is_delivery(round_)
-        if is_delivery and (code := round_.refused[round_.owners[0]]) in _FOR_GOOD:
+        if is_delivery and (code := round_.refused[round_.owners[0]]) in _PERMANENT_REFUSALS:
             self._fail_delivery(round_, FailureCode(code), "rejects it permanently")
         elif round_.is_full and is_delivery:
             self._fail_delivery(round_, FailureCode.FULL, "has no memory left for it")
@@ -451,10 +451,10 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             self._output.send_held()  # the round may need the slower owners now
             if not self._check_stamps(round_, answer):
                 return
-            self._note_objections(round_, answer)
+            self._handle_irregular_answer(round_, answer)
         was_done = round_.done
         if leaving := round_.take(answer):
-            self._leave_to_registers(round_, leaving.get(WriteVerdict.REGISTER, ()))
+            self._continue_as_registers(round_, leaving.get(WriteVerdict.REGISTER, ()))
             self._read_again(round_, leaving.get(WriteVerdict.REREAD, ()))
             self._restamp_guesses(round_, leaving.get(WriteVerdict.RESTAMP, ()))
         if round_.done:
@@ -471,7 +471,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
             return False
         return True
 
-    def _note_objections(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
+    def _handle_irregular_answer(self, round_: WriteRound, answer: QuorumAnswer[Refusals]) -> None:
         """Handle an answer that comes from a non-voting replica or refuses records.
 
         A write at ONE may already have been acknowledged when an owner reports a register.
@@ -590,7 +590,7 @@ class WriteCoordinator(RequestHandler[WriteRound]):
                 refusers = tuple(each.node for each in answers if position in each.content.higher)
                 self._agenda.append(ReadAgain(part.request, index, refusers))
 
-    def _leave_to_registers(
+    def _continue_as_registers(
         self, round_: WriteRound, positions: Iterable[int], *, was_sent: bool = True
     ) -> None:
         """Continue keys at LINEARIZABLE, passing on every stamp that an owner may have stored."""

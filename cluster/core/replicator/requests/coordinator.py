@@ -121,7 +121,7 @@ from cluster.core.values import COUNTER_BITS, BootId, Level, NodeId, Stamp
 Groups: TypeAlias = Mapping[int, Sequence[int]]
 """The indices of a request's keys, by partition group; see `Routes.groups`."""
 
-_BEGINNINGS: Final = {
+_OP_AND_FIRST_STAGE: Final = {
     Write: (SET, RequestStage.WRITING),
     Delete: (DELETE, RequestStage.WRITING),
     Read: (GET, RequestStage.READING),
@@ -229,7 +229,7 @@ class Coordinator:
 
     def _begin(self, session: SessionReplies, request: ClientRequest, since: float) -> None:
         """Start the first stage of a request that arrived at `since`."""
-        op, stage = _BEGINNINGS[type(request)]
+        op, stage = _OP_AND_FIRST_STAGE[type(request)]
         deadline = min(request.deadline, self.time.now + self.settings.timeout_max_s)
         if len(request.keys) > 1:  # answer early, so that partial results arrive in time
             deadline = answer_by(deadline, self.time.now)
@@ -303,7 +303,7 @@ class Coordinator:
         parts = self._parts
         wall_ms = self.time.wall_ms
         reading = self.clock.tick(wall_ms)
-        if pending.level == Level.ONE and self._is_above_own_replicas(reading, groups):
+        if pending.level == Level.ONE and self._can_stamp_locally(reading, groups):
             # The local replica alone satisfies ONE, so the stamp is final without asking others.
             pending.stamp = final_stamp(reading, self.settings.boot)
             records = _records_of(request, pending.stamp, wall_ms)
@@ -325,7 +325,7 @@ class Coordinator:
             groups = {group: each for group, each in groups.items() if group not in asking}
         parts.writes.submit(pending, groups, records, WriteKind.GUESS)
 
-    def _is_above_own_replicas(self, reading: int, groups: Iterable[int]) -> bool:
+    def _can_stamp_locally(self, reading: int, groups: Iterable[int]) -> bool:
         """Whether this node owns all keys on stable routes, and `reading` is high enough.
 
         It must exceed the stamps of handed-over writes, which may be ahead of the local clock.
@@ -498,7 +498,7 @@ class Coordinator:
                 parts.proposer.time_out(step)
                 self._follow_agenda()
             parts.proposer.resume_due()
-        self._restart_some()  # rounds that a ring change has invalidated
+        self._restart_outdated()  # rounds that a ring change has invalidated
         for round_ in self._rounds.take_due():
             self._check_round(round_)
         if (self.output.held_until or inf) <= self.time.now:  # writes held back for slower owners
@@ -685,12 +685,12 @@ class Coordinator:
         for round_ in self._rounds.of(PaxosRound):
             parts.paxos_rounds.restart(round_)
         self._rounds.outdate()
-        self._restart_some()
+        self._restart_outdated()
         parts.late_accepts.ring_changed()
         parts.proposer.restart()
         parts.repairs.ring_changed()
 
-    def _restart_some(self) -> None:
+    def _restart_outdated(self) -> None:
         """Restart one slice of the rounds from an earlier ring. `tick` continues with the next."""
         for round_ in self._rounds.take_outdated():
             self._parts.handlers[type(round_)].restart(round_)

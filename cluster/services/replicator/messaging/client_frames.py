@@ -21,8 +21,8 @@ from cluster.services.messages.replicator import (
     ClientBatch,
     ClientGone,
 )
+from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
 from cluster.services.replicator.held_replies import ReservedReplies
-from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.messaging.outbox import outcome_of
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.request_spans import RequestSpans
@@ -34,7 +34,7 @@ class ClientFrames:
     def __init__(
         self,
         dispatcher: Dispatcher,
-        mail: PeerMail,
+        links: PeerLinks,
         reply_routes: ReplyRoutes,
         metrics: ReplicatorMetrics,
         spans: RequestSpans | None,
@@ -46,7 +46,7 @@ class ClientFrames:
         self._coordinator: Final = dispatcher.coordinator
         self._time: Final = dispatcher.coordinator.time
         self._output: Final = dispatcher.coordinator.output
-        self._mail: Final = mail
+        self._links: Final = links
         self._reply_routes: Final = reply_routes
         self._metrics: Final = metrics
         self._spans: Final = spans
@@ -66,7 +66,7 @@ class ClientFrames:
             return  # the connection is closed or replaced, so no reply could be delivered
         is_clock_sure = self._dispatcher.hear_client(batch.header.clock)
         # Without a trusted clock, direct requests are refused like those for another ring.
-        same_ring = is_clock_sure and batch.header.digest == self._mail.ring.header.digest
+        same_ring = is_clock_sure and batch.header.digest == self._links.ring.header.digest
         to_coordinate: list[ClientRequest | AboutRequests] = []
         unanswered = 0
         has_only_read = True

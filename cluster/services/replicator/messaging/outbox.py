@@ -15,8 +15,13 @@ from cluster.services.key_events import trace_effects
 from cluster.services.messages.front_door import CloseSlowClient, Replies
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import (
+    AnswersByNode,
+    PeerLinks,
+    RepliesBySession,
+    ReplyRoutes,
+)
 from cluster.services.replicator.held_replies import HeldReplies, ReplyBatch, ReservedReplies
-from cluster.services.replicator.mail import AnswersByNode, PeerMail, RepliesBySession, ReplyRoutes
 from cluster.services.replicator.metrics import ReplicatorMetrics
 from cluster.services.replicator.pushes import Pushes, record_missed
 from cluster.services.replicator.request_spans import RequestSpans
@@ -42,7 +47,7 @@ class ReplicatorOutbox:
         time: BatchTime,
         output: Output,
         *,
-        mail: PeerMail,
+        links: PeerLinks,
         reply_routes: ReplyRoutes,
         pushes: Pushes,
         metrics: ReplicatorMetrics,
@@ -50,7 +55,7 @@ class ReplicatorOutbox:
         held: HeldReplies | None,
         reserved: ReservedReplies | None,
     ) -> None:
-        """Send the output that accumulates in `output` and `mail`.
+        """Send the output that accumulates in `output` and `links`.
 
         A node with a disk passes `held`, where all replies wait. If `reserved` is also given, only
         the replies that it selects wait.
@@ -60,7 +65,7 @@ class ReplicatorOutbox:
         self._trace: Final = node.trace
         self._time: Final = time
         self._output: Final = output
-        self._mail: Final = mail
+        self._links: Final = links
         self._reply_routes: Final = reply_routes
         self._pushes: Final = pushes
         self._metrics: Final = metrics
@@ -77,19 +82,19 @@ class ReplicatorOutbox:
         """Queue an answer to a peer for `flush`, or hold it until its reserved keys are saved."""
         reserved = self._reserved
         if reserved is None or not reserved.hold_answer(node, request, answer, self._time.now):
-            self._mail.answer(node, answer)
+            self._links.answer(node, answer)
 
     def flush(self, ctx: Context[Never]) -> None:
         """Send all accumulated output, except what must wait for the disk."""
-        mail = self._mail
+        links = self._links
         output = self._output.take_effects()
-        answers = mail.answers
+        answers = links.answers
         replies = self._output.replies
         if output is None and not answers and not replies:
             return
-        mail.answers = {}
+        links.answers = {}
         self._output.replies = {}
-        if output is None and self._pushes.untold:
+        if output is None and self._pushes.unreported:
             output = Effects()  # retry the reports that a full mailbox refused
         if self._reserved is not None:  # only replies about reserved keys wait for the disk
             if self._reserved.sessions:
@@ -98,7 +103,7 @@ class ReplicatorOutbox:
             # Everything is held; `send_released` sends it later.
             answers = {}
             replies = {}
-        header = mail.header()
+        header = links.header()
         # Send requests and replies first, because no client is waiting for the reports.
         if output is not None:
             self._send_requests(ctx, output, answers, header)
@@ -107,15 +112,15 @@ class ReplicatorOutbox:
         if output is not None:
             self._report(ctx, output)
         for node, remaining in answers.items():  # answers that shared no frame with requests
-            mail.peers.send(node, Outgoing(header, remaining))
+            links.peers.send(node, Outgoing(header, remaining))
 
     def send_released(self, ctx: Context[Never], batch: ReplyBatch, disk_s: float) -> None:
         """Send answers and replies that have waited for the disk, and trace that wait."""
-        header = self._mail.header()
+        header = self._links.header()
         waited_s = self._time.now - batch.at
         batch.trace_wait(self._trace, ctx.path, waited_s, disk_s)
         for node, answers in batch.answers.items():
-            self._mail.peers.send(node, Outgoing(header, answers))
+            self._links.peers.send(node, Outgoing(header, answers))
         self._send_replies(header, batch.replies, waited_s)
 
     def _send_requests(
@@ -136,7 +141,7 @@ class ReplicatorOutbox:
                 name = type(sent).__name__
                 keys = len(sent.keys)  # traced in the field `bytes`
                 ctx.notes(name, sent.chains, message_id=sent.round_id, outcome=node, bytes=keys)
-            self._mail.peers.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
+            self._links.peers.send(node, Outgoing(header, [*answers.pop(node, ()), *requests]))
 
     def _send_replies(
         self, header: FrameHeader, by_session: RepliesBySession, disk_s: float = 0.0
@@ -158,7 +163,7 @@ class ReplicatorOutbox:
 
     def _report(self, ctx: Context[Never], output: Effects) -> None:
         """Report deliveries and writes that need repair, and count and trace finished requests."""
-        if output.delivered or output.missed or output.doubtful or self._pushes.untold:
+        if output.delivered or output.missed or output.doubtful or self._pushes.unreported:
             self._pushes.tell(output)
             record_missed(self._node, ctx, output)
         if self._trace.keys:

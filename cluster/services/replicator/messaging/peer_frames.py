@@ -29,8 +29,8 @@ from cluster.services.messages.replicator import (
 )
 from cluster.services.messages.ring_keeper import FrameObserved
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.digest_answers import DigestAnswers, DigestTimer
-from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox, outcome_of
 from cluster.services.replicator.messaging.popularity_reports import PopularityReports
 from cluster.services.replicator.messaging.readiness import Readiness
@@ -49,7 +49,7 @@ class PeerFrames:
         node: NodeContext,
         dispatcher: Dispatcher,
         *,
-        mail: PeerMail,
+        links: PeerLinks,
         outbox: ReplicatorOutbox,
         digests: DigestAnswers,
         recovering: ReplicaRecovery,
@@ -61,7 +61,7 @@ class PeerFrames:
         self._dispatcher: Final = dispatcher
         self._coordinator: Final = dispatcher.coordinator
         self._load: Final = dispatcher.coordinator.time.load
-        self._mail: Final = mail
+        self._links: Final = links
         self._outbox: Final = outbox
         self._digests: Final = digests
         self._recovering: Final = recovering
@@ -74,7 +74,7 @@ class PeerFrames:
         dispatcher = self._dispatcher
         sender = batch.sender
         header = batch.header
-        own_digest = self._mail.ring.header.digest
+        own_digest = self._links.ring.header.digest
         same_ring = header.digest == own_digest
         does_count = dispatcher.hear(sender, batch.boot, header.clock, same_ring)
         if not same_ring and dispatcher.note_other_ring(sender, header.digest, own_digest):
@@ -93,7 +93,7 @@ class PeerFrames:
                 self._serve_repair(ctx, batch, message, same_ring=same_ring)
             elif isinstance(message, RecoveryMessage):
                 for answer in self._recovering.on_peer(ctx, batch, message, same_ring=same_ring):
-                    self._mail.answer(sender, answer)
+                    self._links.answer(sender, answer)
             elif isinstance(message, PopularKeys):
                 self._popular.take(message)
             else:
@@ -152,32 +152,32 @@ class PeerFrames:
 
     def _relay(self, receiver: str, message: RelayedMessage) -> None:
         """Forward a message if its receiver is up and supports it. Otherwise the puller retries."""
-        peer = self._mail.peers.up.get(receiver)
+        peer = self._links.peers.up.get(receiver)
         if peer is not None and peer.knows_relayed_pulls:
             self._dispatcher.recovery.counters.transfer_relayed += 1
-            self._mail.answer(receiver, message)
+            self._links.answer(receiver, message)
 
     def _serve_relayed_read(
         self, ctx: Context[DigestTimer | RecoveryTimer], relay: str, read: RelayedRead
     ) -> None:
         """Serve a request as if it had come from the puller itself, and answer through `relay`."""
         header = FrameHeader(clock=0, epoch=read.epoch, digest=read.digest)
-        same_ring = header.digest == self._mail.ring.header.digest
+        same_ring = header.digest == self._links.ring.header.digest
         if not self._dispatcher.hear_relayed_read(read, same_ring=same_ring):
             return
         batch = PeerBatch(read.puller, read.boot, header, [read.request], size_bytes=0)
         journal = list(self._node.journal_ends), list(self._node.journal_position)
         for reply in self._recovering.on_peer(ctx, batch, read.request, same_ring=same_ring):
             assert isinstance(reply, TransferReply), "that is the answer to a request for a page"
-            self._mail.answer(relay, RelayedReply(read.puller, read.source, reply, *journal))
+            self._links.answer(relay, RelayedReply(read.puller, read.source, reply, *journal))
 
     def peer_up(self, peer: PeerUp) -> None:
         """Add a peer that has become reachable, which may make this node ready."""
-        self._mail.peers.add(peer)
+        self._links.peers.add(peer)
         self._dispatcher.peer_up(peer.node_id, peer.boot)
         self._readiness.check()
 
     def peers_down(self, news: PeerDown | PeersReset) -> None:
         """Stop sending to peers that are no longer reachable."""
-        for node in self._mail.peers.remove(news):
+        for node in self._links.peers.remove(news):
             self._dispatcher.peer_down(node)

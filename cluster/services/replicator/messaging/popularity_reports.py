@@ -14,8 +14,8 @@ from cluster.core.storage.memory.popularity import reports_for
 from cluster.core.storage.table import RecordTable
 from cluster.services.messages.link import Outgoing
 from cluster.services.node_context import NodeContext
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.internal_messages import PopularityReportDue
-from cluster.services.replicator.mail import PeerMail
 from cluster.services.timer import Timer
 from cluster.wire.handshake import POPULAR_KEYS_TAG
 
@@ -30,11 +30,11 @@ class PopularityReports:
     """Sends and receives popularity reports. A node that does not evict does neither."""
 
     def __init__(
-        self, node: NodeContext, table: RecordTable, routes: Routes, mail: PeerMail
+        self, node: NodeContext, table: RecordTable, routes: Routes, links: PeerLinks
     ) -> None:
         self._popularity: Final = table.popularity if isinstance(table, EvictingTable) else None
         self._routes: Final = routes
-        self._mail: Final = mail
+        self._links: Final = links
         self._timer: Final = Timer(PopularityReportDue())
         self._reported: Final = node.registry.counter(
             "hypercache_dist_popular_keys_reported_total",
@@ -64,8 +64,8 @@ class PopularityReports:
         if not risen or self._routes.view is None:
             return
         self._reported.value += len(risen)
-        header = self._mail.header()
+        header = self._links.header()
         for node, report in reports_for(self._routes.view, risen).items():
-            peer = self._mail.peers.up.get(node)
+            peer = self._links.peers.up.get(node)
             if peer is not None and peer.tag_max >= POPULAR_KEYS_TAG:  # older releases lack it
-                self._mail.peers.send(node, Outgoing(header, [report]))
+                self._links.peers.send(node, Outgoing(header, [report]))

@@ -6,8 +6,8 @@ from actors import Context
 from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.services.messages.republish import Republish
 from cluster.services.messages.ring_keeper import RingChanged, RingHeard
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.digest_answers import DigestAnswers
-from cluster.services.replicator.mail import PeerMail
 from cluster.services.replicator.messaging.journal_exchange import JournalExchange
 from cluster.services.replicator.messaging.readiness import Readiness
 from cluster.services.replicator.replica_recovery import RecoveryTimer, ReplicaRecovery
@@ -19,14 +19,14 @@ class RingFollower:
     def __init__(
         self,
         coordinator: Coordinator,
-        mail: PeerMail,
+        links: PeerLinks,
         digests: DigestAnswers,
         recovering: ReplicaRecovery,
         readiness: Readiness,
         journal: JournalExchange | None,
     ) -> None:
         self._coordinator: Final = coordinator
-        self._mail: Final = mail
+        self._links: Final = links
         self._digests: Final = digests
         self._recovering: Final = recovering
         self._readiness: Final = readiness
@@ -38,7 +38,7 @@ class RingFollower:
         if self._journal is not None:
             self._journal.note_ring(message)
         self._founding = message.founding
-        self._mail.ring.use(message.view)
+        self._links.ring.use(message.view)
         self._coordinator.set_view(message.view)
         self._digests.set_view(message.view)
         self._recovering.enter_ring(

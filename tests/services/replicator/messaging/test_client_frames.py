@@ -16,7 +16,7 @@ from cluster.core.messages.operations import (
 )
 from cluster.core.values import Level
 from cluster.services.messages.replicator import ClientBatch, ClientGone
-from cluster.services.replicator.mail import ReplyRoutes
+from cluster.services.replicator.destinations import ReplyRoutes
 from cluster.services.replicator.messaging.client_frames import ClientFrames
 from cluster.wire.client_messages import FrameHeader
 
@@ -38,9 +38,9 @@ class Door:
         self.direct.serve.return_value = REPLY
         self.coordinator.submit.return_value = 0
         self.unanswered = []
-        mail = SimpleNamespace(ring=SimpleNamespace(header=FrameHeader(0, 1, RING)))
+        links = SimpleNamespace(ring=SimpleNamespace(header=FrameHeader(0, 1, RING)))
         self.frames = ClientFrames(
-            self.cores, mail, ReplyRoutes(), Mock(), None, None, TraceLog("n1", prefix=0)
+            self.cores, links, ReplyRoutes(), Mock(), None, None, TraceLog("n1", prefix=0)
         )
 
     def send(self, *requests, connection=1, ring=RING):

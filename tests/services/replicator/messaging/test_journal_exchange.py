@@ -31,7 +31,7 @@ class Journal:
         )
         self.held = HeldReplies(self.ledger)
         self.time = BatchTime()
-        self.mail = []
+        self.received = []
         self.events = []
         self.exchange = JournalExchange(
             FlushAnswers(self.ledger, replicas),
@@ -44,7 +44,7 @@ class Journal:
         )
 
     def tell_control(self, message, cause=None):
-        self.mail.append((message, cause))
+        self.received.append((message, cause))
 
     def end_batch(self, now):
         """End a batch of messages at this time, and return the time for which the timer is set."""
@@ -63,10 +63,10 @@ def test_a_question_is_answered_once_with_all_of_its_batch():
     journal = Journal()
     journal.exchange.keep_question(context(message_id=1), BeginTurn())
     journal.exchange.save_vote(VoteCast(VOTE))
-    assert journal.mail == []
+    assert journal.received == []
     journal.end_batch(now=0.0)
     journal.end_batch(now=0.0)
-    ((answer, cause),) = journal.mail
+    ((answer, cause),) = journal.received
     assert cause == 1
     assert answer.start.state.vote == VOTE
 
@@ -75,9 +75,9 @@ def test_a_question_is_kept_until_its_flush_is_due():
     journal = Journal()
     journal.exchange.keep_question(context(), BeginTurn(due_at=2.0, answer_by=2.0))
     assert journal.end_batch(now=1.0) == 2.0
-    assert journal.mail == []
+    assert journal.received == []
     journal.end_batch(now=2.5)
-    ((answer, _),) = journal.mail
+    ((answer, _),) = journal.received
     assert (answer.start.flush, answer.start.at, answer.start.wall_ms) == (1, 2.5, 2500)
 
 
@@ -86,7 +86,7 @@ def test_between_two_flushes_that_are_far_apart_the_answer_has_only_the_ceiling(
     journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=2.0))
     assert journal.end_batch(now=1.0) == 2.0
     journal.end_batch(now=2.0)
-    ((answer, _),) = journal.mail
+    ((answer, _),) = journal.received
     assert (answer.start, answer.ceiling, journal.ledger.flush) == (None, CEILING, 0)
 
 
@@ -96,7 +96,7 @@ def test_a_vote_that_is_cast_during_a_flush_begins_one_more_at_once():
     for _ in range(2):
         journal.exchange.keep_question(context(), BeginTurn(due_at=9.0, answer_by=9.0))
         journal.end_batch(now=1.0)
-    assert [answer.start.state.vote for answer, _ in journal.mail] == [VOTE]
+    assert [answer.start.state.vote for answer, _ in journal.received] == [VOTE]
 
 
 def test_a_report_releases_only_the_replies_of_its_flush():

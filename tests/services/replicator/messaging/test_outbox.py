@@ -12,8 +12,8 @@ from cluster.core.replicator.requests.coordinator import Coordinator
 from cluster.core.storage.clock import HybridClock
 from cluster.core.storage.table import RecordTable
 from cluster.services.messages.peers import PeerUp
+from cluster.services.replicator.destinations import PeerLinks, ReplyRoutes
 from cluster.services.replicator.held_replies import HeldReplies
-from cluster.services.replicator.mail import PeerMail, ReplyRoutes
 from cluster.services.replicator.messaging.outbox import ReplicatorOutbox
 
 REQUEST = SimpleNamespace(keys=[b"a"], chains=[], round_id=1)
@@ -24,16 +24,16 @@ def flush_request_and_answer(held):
     frames = []
     settings = Settings(node_id="n1", boot=1)
     coordinator = Coordinator(settings, HybridClock(500), RecordTable(256), count().__next__)
-    mail = PeerMail(coordinator, TraceLog("n1", prefix=0))
+    links = PeerLinks(coordinator, TraceLog("n1", prefix=0))
     link = SimpleNamespace(hand_over=lambda frame: frames.append(frame.messages))
-    mail.peers.add(PeerUp("n2", 1, link))
+    links.peers.add(PeerUp("n2", 1, link))
     outbox = ReplicatorOutbox(
         Mock(),
         coordinator.time,
         coordinator.output,
-        mail=mail,
+        links=links,
         reply_routes=ReplyRoutes(),
-        pushes=SimpleNamespace(untold={}),
+        pushes=SimpleNamespace(unreported={}),
         metrics=None,
         spans=None,
         held=held,

@@ -12,7 +12,7 @@ from cluster.core.messages.transfer import WarmBitsHeard
 from cluster.services.messages.peers import PeerDown, PeersReset, PeerUp
 from cluster.services.messages.replicator import PeerBatch
 from cluster.services.messages.ring_keeper import FrameObserved
-from cluster.services.replicator.mail import PeerMail
+from cluster.services.replicator.destinations import PeerLinks
 from cluster.services.replicator.messaging.peer_frames import PeerFrames
 from cluster.wire.client_messages import FrameHeader
 
@@ -33,14 +33,14 @@ class Peers:
         self.dispatcher = self.parts.dispatcher
         self.dispatcher.serve.return_value = ACK
         self.parts.recovering.on_peer.return_value = ["page"]
-        self.mail = PeerMail(None, TraceLog("n1", prefix=0))
-        self.mail.ring.header = FrameHeader(0, EPOCH, RING)
+        self.links = PeerLinks(None, TraceLog("n1", prefix=0))
+        self.links.ring.header = FrameHeader(0, EPOCH, RING)
         self.frames = PeerFrames(
             SimpleNamespace(
                 refs=SimpleNamespace(ring_keeper=self.ring_keeper), trace=TraceLog("n1", prefix=0)
             ),
             self.dispatcher,
-            mail=self.mail,
+            links=self.links,
             outbox=self.parts.outbox,
             digests=self.parts.digests,
             recovering=self.parts.recovering,
@@ -74,7 +74,7 @@ def test_each_message_reaches_its_part_after_the_header_and_with_its_ring(ring, 
         call.digests.ask(peers.ctx, "n2", question, ring),
         call.recovering.on_peer(peers.ctx, ANY, heard, same_ring=same_ring),
     ]
-    assert peers.mail.answers == {"n2": ["page"]}
+    assert peers.links.answers == {"n2": ["page"]}
 
 
 def test_neither_writes_nor_acks_of_a_fenced_peer_count():
@@ -103,7 +103,7 @@ def test_the_ring_keeper_hears_of_another_ring_but_not_for_every_frame():
 def test_readiness_is_checked_once_a_new_peer_counts():
     peers = Peers()
     peers.frames.peer_up(PeerUp("n2", BOOT, "link"))
-    assert peers.mail.peers.up["n2"].link == "link"
+    assert peers.links.peers.up["n2"].link == "link"
     assert peers.parts.mock_calls == [call.dispatcher.peer_up("n2", BOOT), call.readiness.check()]
 
 
@@ -117,5 +117,5 @@ def test_a_lost_peer_gets_no_mail_and_is_not_waited_for(notice, lost, left):
     for node in ("n2", "n3"):
         peers.frames.peer_up(PeerUp(node, BOOT, "link"))
     peers.frames.peers_down(notice)
-    assert list(peers.mail.peers.up) == left
+    assert list(peers.links.peers.up) == left
     assert peers.dispatcher.peer_down.call_args_list == [call(node) for node in lost]

@@ -17,7 +17,7 @@ CTX = SimpleNamespace(message_id=4)
 def follower_of(parts, *, has_disk=True):
     journal = parts.journal if has_disk else None
     return RingFollower(
-        parts.coordinator, parts.mail, parts.digests, parts.recovering, parts.readiness, journal
+        parts.coordinator, parts.links, parts.digests, parts.recovering, parts.readiness, journal
     )
 
 
@@ -29,7 +29,7 @@ def test_all_parts_have_a_new_ring_before_readiness_is_checked(has_disk, confirm
     follower_of(parts, has_disk=has_disk).enter(CTX, changed)
     assert parts.mock_calls == [
         *([call.journal.note_ring(changed)] if has_disk else []),
-        call.mail.ring.use(RING),
+        call.links.ring.use(RING),
         call.coordinator.set_view(RING),
         call.digests.set_view(RING),
         call.recovering.enter_ring(CTX, RING, {"n1": 5}, confirmed=confirmed),

@@ -17,7 +17,7 @@ ENDED_MAX: Final = 8192
 """Maximum number of sessions whose closed connection is remembered: twice the mailbox capacity."""
 
 
-class PeerMail:
+class PeerLinks:
     """The links to reachable peers, and the answers queued for them.
 
     Answers are collected until the end of the current batch, so that each peer gets one `Outgoing`.
