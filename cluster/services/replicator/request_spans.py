@@ -49,7 +49,7 @@ OPEN_MAX: Final = 10_000
 """Maximum number of open request spans. Further requests get none."""
 
 SYSTEM: Final = "hypercache"
-"""The value of OpenTelemetry's `db.system.name` attribute."""
+"""The database system name that spans report to OpenTelemetry."""
 
 
 @attrs.define
