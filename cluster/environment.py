@@ -3,7 +3,8 @@
 Code that needs the time, random numbers or a connection receives an `Environment` instead of asking
 the system. The same code therefore runs in production and in deterministic simulation, with a
 virtual clock and a single seed. Random numbers come from named streams, each derived from the seed
-and its name, so an extra draw from one stream does not affect the others.
+and its name, so an extra draw from one stream does not affect the others. Lint rules forbid direct
+access to clocks and entropy elsewhere.
 """
 
 import hashlib
@@ -75,7 +76,7 @@ class Environment(Protocol):
         """Return unpredictable bytes, for secrets and authentication."""
 
     def buggify(self, site: str, rate: float = BUGGIFY_RATE) -> bool:
-        """Whether the code at `site` should do something unusual that the protocol allows.
+        """Return whether the code at `site` should do something unusual that the protocol allows.
 
         Always False in production; in simulation, see `BuggifySites`.
         """
@@ -98,7 +99,7 @@ class BuggifySites:
         self._streams = {site: random_stream(seed, f"mischief/{site}") for site in sites}
 
     def happens(self, site: str, rate: float) -> bool:
-        """Whether the site fires this time."""
+        """Return whether the site fires this time."""
         stream = self._streams.get(site)
         if stream is None or stream.random() >= rate:
             return False
@@ -145,7 +146,7 @@ class _BaseEnvironment:
         return random_stream(self.seed, name)
 
     def buggify(self, site: str, rate: float = BUGGIFY_RATE) -> bool:
-        """Whether the site fires this time. Always False without `BuggifySites`."""
+        """Return whether the site fires this time. Always False without `BuggifySites`."""
         return self._buggify_sites is not None and self._buggify_sites.happens(site, rate)
 
 

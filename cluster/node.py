@@ -1,6 +1,6 @@
 """`python -m cluster.node`: runs one node in the foreground.
 
-`main` parses the arguments into a `Config` and logs to standard error. `serve` then runs an
+`main` parses the arguments into a `Config` and sets up logging. `serve` then runs an
 `assembly.node.Node`, handles signals, and prints the `listening` and `ready` lines. This module
 defines no classes, because `python -m` loads it as `__main__` and an import would duplicate them.
 
@@ -73,7 +73,7 @@ def main(arguments: Sequence[str] | None = None) -> int:
             config = _configure(sys.argv[1:] if arguments is None else arguments)
             return trio.run(serve, config, clock=MachineClock())
         except ConfigError as error:
-            print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - logging is not set up
+            print(f"hypercache: {error}", file=sys.stderr)  # noqa: T201 - may precede log setup
             return EXIT_USAGE
         except Exception as error:  # noqa: BLE001 - top-level handler: log the error and exit
             _log_failure(error, config)
@@ -181,7 +181,7 @@ async def _stop_if_drained(node: Node, stop: Callable[[], Awaitable[None]]) -> N
 async def _announce(node: Node, first: bool) -> None:
     """Print the `listening` line (on the first boot only) and the `ready` line.
 
-    Launchers parse these lines. The service manager, if any, is also notified of readiness.
+    Programs that start a node parse these lines. The service manager, if any, is also notified.
     """
     name = node.config.node_id
     await node.bound.wait()
@@ -211,7 +211,7 @@ def _log_failure(error: Exception, config: Config | None) -> None:
 
 
 def _is_port_taken(error: BaseException | None) -> bool:
-    """Whether the error or one of its causes is `EADDRINUSE`."""
+    """Return whether the error or one of its causes is `EADDRINUSE`."""
     while error is not None:
         if isinstance(error, OSError) and error.errno == errno.EADDRINUSE:
             return True

@@ -54,7 +54,7 @@ from cluster.wire.formats import rows  # noqa: F401 - preloaded so that no reque
 from cluster.wire.formats.limits import offered
 
 BOOTS_MAX: Final = 4
-"""Maximum number of boots that a process tries while peers know a higher boot id."""
+"""Maximum number of start attempts if peers keep reporting a higher boot id for this node."""
 
 OpenNursery: TypeAlias = Callable[[Node], contextlib.AbstractAsyncContextManager[trio.Nursery]]
 """Opens the nursery for one boot. The caller's own tasks in it are cancelled when the boot ends."""

@@ -66,7 +66,7 @@ class ClientBudget:
         return min(self._left_after_records(machine.planned_bytes()), self._measured_bytes)
 
     def reserve_bytes(self) -> int:
-        """Return how many bytes workers may currently add to an ordered database that is full."""
+        """Return how many bytes queue workers may currently add to a full ordered database."""
         config, machine = self._config, self._machine
         memory_max = config.memory_max_bytes if machine is None else machine.memory_max()
         return left_for_workers(memory_max, self._held_bytes()) or config.value_max_bytes

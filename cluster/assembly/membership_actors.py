@@ -93,7 +93,7 @@ def _place(config: Config) -> NodePlace:
     """Return the address and seeds that a node compares to detect that its disk has moved.
 
     The seeds are omitted if they could lead to different machines from a different host, which is
-    the case with host names, loopback addresses and plug-ins.
+    the case with host names, plug-ins, and loopback seeds of a node with a non-loopback address.
     """
     address = advertised(config.advertise, config.bind)
     is_relative = any(map(is_local, config.seeds)) and not is_local(address)

@@ -75,7 +75,7 @@ M = TypeVar("M")
 
 DRAIN_TIMEOUT_S: Final = 3.0
 REDIS_TIMEOUT_S: Final = 5.0
-"""Longer than the Redis port's own timeout for draining its connections."""
+"""Timeout for draining the Redis port, whose own grace period for commands is shorter."""
 PART_TIMEOUT_S: Final = 4.0
 LEAVE_TIMEOUT_S: Final = 1.0
 HINTS_TIMEOUT_S: Final = 1.0

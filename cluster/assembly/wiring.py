@@ -220,7 +220,7 @@ class Wiring:
         return suffix is not None
 
     def say_held(self) -> None:
-        """Log the suppressed counts of messages that have stopped repeating. Runs every minute."""
+        """Log the repeat counts of throttled messages that have stopped. Called every minute."""
         for line, suffix in self._throttle.held(self.environment.now()):
             level, _, text = line.partition(" ")
             self.log.log(level.upper(), "{}{}", text, suffix)

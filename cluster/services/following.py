@@ -58,7 +58,7 @@ def header_of(view: RingSpec | None) -> FrameHeader:
 
 
 class FollowedRing:
-    """One actor's view of the ring, as last announced by the ring keeper.
+    """One actor's view of the ring, as last announced to it.
 
     Attributes:
         view: the ring, or None until the first announcement.

@@ -1,8 +1,8 @@
 """Traces which work each actor message carries, for `python -m actors --handlers`.
 
-Hops are only recorded in unsampled traces. Requests, rounds, deliveries and comparisons already
-have ids. A write is identified by its stamp, which hints and repairs preserve, so it can be linked
-to them on any node without adding an id to frames.
+Hops are recorded only in a full trace, without sampling. Requests, rounds, deliveries and
+comparisons already have ids. A write is identified by its stamp, which hints and repairs preserve,
+so it can be linked to them on any node without adding an id to frames.
 """
 
 from collections.abc import Iterable

@@ -275,7 +275,7 @@ ToFrontDoor: TypeAlias = (
     | GetClientAddresses
 )
 
-# Only the messages that the store sends. `cluster.redis` defines these actors' full inboxes.
+# Only the messages sent from outside `cluster.redis`, which defines these actors' full inboxes.
 
 StoreToOrdered: TypeAlias = PeerNews | PeerProgress | RingChanged | OrderedHeard | Drain
 StoreToRedisPort: TypeAlias = (

@@ -202,5 +202,6 @@ def _result(done: PendingRequest, index: int, started_ms: int) -> _Result:
     expiry_ms = rec.expiry_after(started_ms, done.ttl_ms) if done.ttl_ms else rec.NO_EXPIRY
     if done.verb in _MAY_KEEP_EXPIRY and (record := done.records[index]):
         expiry_ms = rec.expiry_of(record)
-    is_delete = done.verb == DELETE or expiry_ms == rec.LONG_AGO_MS  # how Redis commands delete
+    # The result of a Redis command that deleted its key has the expiry `LONG_AGO_MS`.
+    is_delete = done.verb == DELETE or expiry_ms == rec.LONG_AGO_MS
     return _written(stamp, None if is_delete else expiry_ms, started_ms)

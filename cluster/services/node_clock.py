@@ -1,4 +1,4 @@
-"""A node's environment, with a wall clock that is corrected by the majority of ring members.
+"""A node's environment, with a wall clock that follows the majority of the ring members.
 
 `core.membership.agreed_time` explains the algorithm. Links and the failure detector supply other
 members' clock readings. All other code just reads `wall_ms`, except that code that creates stamps
@@ -90,7 +90,8 @@ class NodeClock:
         share = RIGHT_SHARE if self._is_wrong else WRONG_SHARE
         if abs(ahead_ms) <= share * self._offset_max_ms:
             self._unsure_since = None
-            if self._is_wrong and self._time.has_majority():  # else it may just be the lowest
+            # Without a majority, nodes follow the earliest clock, which may be this wrong one.
+            if self._is_wrong and self._time.has_majority():
                 self._is_wrong = False
                 self._log("info", "the clock of this machine agrees with the other clocks again")
         elif not self._is_wrong and self._is_sure():
@@ -104,7 +105,7 @@ class NodeClock:
             )
 
     def _is_sure(self) -> bool:
-        """Whether a majority agrees on the time, or the wait for one has timed out."""
+        """Return whether a majority agrees on the time, or the wait for one has timed out."""
         now = self.now()
         if self._unsure_since is None:
             self._unsure_since = now

@@ -29,7 +29,8 @@ class NodeContext:
     Attributes:
         node_id: id of this node.
         boot: id of its current boot.
-        journal_ends: each boot in the loaded journal, with the time of its last write; see `Hello`.
+        journal_ends: each boot in the loaded journal, with an upper bound on when it was last
+            written; see `Hello`.
         journal_position: the position of the loaded journal; see `Hello`.
         environment: clocks, randomness and network.
         registry: the node's metrics.

@@ -1,4 +1,4 @@
-"""The timer helper through which a node's actors set all their timers."""
+"""A reschedulable timer. A node's actors set all their timers through it."""
 
 from collections.abc import Callable
 from typing import Final, Generic, TypeVar
@@ -12,7 +12,7 @@ AT_ONCE_S: Final = 0.0
 
 
 class Timer(Generic[M]):
-    """A reschedulable timer that sends a message to its actor. Use one timer per message type.
+    """Sends a message to its actor when it is due. Use one timer per message type.
 
     Times are in seconds on the actor's clock. The message handler must call `fired`, because `set`,
     `set_by` and `set_after` rely on `due`. A timer that only uses `restart` can skip this.

@@ -14,8 +14,8 @@ Differences from the papers:
   it too. A confirmation or refutation therefore follows quickly.
 * A member that only other nodes can reach is `unreachable` on this node. This is not gossiped,
   since the member is alive. A connection that is cut in one direction shows up this way.
-* Each interval also probes one member that is dead or has left, in round-robin order and
-  indefinitely, so that a network partition of any length heals. A new connection triggers an
+* One connected member that is dead or has left is also probed per interval, in round-robin order
+  and indefinitely, so that a network partition of any length heals. A new connection triggers an
   immediate probe.
 * A member is suspected only if it has sent a SWIM message in its current boot.
 * A probe that may be queued behind a large message cannot fail while that message makes progress.
@@ -82,7 +82,7 @@ class SwimOutput:
         overdue: connected members whose probe has just passed its first timeout.
         is_degraded: see `Prober.degraded_until`.
         distant: see `Prober.distant`.
-        has_left: whether every member has acknowledged this node's departure or timed out.
+        has_left: whether all connected members have acknowledged the departure or timed out.
         wake_at: when to call `wake`, on the caller's clock.
     """
 
@@ -192,7 +192,7 @@ class Swim:
         self._prober.progressed(node_id)
 
     def leave(self, now: float) -> SwimOutput:
-        """Tell all members that this node is leaving.
+        """Tell the connected members that this node is leaving.
 
         `has_left` is set once each of them has acknowledged it or timed out.
         """

@@ -7,10 +7,10 @@ member, and whether the member has answered.
 **Accepted updates.** A member's own messages override what others say about it. An update from
 another node must be plausible: the member has been introduced, the boot is not in the future by
 this node's wall clock, and the refutation count is close to the known one (each refutation adds
-one). Other updates are rejected and counted. So are a later boot of a member that is still
-answering in its known boot, and a suspicion raised by an unknown member or by the suspect itself.
-If this node is accused, it refutes the accusation by announcing that it is alive with a higher
-refutation count. No other node ever raises that count.
+one). It must not report a restart of a member that is still answering in its known boot, or a
+suspicion raised by an unknown member or by the suspect itself. All other updates are rejected and
+counted. If this node is accused, it refutes the accusation by announcing that it is alive with a
+higher refutation count. No other node ever raises that count.
 
 **Dead members are remembered**, together with the update that declared them dead, so that older
 updates about them never apply again. Only the member itself can end that state, with a higher

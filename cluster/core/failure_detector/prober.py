@@ -1,8 +1,8 @@
 """Chooses which members to probe, and evaluates the results.
 
-Each interval probes the next member in round-robin order, some members that failed their last
-probe, and one member that is dead or has left. `probes` describes the steps of a probe, and
-`members` describes the effects of a suspicion.
+In each interval, the node probes the next member in round-robin order, some members that failed
+their last probe, and one member that is dead or has left. `probes` describes the steps of a probe,
+and `members` describes the effects of a suspicion.
 """
 
 import random
@@ -152,7 +152,7 @@ class Prober:
             self._probes.end(under_way)
 
     def probe_suspects(self, own_now: float) -> None:
-        """Randomly probe newly accused members, so that about `SUSPECT_PROBERS` nodes do."""
+        """Probe each newly accused member with probability `SUSPECT_PROBERS` / cluster size."""
         accused, self._members.accused = self._members.accused, []
         for node in accused:
             if self._rng.random() * self._members.count < SUSPECT_PROBERS:

@@ -5,8 +5,8 @@ log (`store`) and throttles the replay in favour of clients (`pace`). A hint is 
 acknowledgement and never counts towards a quorum. A late replay is harmless, because the higher
 stamp wins.
 
-A hint is dropped if it exceeds a limit, expires, is rejected by the peer or its record can no
-longer be read. The drop is then counted and the partition is marked for anti-entropy, so no loss
+A hint is dropped if it exceeds a limit or expires, if the peer permanently rejects it, or if its
+record is gone. The drop is then counted and the partition is marked for anti-entropy, so no loss
 goes unnoticed.
 
 The caller passes in events through `on_*`, `set_view` and `tick`, collects the resulting actions

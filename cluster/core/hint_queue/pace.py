@@ -5,9 +5,9 @@ Jain, "Analysis of the Increase and Decrease Algorithms for Congestion Avoidance
 batch that is acknowledged in time increases the size by a fixed step; a slow or failed batch halves
 it.
 
-Each batch is followed by a pause proportional to its duration. Hints therefore use a bounded share
-of the capacity between two nodes, leaving the rest for clients. The pause is longer if the replay
-would otherwise finish earlier than necessary. Failures cause exponential backoff.
+Each batch is followed by a pause proportional to its duration, up to `REST_MAX_S`. This leaves most
+of the capacity between two nodes to clients. The pause is longer if the replay would otherwise
+finish earlier than necessary. Failures cause exponential backoff.
 """
 
 from typing import Final

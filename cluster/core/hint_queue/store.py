@@ -30,7 +30,7 @@ NODE_BYTES: Final = "node_bytes"
 WITHIN_LIMITS: Final = ""
 
 _SIZE_BYTES: Final = 4
-"""A hint is a stamp followed by this many bytes, which hold the wire size of its key and record."""
+"""Length of the field after the stamp in a hint, which holds the wire size of key and record."""
 
 
 @attrs.frozen

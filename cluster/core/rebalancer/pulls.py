@@ -60,9 +60,9 @@ in flight to this node."""
 
 GENTLE_KEYS: Final = 400
 GENTLE_BYTES: Final = 64 * 1024
-"""Page limits while clients are active, so that a page delays them by less than a millisecond.
-Smaller pages would cost more in total. A page may exceed `GENTLE_BYTES` if, at the average record
-size so far, it stays within `GENTLE_KEYS`."""
+"""Page limits for moves while clients are active, so that a page delays them by less than a
+millisecond. Smaller pages would cost more in total. The byte limit is the larger of `GENTLE_BYTES`
+and the size of `GENTLE_KEYS` average records."""
 
 GENTLE_ASKED: Final = 16
 """Maximum number of partitions in a request for such a page, since each needs a digest lookup."""
@@ -291,7 +291,7 @@ class Pulls:
     def requests(self, now: float) -> list[tuple[NodeId, TransferRead]]:
         """Return the new requests and resends that are due, each with its source."""
         if not self._wanted.urgent:
-            self._end_relays()  # moves wait for the direct link, as the change's writes do
+            self._end_relays()  # a move waits for the direct link, as writes during a change do
         self._ask_again(now)
         free_slots = self._free_slots()
         requests: list[tuple[NodeId, TransferRead]] = []
@@ -334,7 +334,7 @@ class Pulls:
         return next(self._worth_requesting(source), None) is not None
 
     def _worth_requesting(self, source: RemoteSource) -> Iterator[int]:
-        """Return a source's highest-priority partitions, except those that will be cheaper later.
+        """Return a source's highest-priority partitions, except those better requested later.
 
         If two sources reached the same partition together, they would send duplicate data from then
         on. A source therefore skips partitions that others are about to send, and returns to them
@@ -392,7 +392,7 @@ class Pulls:
             source.queue.ask_again_later(unsettled, now)
 
     def _retry_candidates(self, source: RemoteSource) -> Iterable[int]:
-        """Return the partitions that may be requested from a source again, given its other work.
+        """Return the partitions for which a retry would not delay the source's other work.
 
         A move waits until the source has no other work. An urgent partition waits only for other
         urgent ones, since the paced moves last as long as the ring change.

@@ -186,7 +186,7 @@ class RemoteSource:
         self.timer.due_at = due_at
 
     def ask(self, request: TransferRead, now: float) -> None:
-        """Note that a new request is sent now."""
+        """Record a new request, and schedule its resend."""
         assert isinstance(self.state, NoRequest), "a source has one request at a time"
         assert request.partitions, "a source is asked only if it has something to send"
         self.state = AwaitingPage(request, now)

@@ -90,7 +90,7 @@ class SourceQueue:
         return None
 
     def drop_cursor(self) -> None:
-        """Let the next page begin at the start of a partition."""
+        """Clear the cursor, so that the next page starts at a partition boundary."""
         self.cursor = None
 
     def advance(self, request: TransferRead, page: TransferReply) -> dict[int, PulledFrom]:

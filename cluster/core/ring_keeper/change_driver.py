@@ -24,7 +24,8 @@ from cluster.core.ring.ring_spec import RingSpec
 from cluster.core.values import BootId, NodeId
 
 AWAY_S: Final = 10.0
-"""How long a node must be unreachable before a change stops waiting. A restart takes less time."""
+"""How long a node may be unreachable before it is replaced as the driver, or causes a change to be
+cancelled. A restart takes less time."""
 
 SAVING_S: Final = 2.0
 """How long a target member may take to save its replicas before its disk is reported as slow."""

@@ -18,7 +18,7 @@ NO_FOUNDERS: Final = 0
 
 STARTUP_WAIT_S: Final = 3.0
 """How long a starting node waits for others to send it the latest ring, if it has no node to ask or
-the nodes that it asks do not have that ring. This is their usual reconnect backoff plus 2 s."""
+the nodes that it asks do not have that ring. This is `peers.link.REDIAL_MAX_S` plus 2 s."""
 
 FIRST_STARTUP_WAIT_S: Final = 1.5
 """How long the first node of a cluster waits for others to send it the latest ring. Its clients are

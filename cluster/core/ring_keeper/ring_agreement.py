@@ -53,7 +53,7 @@ READY_S: Final = 2.0
 
 PREEMPTED_FIRST_S: Final = 0.05
 PREEMPTED_MAX_S: Final = 1.0
-"""Initial and maximum backoff before retrying a ballot that a higher one has preempted."""
+"""Initial and maximum backoff before retrying a proposal that a higher ballot has preempted."""
 
 ANY_EPOCH: Final = 0
 """In a cancel request, this epoch matches whichever change is in progress."""
@@ -436,7 +436,7 @@ class RingAgreement:
             raise ChangeRefusedError(
                 f"{too_old}: running a release that does not support ring changes"
             )
-        # Releases without void members would keep waiting for the absent member's replicas.
+        # A release that does not support void members would keep waiting for their replicas.
         too_old = ", ".join(node for node in nodes if not self._peers[node].knows_void)
         if too_old and any(each.is_void for each in target):
             raise ChangeRefusedError(

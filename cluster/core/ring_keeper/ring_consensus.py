@@ -403,7 +403,7 @@ class RingConsensus:
         if proposal is None:
             question = RingPrepare(ring.epoch, ring.digest, NO_BALLOT)
             told, members = self.reported_votes, frozenset(self._members())
-            unanswered = [  # ask again: a member may have restored its vote by now
+            unanswered = [  # a member that had no vote may have restored it by now
                 node
                 for node in self._everyone()
                 if node not in told or (node in members and not told[node].votes)

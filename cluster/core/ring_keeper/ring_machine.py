@@ -53,7 +53,7 @@ class RingMachine:
     Attributes:
         tracker: holds the current ring.
         agreement: handles change requests, progress reports, saved votes and ticks.
-        conflicts: a description of each peer's ring conflict.
+        conflicts: for each peer with a conflicting ring, a description of the conflict.
     """
 
     def __init__(

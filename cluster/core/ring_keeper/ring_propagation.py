@@ -49,7 +49,7 @@ class RingPropagation:
         """Whether this node may exit without the risk of losing a ring decision.
 
         A ring member always may: the others wait for it, and it restores its vote when it returns.
-        Nobody waits for a node that has left the ring, so such a node must keep running until a
+        They do not wait for a node that has left the ring, so such a node must keep running until a
         majority of the members have its ring.
         """
         ring = self._ring

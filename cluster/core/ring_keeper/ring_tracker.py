@@ -112,7 +112,7 @@ class RingTracker:
         self.founding: dict[NodeId, BootId] = {}
         """The boot of each founder at the bootstrap; empty if unknown."""
         self.skipped_epoch = NO_EPOCH
-        """The first epoch that this founder skipped, if that suggested an earlier cluster."""
+        """The first epoch that this founder skipped when it suspected an earlier cluster."""
         self.earlier_cluster: EarlierClusterProof | None = None
         """Evidence that the cluster is older than this boot; None if that is not suspected."""
 
@@ -321,7 +321,7 @@ class RingTracker:
         return RingOutput(changed=self._update_addresses(before) or self.view, doubt=doubt)
 
     def _begin_proof(self, ring: RingSpec) -> None:
-        """Start collecting evidence before switching to a ring of a possibly earlier cluster."""
+        """Start collecting evidence before adopting a ring that may be from an earlier cluster."""
         assert self.view is not None, "a founder has a ring"
         if ring.epoch > self.view.epoch + 1:
             self.skipped_epoch = self.view.epoch + 1

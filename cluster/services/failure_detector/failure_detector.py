@@ -83,7 +83,7 @@ class FailureDetector(Behaviour[FailureDetectorMessage]):
         self._swim: Swim
         """Created in `started`, because it needs the actor's clock and random number generator."""
         self._links: Final[dict[NodeId, Ref[Outgoing]]] = {}
-        """The link to each member. Not taken from `PeerUp`, which this actor's verdicts cause."""
+        """The link to each member, from `LinkTo`. `PeerUp` depends on this actor's own verdicts."""
         self._ring: Final = FollowedRing()
         self._timer: Final = Timer(_Wake(), self._late_s)
         self._wake_at: float | None = None

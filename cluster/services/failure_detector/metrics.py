@@ -12,8 +12,8 @@ from cluster.core.telemetry.recent import CRASHES_S, LATE_PROBES_S, QUEUED_PROBE
 
 ROUND_TRIPS_MIN: Final = 3
 ROUND_TRIPS_MAX: Final = 8
-"""Minimum and maximum number of probes from which the shortest round trip is reported. The first
-probes are slow because they wait for connection setup."""
+"""The reported round trip is the shortest of a peer's last `ROUND_TRIPS_MAX` probes. At least
+`ROUND_TRIPS_MIN` are required, because the first ones wait for connection setup."""
 
 _COUNTERS: Final = {
     "probes_answered": ("heartbeat_successes", "Successful probes."),

@@ -194,10 +194,10 @@ class HintQueue(Behaviour[HintQueueMessage]):
     # ------------------------------------------------------------------ output
 
     def _send_hints(self, ctx: _Context, output: HintOutput) -> None:
-        """Ask the replicator to deliver the due hints, and hand others over to their owners.
+        """Ask the replicator to deliver the due hints, and send handed-over hints to peers.
 
-        Hints are replayed from the local replica, so the owners must keep the hints for keys that
-        this node does not own.
+        Hints are replayed from the local replica. If this node does not own a key, the key's other
+        owners must therefore keep the hint.
         """
         for each in output.deliveries:
             delivery = Deliver(

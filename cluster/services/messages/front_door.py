@@ -41,7 +41,7 @@ class PeerConnection:
 
 @attrs.frozen
 class RootsChanged:
-    """Reports cluster ids of this node, which is at `address`. The receiver merges them."""
+    """Reports this node's address and cluster ids. The receiver merges the ids with its own."""
 
     address: str
     cluster_ids: ClusterIds
@@ -138,7 +138,7 @@ class Replies:
 
 @attrs.frozen
 class CloseSlowClient:
-    """Tells a session that a message overflowed its mailbox because its client reads too slowly."""
+    """Tells a session that its mailbox overflowed, usually because its client reads too slowly."""
 
 
 ToSession: TypeAlias = Replies | CloseSlowClient

@@ -23,7 +23,7 @@ class PullPartitions:
         view: the current ring.
         partitions: partitions to recover.
         moves: partitions to pull for the target ring.
-        held: the partitions in `moves` whose records this node mostly has already.
+        held: the partitions in either list whose records this node mostly has already.
         attempt: incremented when replicas are discarded, which invalidates earlier pulls.
         is_returning: whether this node was void, in which case one voting owner may be enough.
     """
@@ -90,7 +90,7 @@ class PageMerged:
         token: the token of `MergePage`.
         reason: why the page was not merged; empty on success.
         roots: pairs of a partition and the root digest of its local replica.
-        sums: pairs of a partition and the digests of its 16 subtrees.
+        sums: pairs of a partition and the digests of its 16 subranges.
         client_load: the `ClientLoad.level` of this node.
     """
 

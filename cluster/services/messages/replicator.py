@@ -78,7 +78,7 @@ class ClientBatch:
     wants_early: bool = False
     """Whether the session accepts an `EarlyWriteReply`."""
     is_ordered: bool = False
-    """Whether the sender is the local `ordered` actor, the only client allowed reserved keys."""
+    """Whether the sender is the local `ordered` actor, which alone may use reserved keys."""
 
 
 @attrs.frozen
@@ -223,7 +223,7 @@ class GetDigests(Request["list[int]"]):
 
 @attrs.frozen
 class GetRootSums(Request["dict[str, int]"]):
-    """Asks `replicator`, for each peer, for the sum of the root digests of the given partitions.
+    """Asks `replicator` to sum the root digests of the partitions listed for each peer.
 
     The answer omits peers that need a comparison regardless of the sum, because one of their
     partitions has stale digests or records waiting to be purged.
@@ -239,8 +239,8 @@ class ComparedEqual:
     Attributes:
         node_id: the other owner.
         at_ms: wall time on either node, in milliseconds, from before the comparison began.
-        partitions: partitions that were fully compared, except those that the other owner excludes
-            from purging (`DigestReply.hinted`).
+        partitions: partitions that were fully compared, except those that either node excludes from
+            purging (`DigestReply.hinted`).
         except_leaves: the leaves that differed, each as `partition * 256 + leaf`. A leaf counts as
             equal if one node only lacks tombstones or expired records (see
             `core.replicator.purging.tombstone_gc`).
@@ -406,7 +406,7 @@ class RecoveryStatus:
         loss: writes that may be lost, or None if there are none or the loss was acknowledged.
         without_room: the undersized peers that have no room for new keys.
         is_too_small: whether this node is undersized and has recently rejected records.
-        needing_void: the peers that report needing the void members to return.
+        needing_void: the peers that have asked the void members to return.
     """
 
     recovering: int

@@ -16,7 +16,8 @@ from cluster.core.ring.ring_spec import RingMember
 class FrameObserved:
     """Tells the ring keeper which ring a peer is using, according to a frame header.
 
-    It is sent if that ring differs from the local one, or confirms a ring decided by vote.
+    It is sent if that ring differs from the local one, or if the peer has reported the current ring
+    after a change, so that the ring keeper stops querying it.
     """
 
     sender: str
@@ -130,8 +131,8 @@ class RingStatus:
     waits_for: tuple[str, ...] = ()
     """Ids of unreachable nodes that must come back before the change can end."""
     obstacle: str = ""
-    """Why no ring can form without operator action, and what to do. Empty if there is a ring or no
-    known obstacle."""
+    """Why there is no ring yet, and what to do about it. Empty if there is one or no reason is
+    known."""
     waits_for_disks: tuple[str, ...] = ()
     """Ids of target members that must save their replicas to disk before the change can end."""
 
@@ -146,7 +147,7 @@ class ChangeAnswer:
     """The answer to a request for a ring change."""
 
     refused: str
-    """Why the request was refused; empty if the change was decided."""
+    """Why the request was refused or timed out; empty if the change was decided."""
 
     epoch: int
     """Epoch of the answering node's current ring, or 0 if it has none."""

@@ -4,7 +4,7 @@ These are replicas lost in a restart, and replicas that a ring change assigns to
 actor wraps `core.rebalancer`: it requests pages from other owners and passes each to the
 replicator. It waits for each merge before asking that source again, so that client requests run
 between pages. It reports fully pulled partitions to the replicator, which decides whether they may
-vote. After a crash, it asks the replicator again which partitions to pull.
+vote. The replicator tracks what is missing, so after a crash this actor just asks it again.
 
 *Moves* are the partitions pulled for a ring change. *Roots* are the digests of the local replicas,
 which let a source skip data that this node already has.
@@ -46,7 +46,7 @@ BUGGIFIED_PAGE_BYTES: Final = 64
 """The page size when buggify forces very short pages."""
 
 JUDGED_AT_ONCE: Final = 128
-"""Maximum number of partitions for the replicator to judge in one step, which takes about 4 ms."""
+"""Maximum number of partitions for the replicator to judge in one step of about 4 ms."""
 
 NAMED_MAX: Final = 5
 """Maximum number of partitions listed in a log line."""

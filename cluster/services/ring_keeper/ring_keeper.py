@@ -120,7 +120,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         self._last_read: tuple[Any, RingSpec] | None = None
         """The last ring received, in wire and parsed form. Every connecting peer sends it again."""
         self._void = frozenset[str]()
-        """The void members of the last ring that was reported."""
+        """The void members of the last ring that was logged."""
         self._confirmed = False
         """The last published value of `confirmed`."""
         self._change_reply: Reply[ChangeAnswer] | None = None
@@ -211,7 +211,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
     def _log_waiting(self, ctx: _Context) -> None:
         """Log why the node still has no ring or is not confirmed.
 
-        The missing founders are unknown, so the warning lists the known ones instead.
+        The node cannot name founders that it has not met, so the warning lists the known ones.
         """
         consensus, tracker = self._core.consensus, self._tracker
         if consensus.confirmed:
@@ -412,7 +412,7 @@ class RingKeeper(Behaviour[RingKeeperMessage]):
         text = self._describe(view)
         self._node.announce(ctx, "info", text, *_decisions_of(view), kind="ring", subject="")
         self._report_void(ctx, view)
-        if self._tracker.is_founder:  # a later node may expect the size of the grown cluster
+        if self._tracker.is_founder:  # a node that joins later may expect a larger cluster
             self._warn_of_size_mismatch(view)
 
     def _describe(self, view: RingView) -> str:
