@@ -29,7 +29,7 @@ EXIT_PIPE: Final = 141
 def main(arguments: Sequence[str] | None = None) -> int:
     """Run the command line and return the exit code."""
     try:
-        return _act(arguments)
+        return _run_command(arguments)
     except BrokenPipeError:
         # The reader (such as `head`) has exited. Redirect stdout, or Python would report the broken
         # pipe again when it flushes at exit.
@@ -52,7 +52,7 @@ def _interrupted() -> int:
     return EXIT_INTERRUPTED
 
 
-def _act(arguments: Sequence[str] | None) -> int:
+def _run_command(arguments: Sequence[str] | None) -> int:
     # These imports take half a second. Doing them here lets `main` handle Ctrl-C during that time.
     from loguru import logger  # noqa: PLC0415 - see above
 

@@ -24,7 +24,7 @@ def why_no_folder(path: Path) -> str:
     there = next(each for each in (path, *path.absolute().parents) if each.exists())
     if not there.is_dir():
         return f"{there} is a file, not a directory"
-    return _why_not_in(there, path)
+    return _why_not_writable(there, path)
 
 
 def why_no_file(path: Path) -> str:
@@ -34,7 +34,7 @@ def why_no_file(path: Path) -> str:
     if not path.parent.is_dir():
         return f"there is no folder {path.parent}"
     if not path.exists():
-        return _why_not_in(path.parent, path)
+        return _why_not_writable(path.parent, path)
     try:
         with path.open("ab"):
             return ""
@@ -42,7 +42,7 @@ def why_no_file(path: Path) -> str:
         return f"cannot write {path}: {error.strerror}"
 
 
-def _why_not_in(folder: Path, path: Path) -> str:
+def _why_not_writable(folder: Path, path: Path) -> str:
     """Return why no file can be created in `folder`, or "" if one can.
 
     This creates a file, since permissions do not show that a file system is full or read-only.

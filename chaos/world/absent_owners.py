@@ -32,7 +32,7 @@ async def demand_commands_without(world: World, away: str) -> None:
         return
     for node in nodes[:NODES_MAX]:
         async with world.redis_link(world.new_client()) as link:
-            fault = await _fault_at(node, link, key)
+            fault = await _first_failure(node, link, key)
         if fault:
             text = f"{node} knows that {away} is away, and reaches all others, but {fault}"
             world.found([Violation(LIVENESS, text, key, world.now_s(), nodes=(node,))])
@@ -54,7 +54,7 @@ async def _key_of(world: World, node: str, owner: str) -> str | None:
     return None
 
 
-async def _fault_at(node: str, link: RedisLink, key: str) -> str:
+async def _first_failure(node: str, link: RedisLink, key: str) -> str:
     """Describe the first command that fails at a node, or return "" if all succeed."""
     commands: list[Command] = [
         ["DEL", key],

@@ -74,10 +74,10 @@ class Bursts(Faults):
                         cycle(redis_nodes), plan.callers + plan.readers + len(nodes)
                     ):
                         redis = self._plain_redis_client(rng, plan.timeout_s, node)
-                        nursery.start_soon(_lend, redis, clients)
+                        nursery.start_soon(_connect_into, redis, clients)
                 else:
                     python = self.client(timeout_s=plan.timeout_s, direct=way == DIRECT)
-                    nursery.start_soon(_lend, python, clients)
+                    nursery.start_soon(_connect_into, python, clients)
             await trio.sleep_until(begin_s)
             if not clients:  # none has connected yet
                 await trio.sleep(plan.timeout_s)
@@ -134,7 +134,9 @@ class Bursts(Faults):
             )  # fmt: skip
 
 
-async def _lend(connecting: AbstractAsyncContextManager[AnyClient], pool: list[AnyClient]) -> None:
+async def _connect_into(
+    connecting: AbstractAsyncContextManager[AnyClient], pool: list[AnyClient]
+) -> None:
     """Connect a client, add it to a pool, and keep it open until the task is cancelled."""
     with suppress(ClusterError):
         async with connecting as client:

@@ -246,7 +246,7 @@ class Transacting(Faults):
             async with self._ordered_client(used.keys) as client:
                 for node in nodes:
                     if why := await self._refusal(client, node, self.now_s() + within_s):
-                        self._does_not_work(used, f"through {node}: {why}")
+                        self._report_broken(used, f"through {node}: {why}")
                         return False
         return True
 
@@ -269,9 +269,9 @@ class Transacting(Faults):
                     if await self._watch_at(used, apart):
                         break
                 else:
-                    self._does_not_work(used, f"with {', '.join(apart)} apart: watches fail")
+                    self._report_broken(used, f"with {', '.join(apart)} apart: watches fail")
             except ClusterError as error:
-                self._does_not_work(used, f"with {', '.join(apart)} apart: {error}")
+                self._report_broken(used, f"with {', '.join(apart)} apart: {error}")
             cut.stop()
 
     async def _watch_at(self, used: _Used, nodes: Sequence[str]) -> bool:
@@ -305,7 +305,7 @@ class Transacting(Faults):
                 return ""
             await trio.sleep(AGAIN_S)
 
-    def _does_not_work(self, used: _Used, why: str) -> None:
+    def _report_broken(self, used: _Used, why: str) -> None:
         text = f"database {used.keys.database} does not work {why}"
         self.found([Violation(LIVENESS, text, at_s=self.now_s())])
 
@@ -315,20 +315,20 @@ class Transacting(Faults):
             return
         began_s = self.now_s()
         # Backups come last: they retain unused pages, which may use up another database's memory.
-        steps = self._try_at_rest, self._hear_events, self._back_up
+        steps = self._check_at_rest, self._check_events, self._back_up
         for step, used in product(steps, self._used.values()):
             try:
                 await step(used)
             except ClusterError as error:
-                self._does_not_work(used, f"at rest: {error}")
+                self._report_broken(used, f"at rest: {error}")
         self._healthy_span = began_s, self.now_s()
         for database, used in self._used.items():
             try:
-                await self._look_at_pages(database, until_idle=until_idle)
+                await self._check_pages(database, until_idle=until_idle)
             except ClusterError as error:
-                self._does_not_work(used, f"for a reader of its pages: {error}")
+                self._report_broken(used, f"for a reader of its pages: {error}")
 
-    async def _try_at_rest(self, used: _Used) -> None:
+    async def _check_at_rest(self, used: _Used) -> None:
         """Wake the blocked clients, check the order in which pops are served, and read all keys."""
         async with AsyncExitStack() as stack:
             clients = []
@@ -341,38 +341,38 @@ class Transacting(Faults):
                 self.found([Violation(QUEUES, f"{wrong}.", at_s=self.now_s())])
             await at_rest.read_everything(clients[-1])
 
-    async def _hear_events(self, used: _Used) -> None:
+    async def _check_events(self, used: _Used) -> None:
         """Check keyspace events at each node if a load enabled them, then stop its subscribers."""
         try:
             if used.has_events.is_set() and not self.may_lose_commits:
                 async with self._ordered_client(used.keys) as client:
                     ready = await self._ready()
                     await client.connect(ready[0])
-                    await self._hear_events_of(used, self._writer(used, client))
+                    await self._check_events_of(used, self._writer(used, client))
         finally:
             used.is_settled.set()
 
-    async def _hear_events_of(self, used: _Used, writer: StampWriter) -> None:
+    async def _check_events_of(self, used: _Used, writer: StampWriter) -> None:
         async with AsyncExitStack() as stack:
-            deaf = {
+            waiting = {
                 node: await stack.enter_async_context(self._subscriber(used, self.new_client()))
                 for node in await self._ready()
             }
             async with trio.open_nursery() as nursery:
-                for node, subscriber in deaf.items():
+                for node, subscriber in waiting.items():
                     nursery.start_soon(subscriber.listen, used.is_settled, node)
                 for _ in range(HEARD_ATTEMPTS):
-                    if deaf:
-                        deaf = await self._still_deaf(writer, deaf)
+                    if waiting:
+                        waiting = await self._missing_events(writer, waiting)
                 nursery.cancel_scope.cancel()
-        if deaf:
-            text = f"a subscriber at {min(deaf)} does not hear that a key is set and expires."
+        if waiting:
+            text = f"a subscriber at {min(waiting)} does not hear that a key is set and expires."
             self.found([Violation(KEYSPACE_EVENTS, text, at_s=self.now_s())])
             return
         await writer.read_history()
         await trio.sleep(AGAIN_S)
 
-    async def _still_deaf(
+    async def _missing_events(
         self, writer: StampWriter, subscribers: dict[str, EventSubscriber]
     ) -> dict[str, EventSubscriber]:
         """Write an expiring key, and return the subscribers that miss its events, keyed by node."""
@@ -424,7 +424,7 @@ class Transacting(Faults):
             text = f"the client that blocks on {queue} did not get the element that was pushed."
             self.found([Violation(QUEUES, text, at_s=self.now_s())])
 
-    async def _look_at_pages(self, database: int, *, until_idle: bool) -> None:
+    async def _check_pages(self, database: int, *, until_idle: bool) -> None:
         """Sweep until no unused page is left, and report pages that are missing or stay unused."""
         deadline_s = self.now_s() + SWEPT_S
         while True:

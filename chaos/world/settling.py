@@ -111,14 +111,14 @@ class Settling(Transacting):
         number = self.event("phase", SETTLE, lasting=True)
         first_new = len(self.violations)
         own_keys = [] if self.history.keys() else self.traces.newest_keys(OWN_KEYS_MAX)
-        if await self._comes_back(own_keys, self.now_s() + timeout):
+        if await self._await_recovery(own_keys, self.now_s() + timeout):
             await self.hints_drained(timeout)
             await self._check_agreement(own_keys, timeout)
             await self._record_shares()
             await self._ordered_settle(timeout, until_idle=bool(idle_s))
             await self._check_redis_ports()
             if idle_s:
-                await self._falls_silent(idle_s)
+                await self._check_idle_silence(idle_s)
         self.violations[first_new:] = map(self._with_lasting_faults, self.violations[first_new:])
         await self.take_evictions()
         self.event_over(number)
@@ -142,18 +142,18 @@ class Settling(Transacting):
 
     # ------------------------------------------------------------------ recovery
 
-    async def _comes_back(self, own_keys: list[str], deadline_s: float) -> bool:
+    async def _await_recovery(self, own_keys: list[str], deadline_s: float) -> bool:
         """Wait for the cluster to serve again, or report a violation; return whether it does."""
         reasons = await self.why_unwell()
         while reasons and self.now_s() < deadline_s:
             await trio.sleep(POLL_S)
             reasons = await self.why_unwell()
         if not reasons:
-            reasons = await self._not_served([*self.history.keys(), *own_keys], deadline_s)
+            reasons = await self._unserved_owners([*self.history.keys(), *own_keys], deadline_s)
         if reasons:
             shown = "; ".join(reasons[:NAMED_MAX])
             more = f"; and {len(reasons) - NAMED_MAX} more" if len(reasons) > NAMED_MAX else ""
-            self._not_live(f"the cluster did not recover: {shown}{more}")
+            self._report_not_live(f"the cluster did not recover: {shown}{more}")
         return not reasons
 
     async def why_unwell(self) -> list[str]:
@@ -190,7 +190,7 @@ class Settling(Transacting):
             if states.get(other) != "alive"
         ]
 
-    async def _not_served(self, keys: list[str], deadline_s: float) -> list[str]:
+    async def _unserved_owners(self, keys: list[str], deadline_s: float) -> list[str]:
         """Describe each set of owners of these keys on which a QUORUM operation fails."""
         try:
             probes = await self._probes(keys)
@@ -199,12 +199,12 @@ class Settling(Transacting):
                 return [
                     f"QUORUM does not work for the owners {owners}: {reason}"
                     for key, owners in probes.items()
-                    if (reason := await self._refused(client, key, deadline_s))
+                    if (reason := await self._probe_error(client, key, deadline_s))
                 ]
         except ClusterError as error:
             return [f"no client can work: {error}"]
 
-    async def _refused(self, client: Client, key: str, deadline_s: float) -> str:
+    async def _probe_error(self, client: Client, key: str, deadline_s: float) -> str:
         """Retry a write and a read until the deadline; return the last error, or "" on success."""
         while True:
             try:
@@ -232,7 +232,7 @@ class Settling(Transacting):
                 probes[key] = ", ".join(owners)
         if wanted:
             sets = "; ".join(", ".join(owners) for owners in wanted)
-            self._not_looked_at(f"operations on the owners {sets}: none of their keys was found")
+            self._record_skipped(f"operations on the owners {sets}: none of their keys was found")
         return probes
 
     async def _owners(self, key: str) -> tuple[str, ...]:
@@ -271,7 +271,7 @@ class Settling(Transacting):
                 await trio.sleep(HINTS_POLL_S)
                 held = await self._hints()
         except ClusterError as error:
-            self._not_live(f"cannot list the pending hints: {error}")
+            self._report_not_live(f"cannot list the pending hints: {error}")
             return self.now_s() - began_s
         if held:
             shown = ", ".join(held[:NAMED_MAX])
@@ -303,29 +303,31 @@ class Settling(Transacting):
             readable = await self._with_owners_up(keys, _is_quorum)
             complete = await self._with_owners_up(keys, _is_all)
         except ClusterError as error:
-            self._not_live(f"cannot look up the owners of keys: {error}")
+            self._report_not_live(f"cannot look up the owners of keys: {error}")
             return
-        self._tell_gone(keys, readable, complete)
+        self._record_skipped_keys(keys, readable, complete)
         readable = [key for key in readable if key not in own_keys]
         complete = [key for key in complete if key not in own_keys]
-        if await self._can_be_read(readable, complete):
+        if await self._check_final_reads(readable, complete):
             repaired_s = min(timeout_s, REPAIR_S * self.slowness)
             await self._check_convergence(complete, CONVERGENCE_AFTER_READS, repaired_s)
 
-    def _tell_gone(self, keys: list[str], readable: list[str], complete: list[str]) -> None:
+    def _record_skipped_keys(
+        self, keys: list[str], readable: list[str], complete: list[str]
+    ) -> None:
         """Record the keys that are skipped because too many of their owners are down."""
         gone = len(keys) - len(readable)
         all_keys = counted(len(keys), "key")
         if keys and not readable:
             up = ", ".join(self.living())
-            self._not_live(f"no key can be checked: no quorum of owners is up, only {up}")
+            self._report_not_live(f"no key can be checked: no quorum of owners is up, only {up}")
         elif gone:
-            self._not_looked_at(f"{gone} of {all_keys}: no quorum of their owners is up")
+            self._record_skipped(f"{gone} of {all_keys}: no quorum of their owners is up")
         behind = len(readable) - len(complete)
         if behind:
-            self._not_looked_at(f"{behind} of {all_keys} at ALL: one of their owners is down")
+            self._record_skipped(f"{behind} of {all_keys} at ALL: one of their owners is down")
 
-    def _not_looked_at(self, text: str) -> None:
+    def _record_skipped(self, text: str) -> None:
         self.event("phase", NOT_LOOKED_AT + text)
 
     async def _check_convergence(self, keys: list[str], name: str, timeout_s: float) -> None:
@@ -364,7 +366,7 @@ class Settling(Transacting):
                 if len(set(replicas.values())) > 1:
                     apart[key] = replicas
         except ClusterError as error:
-            self._not_live(f"the replicas of {key} cannot be compared: {error}")
+            self._report_not_live(f"the replicas of {key} cannot be compared: {error}")
         return apart
 
     async def _check_owners_only(self, keys: list[str], timeout_s: float) -> None:
@@ -382,7 +384,7 @@ class Settling(Transacting):
                 await trio.sleep(POLL_S)
                 strays = await self._strays(keys)
         except ClusterError as error:
-            self._not_live(f"cannot check for stray replicas: {error}")
+            self._report_not_live(f"cannot check for stray replicas: {error}")
             return
         self.found(strays_of.check(strays, self.now_s()))
 
@@ -407,7 +409,7 @@ class Settling(Transacting):
             ring = await self.ask(self.someone(), RING)
             counters = {node: (await self.ask(node, "stats"))["replicator"] for node in steady}
         except ClusterError as error:
-            self._not_live(f"cannot read the replica distribution: {error}")
+            self._report_not_live(f"cannot read the replica distribution: {error}")
             return
         self.at_rest = AtRest(
             self.now_s(),
@@ -417,7 +419,7 @@ class Settling(Transacting):
             {node: held["copies_dropped"] for node, held in counters.items()},
         )
 
-    async def _can_be_read(self, readable: list[str], complete: list[str]) -> bool:
+    async def _check_final_reads(self, readable: list[str], complete: list[str]) -> bool:
         """Read every key a final time with new clients: at QUORUM, then at ALL.
 
         Keys that were used at LINEARIZABLE are first read at that level, so that the read is part
@@ -441,7 +443,7 @@ class Settling(Transacting):
         except ClusterError as error:
             refused["every key"] = str(error)
         for key, reason in refused.items():
-            self._not_live(f"{key} cannot be read: {reason}", key)
+            self._report_not_live(f"{key} cannot be read: {reason}", key)
         await trio.sleep(CALM_S)
         return not refused
 
@@ -459,7 +461,7 @@ class Settling(Transacting):
         if not self.has_redis:
             return
         if self.may_evict and self._used:
-            self._not_looked_at("ordinary Redis commands: their keys may be evicted for pages")
+            self._record_skipped("ordinary Redis commands: their keys may be evicted for pages")
             return
         ready = [node for node in self.up() if (await self.ask(node, "status"))["ready"]]
         async with (
@@ -470,32 +472,34 @@ class Settling(Transacting):
                 if not await self._with_owners_up([probe.key_of(node)], _is_quorum):
                     continue
                 if fault := await probe.fault_at(node, link, subscriber):
-                    self._not_live(f"the Redis port of {node} does not work at rest: {fault}")
+                    self._report_not_live(
+                        f"the Redis port of {node} does not work at rest: {fault}"
+                    )
 
     # ------------------------------------------------------------------ silence
 
-    async def _falls_silent(self, idle_s: float) -> None:
+    async def _check_idle_silence(self, idle_s: float) -> None:
         """Report counters that rise in an idle cluster, unless calls or faults are still active."""
         await trio.sleep(CALM_S)
         calls = self.calls_so_far()
         try:
             attempts = round(self.slowness)  # one in a simulation, more for real processes
             for _ in range(attempts):
-                moved = await self._moved_at_rest(idle_s)
+                moved = await self._idle_violations(idle_s)
                 if not moved:
                     break
         except ClusterError as error:
-            self._not_live(f"the counters of an idle node cannot be read: {error}")
+            self._report_not_live(f"the counters of an idle node cannot be read: {error}")
             return
         if self.calls_so_far() != calls:
-            self._not_looked_at("idle silence: clients were still making calls")
+            self._record_skipped("idle silence: clients were still making calls")
         elif moved and (faults := self._disturbances(self.everyone())):
-            self._not_looked_at(f"idle silence: faults are still active: {'; '.join(faults)}")
+            self._record_skipped(f"idle silence: faults are still active: {'; '.join(faults)}")
         else:
             self.found(moved)
             await self.take_samples(quiet=True)
 
-    async def _moved_at_rest(self, idle_s: float) -> list[Violation]:
+    async def _idle_violations(self, idle_s: float) -> list[Violation]:
         """Watch the counters for `idle_s`, and return violations for unexplained increases."""
         before, after = await self._traffic_between_clearings(idle_s)
         frames_max = frames_of_comparisons(len(self.living()), idle_s, self.sync_interval_s)
@@ -507,7 +511,7 @@ class Settling(Transacting):
         try:
             leaves = self.differing_leaves()
         except NotPossible as error:
-            self._not_looked_at(f"the need for long comparisons of replicas: {error}")
+            self._record_skipped(f"the need for long comparisons of replicas: {error}")
             return []
         if not leaves and not _rise(PURGED, before, after):
             return moved
@@ -517,7 +521,7 @@ class Settling(Transacting):
         """Wait for purges to remove these differences, and return a violation if any remain."""
         ring = SeenRing.of(await self.ask(self.someone(), RING))
         if not set(ring.members) <= set(self.living()):
-            self._not_looked_at("silence after tombstones are purged: an owner is absent")
+            self._record_skipped("silence after tombstones are purged: an owner is absent")
             return []
         deadline_s = self.now_s() + PURGED_S + self._clocks_s
         while leaves and self.now_s() < deadline_s:
@@ -566,7 +570,7 @@ class Settling(Transacting):
         allowed |= {name: math.inf for name in after if name.endswith((COMPARING, PURGED))}
         return silence.check(before, after, allowed=allowed, at_s=self.now_s())
 
-    def _not_live(self, text: str, key: str = "") -> None:
+    def _report_not_live(self, text: str, key: str = "") -> None:
         self.found([Violation(property=LIVENESS, text=text, key=key, at_s=self.now_s())])
 
 

@@ -181,7 +181,7 @@ def test_settle_does_not_wait_for_a_checkpoint_that_no_leader_has_planned():
             await world.restart(node)
             await world.sleep(2)
         began_s = world.now_s()
-        await world._look_at_pages(16, until_idle=True)
+        await world._check_pages(16, until_idle=True)
         assert world.now_s() - began_s < SWEPT_S / 2
 
     run = play(scenario, **REDIS)
