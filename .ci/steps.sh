@@ -15,7 +15,7 @@ export PIP_COMPILE=0 # compile on first import, since most modules are never imp
 unset PYTEST_ADDOPTS PYTHONPATH
 # Without cached bytecode, every node that a test starts would recompile all its modules.
 unset PYTHONDONTWRITEBYTECODE PYTHONPYCACHEPREFIX
-export PYTHONHASHSEED=0
+export PYTHONHASHSEED=0 # results must not depend on set order
 
 is_new_enough() { "$1" -c 'import sys, venv; sys.exit(sys.version_info < (3, 11))' 2>/dev/null; }
 
