@@ -123,6 +123,8 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         self._total = 0
         self._began_at = 0.0
         """How many partitions were missing when pulling last began, and when that was."""
+        self._keys_before = 0
+        """How many records had been pulled by then; the core's counter is cumulative."""
         self._metrics: Final = RebalancerMetrics(node.registry, self._pulls, self._left_s)
 
     async def started(self, ctx: _Context) -> None:
@@ -203,6 +205,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         if was_idle and self._pulls.unpulled_count:
             self._total = self._pulls.unpulled_count
             self._began_at = ctx.now()
+            self._keys_before = self._pulls.counters.keys
             record_decision(self._node.trace, ctx, "begins to pull partitions", amount=self._total)
         self._submit_for_verdict(ctx, without_sources)  # there is no owner to pull these from
 
@@ -246,7 +249,7 @@ class Rebalancer(Behaviour[RebalancerMessage]):
         """Record in the metrics, log, trace and spans that this node has all its replicas."""
         took_s = ctx.now() - self._began_at
         self._metrics.seconds.observe(took_s)
-        keys = self._pulls.counters.keys
+        keys = self._pulls.counters.keys - self._keys_before
         text = f"{self._total} partitions are complete after {took_s:.3f} s; {keys} records pulled"
         self._decisions.flush(ctx)
         self._node.announce(ctx, "info", text, Decision("has all its partitions"), kind="warm")
