@@ -20,7 +20,7 @@ _COUNTERS: Final = {
     "probes_failed": ("heartbeat_failures", "Probes that timed out."),
     "probes_void": (
         "heartbeats_void",
-        "Failed probes ignored because of a local pause, restart or refutation.",
+        "Failed probes ignored because of a local stall, restart, refutation or large message.",
     ),
     "probes_indirect": (
         "heartbeats_indirect",
