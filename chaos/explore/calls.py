@@ -34,6 +34,7 @@ _VALUE_MAX: Final = 4096
 _ATOMIC_KINDS: Final = {
     "incr": AtomicKind.INCREMENT,
     "add": AtomicKind.ADD,
+    "fill": AtomicKind.ADD,
     "replace": AtomicKind.REPLACE,
     "remove": AtomicKind.DELETE,
     "update": AtomicKind.UPDATE,
@@ -159,6 +160,8 @@ def _commands_of(operation: KeyOperation) -> list[list[bytes]]:
 
 
 def _condition_of(operation: KeyOperation, texts: Container[int]) -> bytes:
+    if operation.kind == "fill":
+        return messages.NO_LOCK
     if operation.claim is not None:
         return has_stamp(operation.claim.token)
     expected = operation.expected

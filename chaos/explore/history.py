@@ -27,10 +27,12 @@ VARIANTS: Final = {
     "claim": "get",
     "store": "replace",
     "abandon": "remove",
+    "fill": "add",
 }
-"""Further calls of level LINEARIZABLE, and what they do to a value. Capitals: commands of Redis."""
+"""Further calls, and what they do to a value. Those in capitals are Redis commands."""
 
-KINDS: Final = (*READS, *WRITES, *ATOMICS, *VARIANTS)
+KINDS: Final = (*READS, *WRITES, *ATOMICS, *(kind for kind in VARIANTS if kind != "fill"))
+"""The calls that searches draw. Fills are left to scripts, since concurrent ones have no order."""
 
 _KEEPING_EXPIRY: Final = ("incr", "update", "INCR", "KEEPTTL")
 

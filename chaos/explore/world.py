@@ -43,7 +43,7 @@ from cluster.core.storage import overwritten
 from cluster.core.storage.memory.limit import MemoryLimit
 from cluster.core.values import COUNTER_BITS, quorum
 
-CALLS: Final = frozenset(KINDS)
+CALLS: Final = frozenset((*KINDS, *VARIANTS))
 PROBES: Final = ("get", "set")
 """The calls that have to succeed after the troubles."""
 
@@ -207,7 +207,7 @@ class World:
             return
         unit = _UNITS.get(VARIANTS.get(kind, kind), 0)
         number = int(value or unit * (len(self.history) + 1))
-        level = level if kind in READS or kind in WRITES else "L"
+        level = level if kind in (*READS, *WRITES, "fill") else "L"
         began = network.new_id()
         some = [KeyOperation(caller, kind, key, level, began, number) for key in keys]
         for operation in some:

@@ -39,6 +39,10 @@ SCHEDULES = {
         "nodes=4 ring=1234 parts=eviction memory_max=100000: hold c3 n3; set c3 x Q; hold n2 n4 "
         "1; hold n2 n3; set n2 x; evict n2; drop n2; get n2 x L; ring n1 134"
     ),
+    "a fill loses to a write with the clock reading of the tombstone that it found": (
+        "skew=0,0: wait 5; hold n2 n1; hold n2 n3; set n2 x; delete n1 x; hold n3 n2; hold n3 n1 "
+        "1; fill n3 x; wait 60; suspect n1 n3; free n2 n1; get n1 x"
+    ),
     "a full node gets room while it asks others for theirs": (
         "refuse n1 FULL; refuse n3 OVERLOADED; hold n3 n1; set n1 xy Q"
     ),
