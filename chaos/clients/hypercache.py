@@ -11,11 +11,13 @@ from chaos.history.operations import Action
 from chaos.history.violation import RATE_LIMITS, Violation
 from cluster.client import Cache, Entry, Stamp
 from cluster.client.limiting import RateLimit
+from cluster.client.machine.operation import AtomicOperation
 from cluster.client.near.near_cache import NearCache
 from cluster.client.near.shared_cache import SharedCache
+from cluster.core.messages.operations import NO_LOCK, AtomicKind
 from cluster.core.storage.clock import STAMP_BYTES
 from cluster.core.storage.record import has_value
-from cluster.errors import Contended
+from cluster.errors import ClusterError, Contended
 
 
 class Client(RecordingClient):
@@ -51,6 +53,8 @@ class Client(RecordingClient):
         self._near_s: Final = near_s
         self._seen: dict[str, tuple[str, Stamp]] = {}
         """For each key the last value that this client has read or written, and its stamp."""
+        self._filling: Final = set[str]()
+        """Keys whose last fill is in flight or has an unknown outcome."""
 
     def _how_to_read(self, call: RecordedCall) -> dict[str, Any]:
         """Return the arguments of a read; they leave the default level to `read_consistency`."""
@@ -160,6 +164,30 @@ class Client(RecordingClient):
             found = await self.cache.expire(key, ttl_s, **call.how)
             call.ok(key, found=found)
         return found
+
+    async def fill(self, key: str, value: str) -> None:
+        """Write a key if it is absent, as a restore does; recorded as an `add` at QUORUM.
+
+        Unlike adds, concurrent fills can both succeed. So a key is skipped if this client's
+        previous fill of it may still take effect.
+        """
+        if key in self._filling:
+            return
+        with self._calls(Action.ADD, [key], "QUORUM", values=[value]) as call:
+            cache = self.cache
+            level, deadline = cache._level_and_deadline(call.level, call.timeout_s)  # noqa: SLF001 - no public call
+            body = cache._encode_value(_stored(value))  # noqa: SLF001
+            fill = AtomicOperation(
+                level, deadline, [key.encode()], AtomicKind.ADD, [body], [NO_LOCK]
+            )
+            self._filling.add(key)
+            await cache._runner.run(fill, "add")  # noqa: SLF001
+            (outcome,) = fill.outcomes
+            if not isinstance(outcome, ClusterError) or outcome.executed is False:
+                self._filling.remove(key)
+            if isinstance(outcome, ClusterError):
+                raise outcome
+            self._record_conditional(call, key, value, Stamp(outcome[0]) if outcome[0] else None)
 
     # ------------------------------------------------------------------ one key, in one step
 

@@ -33,7 +33,7 @@ ATOMIC_KINDS: Final = ("add", "add_ttl", "replace", "keep_ttl", "incr", "incr_tt
 """Kinds of operations at level LINEARIZABLE, whatever the level of the client."""
 KINDS: Final = (
     "get", "set", "set_ttl", "delete", "touch", "expire", "get_many", "set_many", "delete_many",
-    *ATOMIC_KINDS,
+    "fill", *ATOMIC_KINDS,
 )  # fmt: skip
 COUNTING_KINDS: Final = ("incr", "incr_ttl")
 HITS_MAX: Final = 3
@@ -64,7 +64,7 @@ class WorkloadPlan:
         rate: operations per second, all clients together.
         mix: kinds of operations and their relative frequency: get, set, set_ttl, delete, touch,
             expire, get_many, set_many, delete_many, add, add_ttl, replace, keep_ttl, incr,
-            incr_ttl, and hit, which counts against a rate limit.
+            incr_ttl, fill (for a single client), and hit, which counts against a rate limit.
         levels: assigned to clients in turn; `ONE+QUORUM` picks one at random per operation. Adds,
             replaces and increments are always LINEARIZABLE.
         ttl_s: lowest and highest ttl in seconds. Counters and rate limits get the highest.
@@ -119,6 +119,8 @@ class WorkloadPlan:
             raise ScenarioError("workload: Redis clients have no near_s, tasks or touch")
         if self.redis and "hit" in self.mix:
             raise ScenarioError("workload: Redis clients have no hit; use incr_ttl")
+        if "fill" in self.mix and (self.redis or self.clients * self.tasks > 1):
+            raise ScenarioError("workload: fill needs a single Python client with one task")
         if self.hosts and not (self.near_s and 0 < self.hosts <= self.clients):
             raise ScenarioError("workload: hosts needs near_s, and at least one client per host")
         if self.subscribers and not self.redis:
@@ -341,6 +343,9 @@ async def _perform_ordinary(
         case "touch":
             assert isinstance(client, Client), "checked by the plan"
             await client.touch(key, plan.draw_ttl_s(choices), level=level)
+        case "fill":
+            assert isinstance(client, Client), "checked by the plan"
+            await client.fill(key, plan.new_value(client))
         case "expire":
             ttl_s = None if choices.random() < FOR_EVER_SHARE else plan.draw_ttl_s(choices)
             await client.expire(key, ttl_s, level=level)

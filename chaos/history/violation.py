@@ -33,6 +33,7 @@ EXCLUSION: Final = "exclusion"
 """The blocks of two holders of a lock do not run at the same time."""
 RATE_LIMITS: Final = "rate limits"
 """A hit is allowed exactly if the count of its window is within the limit."""
+FILLS_STAY_ORDINARY: Final = "fills stay ordinary"
 WATCH: Final = "watch"
 """A transaction of a Redis client fails if its watched key was written."""
 SERIALIZABLE: Final = "strictly serializable"
@@ -102,6 +103,7 @@ PROPERTIES: Final = (
     FENCING,
     EXCLUSION,
     RATE_LIMITS,
+    FILLS_STAY_ORDINARY,
     WATCH,
     SERIALIZABLE,
     QUEUES,

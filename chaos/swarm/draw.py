@@ -26,6 +26,7 @@ from chaos.swarm.loads.bursts import (
 from chaos.swarm.loads.counts import COUNTING
 from chaos.swarm.loads.deletes import DELETES, deleting_loads, loads_beside_limit
 from chaos.swarm.loads.expiry import EXPIRY, TOKENS, expiring_loads, renewals_step
+from chaos.swarm.loads.fills import FILLS, filling_loads
 from chaos.swarm.loads.large import (
     LARGE_LIKELY,
     LARGE_LOAD_SHARE,
@@ -122,6 +123,7 @@ LIKELY: Final = {
     FRESH_CLIENTS: 0.2,
     FOUNDERS: 0.1,
     SHARED_CACHE: 0.6,
+    FILLS: 0.6,
     "ordered_small_pages": 0.8,
 }
 """Probabilities of kinds and sites that differ from the others; see also `LARGE_LIKELY`.
@@ -275,7 +277,7 @@ def draw(seed: int, kinds: Sequence[str] = DEFAULT_KINDS, nodes: int = 0) -> Pla
     )
     plan = _with_contention(plan, moments, may_have_redis="redis" in kinds)
     plan = _with_saturation(plan, moments)
-    plan = _with_shared_caches(_with_expiry(plan)) if has_usual_loads else plan
+    plan = _with_further_clients(_with_expiry(plan)) if has_usual_loads else plan
     plan = _with_own_limits(plan, may_have_redis="redis" in kinds)
     return _with_counts(_with_spare_memory(plan))
 
@@ -356,12 +358,14 @@ def _with_expiry(plan: Plan) -> Plan:
     return attrs.evolve(plan, loads=_numbered(loads))
 
 
-def _with_shared_caches(plan: Plan) -> Plan:
-    """Add the clients of shared near caches to a plan that has this kind."""
-    if SHARED_CACHE not in plan.kinds:
-        return plan
-    added = shared_loads(random_stream(plan.seed, "plan/shared"))
-    return attrs.evolve(plan, loads=_numbered([*(load.options for load in plan.loads), *added]))
+def _with_further_clients(plan: Plan) -> Plan:
+    """Add the clients of shared near caches and of fills to a plan that has these kinds."""
+    loads = [load.options for load in plan.loads]
+    if SHARED_CACHE in plan.kinds:
+        loads += shared_loads(random_stream(plan.seed, "plan/shared"))
+    if FILLS in plan.kinds:
+        loads += filling_loads(random_stream(plan.seed, "plan/fills"))
+    return attrs.evolve(plan, loads=_numbered(loads))
 
 
 def _with_contention(plan: Plan, moments: Sequence[float], *, may_have_redis: bool) -> Plan:

@@ -17,6 +17,7 @@ import attrs
 from chaos.swarm.loads.bursts import BURST, UNEVEN
 from chaos.swarm.loads.deletes import DELETES
 from chaos.swarm.loads.expiry import EXPIRY
+from chaos.swarm.loads.fills import FILLS
 from chaos.swarm.loads.ordered import FULL_MEMORY, ONLY_ORDERED, ORDERED
 from chaos.swarm.loads.saturation import SATURATION
 from chaos.swarm.loads.shared_cache import SHARED_CACHE
@@ -533,6 +534,7 @@ KINDS: Final[Mapping[str, Callable[[Scene], list[PlanStep]]]] = {
     FRESH_CLIENTS: lambda _: [],
     FOUNDERS: lambda _: [],
     SHARED_CACHE: lambda _: [],
+    FILLS: lambda _: [],
 }
 """Functions that draw a fault, by kind, in the order in which they are called.
 

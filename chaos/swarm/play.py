@@ -25,6 +25,7 @@ from typing import Final
 import attrs
 import trio
 
+from chaos.checkers import fills
 from chaos.clients.hypercache import Client
 from chaos.errors import NotPossible, UnknownName
 from chaos.history.violation import LIVENESS, Violation
@@ -138,6 +139,8 @@ def scenario_of(plan: Plan, buggify_sites: BuggifySites) -> Scenario:
         hands_over_soon = "ordered_small_pages" in plan.sites
         await world.demand_one_leader(hand_overs=len(world.nodes) if hands_over_soon else 1)
         cached_calls.judge()
+        if "container_is_full" not in plan.sites:
+            world.found(fills.check(world.history.operations))
         for count in counts:
             await count.judge()
         if deletes:

@@ -22,6 +22,7 @@ from cluster.core.replicator.paxos import acceptor, intake
 from cluster.core.replicator.paxos.acceptor import Acceptor
 from cluster.core.replicator.paxos.proposal import Next, Proposal
 from cluster.core.replicator.replication import quorum, reads
+from cluster.core.replicator.requests import fills
 from cluster.core.replicator.requests.expiries import Expiries
 from cluster.core.replicator.upkeep.registers import RegisterUpkeep
 from cluster.core.storage import record
@@ -263,4 +264,18 @@ def what_was_tried_is_forgotten() -> Iterator[None]:
 def late_writes_are_left_behind() -> Iterator[None]:
     """A write at ONE that meets a register after it was answered is dropped."""
     with patch.object(RegisterUpkeep, "propose_late_write", lambda *_: None):
+        yield
+
+
+@contextmanager
+def fills_with_current_stamps() -> Iterator[None]:
+    """A fill does not backdate its stamp, so it overwrites a write that it has not read."""
+    with patch.object(fills, "MESSAGE_LIFETIME_MS", 0):
+        yield
+
+
+@contextmanager
+def fills_that_create_registers() -> Iterator[None]:
+    """A fill of a deleted key continues as an atomic `add`."""
+    with patch.object(fills, "is_ballot", lambda _: True):
         yield

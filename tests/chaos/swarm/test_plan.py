@@ -11,6 +11,7 @@ from chaos.swarm.draw import SITES, draw
 from chaos.swarm.kinds import DEFAULT_KINDS, KINDS, chosen_kinds, text_of
 from chaos.swarm.loads.counts import COUNTING
 from chaos.swarm.loads.expiry import EXPIRY, LATE_RENEWALS
+from chaos.swarm.loads.fills import FILLS
 from chaos.swarm.loads.large import large_size
 from chaos.swarm.loads.ordered import ALONE, OWN_LIMITS, WITH_ORDERED
 from chaos.swarm.loads.saturation import FLOOD, SATURATION
@@ -28,7 +29,9 @@ SEEDS = range(300)
 SMALL_SEEDS = [seed for seed in SEEDS if not large_size(seed)]
 """Seeds whose plans have all the usual loads; see `test_large` for the others."""
 ORDINARY = tuple(
-    kind for kind in DEFAULT_KINDS if kind not in (*WITH_ORDERED, EXPIRY, SHARED_CACHE, *OWN_LIMITS)
+    kind
+    for kind in DEFAULT_KINDS
+    if kind not in (*WITH_ORDERED, EXPIRY, FILLS, SHARED_CACHE, *OWN_LIMITS)
 )
 
 
@@ -191,7 +194,7 @@ def test_in_the_other_plans_all_levels_meet_on_the_same_keys():
     assert levels == {"ONE", "QUORUM", "ALL", "LINEARIZABLE"}
     assert 0.4 < sum("incr" in load["mix"] for load in mixed) / len(mixed) < 0.6
     unused = set(KINDS_OF_OPERATIONS) - {kind for load in mixed for kind in load["mix"]}
-    assert unused == {"add_ttl", "keep_ttl", "incr_ttl", "hit"}, "they have loads of their own"
+    assert unused == {"add_ttl", "keep_ttl", "incr_ttl", "hit", "fill"}, "they have their own loads"
 
 
 @pytest.mark.slow
