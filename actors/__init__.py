@@ -1,13 +1,10 @@
-"""A small, complete actor runtime on trio, which can be used without the cluster.
+"""An actor runtime on trio, which can be used without the cluster.
 
-An actor is a **cell** (name, mailbox, counters; survives crashes) and a **behaviour** (your code
-and its state; created by a factory for every incarnation). Actors are reached through a `Ref`:
-`tell` never waits, `ask` returns an answer or raises one of four errors, and `offer` waits for room
-in the mailbox, for messages from a network. A tree of supervisors (`SupervisorSpec`, `ChildSpec`)
-starts actors in order, restarts them within limits, and stops them in reverse order under one
-deadline. An `ActorSystem` runs such a tree. Every message leaves trace records (`actors.tracing`);
-`python -m actors FILE` prints them. `actors.introspection` shows what a system does now;
-`actors.testing` has probes, a harness without trio and virtual time from a seed.
+An actor consists of a **cell** (its path, mailbox and counters, which survive crashes) and a
+**behaviour** (your code and state). Each run between restarts is an **incarnation** with a new
+behaviour. An `ActorSystem` runs a tree of supervisors, which start actors in order, restart them
+within limits and stop them in reverse order. Messages are sent through a `Ref`, and are always
+traced. `docs/actors.md` is the guide.
 
 Two actors, one of which asks the other::
 
@@ -46,9 +43,9 @@ Two actors, one of which asks the other::
 
     trio.run(main)
 
-Inside, modules import only from the layers below their own, which `pyproject.toml` lists. Only the
-five files of the actor itself import each other: a `Behaviour` gets a `Context`, the interface to
-one `Incarnation` of a `Cell` in an `ActorSystem`, which creates its cells for behaviours.
+Inside, modules import only from lower layers, which the import contracts enforce. The one import
+cycle is in `_runtime`: a `Behaviour` gets a `Context`, which is the interface to one `Incarnation`
+of a `Cell` in an `ActorSystem`, which in turn creates cells for behaviours.
 """
 
 from actors._errors import (

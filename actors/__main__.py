@@ -1,9 +1,8 @@
-"""`python -m actors TRACE...`: look into trace files.
+"""`python -m actors TRACE...`: inspect trace files.
 
-Files are read as streams and merged by time. Memory is bounded in every view: one chain is kept up
-to a limit, statistics need an entry for each actor, and the slowest messages are a heap. A bad or
-cut-off file is shown as far as it is good, and the exit status is 2. If nothing matches the
-filters, a message says so, and the exit status is 1.
+Files are streamed and merged by time, and every view uses bounded memory. A damaged or truncated
+file is shown up to the damage, with exit status 2. If nothing matches the filters, the exit status
+is 1.
 """
 
 import argparse
@@ -57,7 +56,7 @@ def _listed(calls: list[dict[str, Any]], args: argparse.Namespace) -> list[str]:
 def _of_failed_calls(
     source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
 ) -> list[str]:
-    """The lines about the last failed calls. Adds a warning for all that these lines leave out."""
+    """Return the lines for `--failed`. Add a warning for anything that they omit."""
     calls = calls_view.listed_calls(source, args.failed + 1, failed=True, wanted=wanted)
     if len(calls) > args.failed:
         warnings.append("earlier failed calls are not shown: see --failed N")
@@ -77,7 +76,7 @@ def _of_failed_calls(
 def _of_calls(
     source: Source, wanted: Filter, args: argparse.Namespace, warnings: list[str]
 ) -> list[str]:
-    """The lines about calls; none if the view or the trace is about the messages of actors."""
+    """Return the lines of a view of calls; empty if actor messages should be shown instead."""
     if args.failed:
         return _of_failed_calls(source, wanted, args, warnings)
     if args.slow and args.actor is None:
@@ -93,9 +92,9 @@ def _of_calls(
 def _lines(
     streams: list[Iterator[Entry]], nodes: set[str], wanted: Filter, args: argparse.Namespace
 ) -> Iterator[str]:
-    """The lines to print."""
+    """Return the lines of the selected view of messages or decisions."""
     if args.story:
-        if not args.json:  # whose rows stay as released
+        if not args.json:  # JSON output keeps its released rows
             boots = boots_in(args.files, errors=[])  # the streams report the same errors
             streams = [*streams, story_view.ends_of(boots, wanted)]
         story = story_view.gather(merged(streams), args.story, args.since, args.until)
@@ -137,7 +136,7 @@ def _needs_several_passes(args: argparse.Namespace) -> bool:
 
 
 def _as_file(name: str, stack: ExitStack) -> str:
-    """Copy a pipe to a file, since calls are found in several passes."""
+    """Return a file name that can be read several times, copying a pipe to a temporary file."""
     if not (os.access(name, os.R_OK) and Path(name).is_fifo()):
         return name
     copy = stack.enter_context(tempfile.NamedTemporaryFile())  # noqa: SIM115 - the stack closes it
@@ -184,7 +183,7 @@ def _show(args: argparse.Namespace) -> int:
 
 
 def _show_handlers(args: argparse.Namespace) -> int:
-    """Show the handlers of the chain, or without one the work that can be followed."""
+    """Show the handlers for `--chain`. Without it, list the background work that has an id."""
     errors: list[str] = []
     warnings: list[str] = []
     with ExitStack() as stack:
@@ -237,7 +236,7 @@ def _conclude(
     *,
     is_found: bool,
 ) -> int:
-    """Print what has gone wrong, and return the exit status."""
+    """Print the errors and warnings, and return the exit status."""
     for message in dict.fromkeys(errors):
         _tell(f"error: {message}")
     for message in warnings:
@@ -286,7 +285,7 @@ def _filter(args: argparse.Namespace, chain: int | None) -> Filter:
 
 
 def _follow(args: argparse.Namespace) -> int:
-    # Later entries are unknown, so the likeliest meaning of an id is used.
+    # The ids cannot be tried in turn on a live stream, so use the likeliest interpretation.
     wanted = _filter(args, next(iter(args.chains), None))
     show = lines_view.as_json if args.json else lines_view.text
     for entries in follow_view.follow(args.files, wanted, time.sleep, _tell):
@@ -299,7 +298,7 @@ def _tell(message: str) -> None:
 
 
 def main(argv: list[str] | None = None) -> int:
-    """Print the requested view. Return the exit status: see the module; 130 after Ctrl-C."""
+    """Print the requested view and return the exit status."""
     for stream in (sys.stdout, sys.stderr):
         if isinstance(stream, io.TextIOWrapper):  # the code page of Windows lacks most characters
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")

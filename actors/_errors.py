@@ -1,17 +1,17 @@
-"""All exceptions of the runtime, with one base class.
+"""The exceptions of the actor runtime.
 
-Refusals that a sender must expect (a full mailbox, an ended actor) are return values of `tell`, not
-errors; `ask` raises them as `AskRefused` or `ActorStopped`. Mistakes in a program (a name used
-twice, an `offer` from inside a handler) are errors of their own.
+`tell` reports expected rejections (a full mailbox, a terminated actor) by returning False. `ask`
+raises them as `AskRefused` or `ActorStopped`. Programming errors, such as a duplicate name, have
+their own exceptions.
 """
 
 
 class ActorError(Exception):
-    """The base class of all errors raised by `actors`."""
+    """Base class of all `actors` errors."""
 
 
 class AskError(ActorError):
-    """An ask ended without a value; `path` names the actor that was asked."""
+    """An ask failed. `path` names the actor that was asked."""
 
     def __init__(self, path: str, message: str) -> None:
         super().__init__(message)
@@ -19,9 +19,9 @@ class AskError(ActorError):
 
 
 class AskFailed(AskError):
-    """The asked actor failed the request: by `fail`, or by crashing while it held it.
+    """The receiver called `fail`, or crashed before answering.
 
-    `error` is the reason, also set as the cause.
+    `error` is the cause.
     """
 
     def __init__(self, path: str, error: BaseException) -> None:
@@ -31,18 +31,18 @@ class AskFailed(AskError):
 
 
 class AskRefused(AskFailed):
-    """The mailbox of the asked actor refused the request, or dropped it to make room."""
+    """The receiver's mailbox rejected or dropped the request."""
 
 
 class ActorStopped(AskError):
-    """The asked actor has ended, or ended before it answered. Also raised by `offer`."""
+    """The receiver terminated before it answered. Also raised by `offer`."""
 
     def __init__(self, path: str) -> None:
         super().__init__(path, f"{path} has stopped")
 
 
 class AskTimeout(AskError):
-    """No answer before the deadline. The request may still be executed."""
+    """The deadline passed. The request may still be executed."""
 
     def __init__(self, path: str, waited_s: float) -> None:
         super().__init__(path, f"no answer from {path} within {waited_s:.3f} s")
@@ -50,10 +50,9 @@ class AskTimeout(AskError):
 
 
 class AskCycle(AskError):
-    """The asked actor waits, directly or through others, for the asking one.
+    """The receiver is waiting for the sender, directly or indirectly.
 
-    Raised at once: otherwise both would wait until the deadline. Only waits of handlers count; a
-    helper task that asks blocks no actor.
+    Raised immediately, to avoid a deadlock. Asks from helper tasks do not count.
     """
 
     def __init__(self, asker: str, path: str) -> None:
@@ -62,19 +61,19 @@ class AskCycle(AskError):
 
 
 class MailboxFull(ActorError):
-    """The reason inside `AskRefused`: which lane was full, and its capacity."""
+    """The cause of `AskRefused`."""
 
 
 class NoReply(ActorError):
-    """A handler returned without answering, failing or taking the reply of an ask: a bug."""
+    """A handler neither answered its request nor deferred the answer."""
 
 
 class NotAnAsk(ActorError):
-    """An actor tried to reply when no ask was pending."""
+    """There is no pending request to answer."""
 
 
 class OfferInHandler(ActorError):
-    """`offer` was called inside a handler. Waiting for room there deadlocks two full actors."""
+    """A handler called `offer`, which could deadlock two full actors."""
 
 
 class NoSuchActor(ActorError):
@@ -82,30 +81,30 @@ class NoSuchActor(ActorError):
 
 
 class NameTaken(ActorError):
-    """The path belongs to an actor that has not ended yet."""
+    """Another actor still has this path."""
 
 
 class StartFailed(ActorError):
-    """`started` raised, or took longer than its limit. The cause is the reason."""
+    """`started` raised an exception (the cause) or timed out."""
 
 
 class RestartLimit(ActorError):
-    """Children of a group crashed more often than its intensity allows. The cause is the last."""
+    """A group exceeded its restart limit. The cause is the last crash."""
 
 
 class InjectedCrash(ActorError):
-    """The error with which `ActorSystem.crash` ends an actor."""
+    """The error that `ActorSystem.crash` injects."""
 
     @classmethod
     def caused(cls, error: BaseException | None) -> bool:
-        """Whether an error is an injected crash, or a supervisor giving up after one."""
+        """Whether `error` is an injected crash, or a `RestartLimit` caused by one."""
         while isinstance(error, RestartLimit):
             error = error.__cause__
         return isinstance(error, cls)
 
 
 class InvalidTransition(ActorError):
-    """An actor was taken through a life-cycle step that its state does not allow: a bug here."""
+    """An illegal lifecycle transition, which indicates a runtime bug."""
 
 
 class TraceFormatError(ActorError):
@@ -113,9 +112,9 @@ class TraceFormatError(ActorError):
 
 
 def single(error: BaseException) -> BaseException:
-    """Unwrap exception groups that hold exactly one error; leave all others as they are.
+    """Unwrap nested exception groups that contain exactly one error.
 
-    An error is wrapped again by each nursery that it passes, which hides it from `except`.
+    Each nursery adds a group, which hides the error from `except`.
     """
     while isinstance(error, BaseExceptionGroup) and len(error.exceptions) == 1:
         error = error.exceptions[0]

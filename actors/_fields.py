@@ -1,4 +1,4 @@
-"""A trace record as a plain tuple, and the indices of its fields. `TraceRecord` explains them."""
+"""The tuple form of a trace record, and its field indices. `TraceRecord` documents the fields."""
 
 from typing import Final, TypeAlias
 
@@ -23,52 +23,49 @@ BYTES: Final = 13
 WIDTH: Final = 14
 
 HOP_KINDS: Final = frozenset({"read", "carry", "work", "lead"})
-"""The records of `_hops`, which only the view of handlers reads."""
+"""The record kinds that `_hops` writes. Views hide them by default."""
 KEY_KIND: Final = "key"
-"""The records of `_key_log`."""
+"""The record kind that `_key_log` writes."""
 HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
 REASON: Final = "Reason"
 """The type of a note whose outcome says why its call or request has failed."""
 LEAVES_OUT: Final = "leaves out failed calls, as there are too many"
-"""The type of a decision whose amount counts the failed calls that have no record."""
+"""The type of a decision that counts the failed calls that were not recorded individually."""
 STORY_KINDS: Final = frozenset({"decision", "fault", "restart"})
 STORY_STALL_S: Final = 0.5
-"""A story leaves shorter stalls out: they slow calls down, but lead to no decision."""
+"""The story omits shorter stalls, which slow calls down but trigger no decision."""
 STORY_GAP_S: Final = 5.0
-"""A decision that is repeated after a longer pause begins a new line of a story."""
+"""A decision that repeats after a longer gap starts a new line in the story."""
 _MASK: Final = (1 << 64) - 1
 _GOLDEN: Final = 0x9E3779B97F4A7C15  # Fibonacci hashing (Knuth, TAOCP 3, 6.4)
 
 
 def sampled(chain: int, share: float) -> bool:
-    """Whether a trace id belongs to the sample. All nodes agree, as it depends on the id alone.
-
-    The id 0 always belongs to it.
-    """
+    """Whether a trace id is in the sample. All nodes agree, and 0 always is."""
     return not chain or ((chain * _GOLDEN) & _MASK) < share * (1 << 64)
 
 
 def is_end(record: Record) -> bool:
-    """Whether a record ends a call, or a request at its coordinator."""
+    """Whether a record marks the end of a call, or of a request at its coordinator."""
     if record[KIND] != "note":
         return record[KIND] == "call"
     return 0 != record[CAUSE_ID] == record[CHAIN_ID] and record[TYPE].islower()
 
 
 def is_hold(record: Record) -> bool:
-    """Whether a record is about a time in which a whole process may have held up its calls."""
+    """Whether a record describes a *hold*: a period that may have delayed unrelated calls."""
     if record[KIND] == "fault":
         return not record[CAUSE_ID] and (">" not in record[ACTOR] or "dropped" in record[OUTCOME])
     return record[TYPE] in HOLD_NOTES and record[KIND] == "note"
 
 
 def is_in_story(record: Record) -> bool:
-    """Whether a record belongs to the story of its node. Those of a call are in its tree."""
+    """Whether a record belongs in the story. Those with a trace id are shown with their call."""
     if record[KIND] == "note":
         return record[TYPE] == "Stall" and record[TOOK] >= STORY_STALL_S and not record[CHAIN_ID]
     return record[KIND] in STORY_KINDS and not record[CHAIN_ID]
 
 
 def subject_of(record: Record) -> int:
-    """Return the id of the call, request or round that a record belongs to; 0: none."""
+    """Return the id of the call, request or round that a record belongs to, or 0."""
     return record[CHAIN_ID] or record[CAUSE_ID]

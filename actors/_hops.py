@@ -1,8 +1,8 @@
-"""Hops: records that say which work a message between actors carries.
+"""Writes hops: trace records that say which work a message between actors carries.
 
 One message may carry many requests, so its envelope cannot name them. A *subject* is the id of any
-piece of work, such as a request or a round. Hops go only to a sink that gets all records: they are
-of no use in a sample, and would shorten what the ring remembers.
+piece of work, such as a request or a round. Hops go only to an unsampled sink. They are useless in
+a sample, and would displace other records from the ring buffer.
 """
 
 from collections.abc import Callable
@@ -14,7 +14,7 @@ from actors._fields import Record
 class HopLog:
     """Writes the hops of one node.
 
-    `read` and `carry` are about the next message that is sent, so call them just before that.
+    `read` and `carry` describe the next message that is sent, so call them just before sending it.
     """
 
     def __init__(
@@ -28,9 +28,9 @@ class HopLog:
         self.clock = clock
 
     def read(self, subject: int, name: str, peer: str, waited_s: float, took_s: float) -> None:
-        """Record that a reader passes on what it got from a peer, or else from a client.
+        """Record that a connection's reader forwards a message from `peer` (empty for a client).
 
-        With the subject 0, the handler of the message names it by `work`.
+        If `subject` is 0, the message's handler identifies it later by calling `work`.
         """
         self._sink((
             self._next_seq(), self.clock(), "read", "", 0, 0, subject, 0,
@@ -45,14 +45,14 @@ class HopLog:
         ))  # fmt: skip
 
     def work(self, subject: int, name: str, actor: str) -> None:
-        """Record that an actor works on a subject in the handler that it runs now."""
+        """Record that the actor's current handler is working on a subject."""
         self._sink((
             self._next_seq(), self.clock(), "work", actor, 0, 0, subject, 0,
             name, 0, 0.0, 0.0, "", 0,
         ))  # fmt: skip
 
     def lead(self, subject: int, to: int, name: str = "", peer: str = "") -> None:
-        """Record that one subject leads to another. With a name, that one is listed for users."""
+        """Record that `subject` causes the subject `to`. With a name, `--handlers` lists it."""
         self._sink((
             self._next_seq(), self.clock(), "lead", "", 0, to, subject, 0,
             name, 0, 0.0, 0.0, peer, 0,

@@ -1,6 +1,6 @@
-"""Key records: they say what happened to which keys, for `python -m actors --key`.
+"""Writes key records, which say what happened to which keys, for `python -m actors --key`.
 
-They go to trace files only. The ring never has them, so no route or log line can reveal a key.
+They go only to trace files, not to the ring buffer, so no route or log line can reveal them.
 
 A record of the kind `key` uses its fields as follows:
 
@@ -19,7 +19,7 @@ from typing import Final
 from actors._fields import KEY_KIND, Record, sampled
 
 RECORD_CHARS: Final = 1000
-"""A record takes no further key once its keys have this many characters."""
+"""A new record starts once the keys in the current one reach this many characters."""
 TRACED_KEY_BYTES_MAX: Final = 2048
 """Longer keys are truncated, so that readers accept every record."""
 OUTCOME_SEPARATOR: Final = ": "
@@ -66,7 +66,7 @@ class KeyLog:
         self.clock = clock
         self._share: Final = share
         self._numbers: Final = itertools.count(1)
-        """Replace the trace id in sampling, for events that have none."""
+        """Used instead of a trace id to sample events that have none."""
 
     def skips(self, chain: int) -> bool:
         """Whether a trace id is outside the sample, so that its keys need not be collected."""

@@ -1,12 +1,12 @@
-"""The trace ring: an event log of all messages, always on.
+"""The trace log: an always-on ring buffer of events for all messages.
 
 A record is a plain tuple; it becomes an object only when it is read. It holds types, ids, sizes and
-times, never payloads. Recording never waits and never raises. Writing records to a file is a sink
-that is attached and detached while the system runs (`_trace_files`).
+times, never payloads. Recording never waits and never raises. A file writer (`_trace_files`) is a
+sink that can be attached and detached while the system runs.
 
-The ring is a bounded deque of the records' fields, one after the other. It keeps no tuples: in a
-full ring each new one would free an old one, so no collection of garbage would become due, and the
-next one would have to visit the whole ring.
+The buffer is a flat, bounded deque of fields. If it stored tuples, each new one would free an old
+one once it is full. Allocations would then not trigger the garbage collector, and the next
+collection would have to visit the whole buffer.
 
 Several systems in one process, as in a simulation, have one log each. Message ids carry the log's
 prefix in their upper bits, so that cause ids link the files of several nodes.
@@ -31,90 +31,88 @@ from actors._retention.kept import BLOCK_FIELDS, KeptCalls
 CAPACITY: Final = 100_000
 ID_BITS: Final = 40
 PREFIX_MAX: Final = (1 << 24) - 1
-SCAN_MAX: Final = 20_000  # how far back the flight recorder looks: a crash must not stall a node
+SCAN_MAX: Final = 20_000  # limits the search in `last_of`, so that a crash cannot stall a node
 
 
 class Kind(enum.StrEnum):
-    """All kinds of records. `actor` is the actor that it happened to; for `SEND`, the receiver."""
+    """The kinds of trace records. Words listed after a colon are the values of `outcome`."""
 
     SEND = "send"
-    """Queued. `queue_len` counts the user messages that wait, this one included."""
+    """A message was queued. `queue_len` counts user messages, including this one."""
     DROP = "drop"
-    """Refused or dropped by a full mailbox (outcome reject, drop_new or drop_old), or an ask whose
-    sender had given up when it was taken out (expired)."""
+    """A full mailbox, or an asker that gave up: reject, drop_new, drop_old or expired."""
     DELIVER = "deliver"
-    """Taken out to be handled; `waited` is the time in the queue."""
+    """A message was dequeued after `waited` seconds."""
     HANDLE = "handle"
-    """Handled; `took` is the time it took."""
+    """A handler finished after `took` seconds."""
     REPLY = "reply"
-    """An ask ended: outcome ok, failed, refused, stopped or cycle; `waited` since it was sent."""
+    """An ask ended after `waited` seconds: ok, failed, refused, stopped or cycle."""
     FAIL = "fail"
-    """The handler raised, or another task of the actor did; outcome is the error's type."""
+    """A handler or task raised the exception named in `outcome`."""
     EXPIRE = "expire"
-    """An ask ended without an answer: outcome timeout or cancelled."""
+    """An ask ended unanswered: timeout or cancelled."""
     LATE = "late"
-    """An answer that came after the ask had ended."""
+    """An answer arrived after its ask ended."""
     DEAD = "dead"
-    """A dead letter, which will never be handled: outcome crashed, cancelled, queued or ended."""
+    """A dead letter: crashed, cancelled, queued or ended."""
     WATCH = "watch"
-    """A watched actor has ended and its watcher is notified."""
+    """A watched actor terminated."""
     TIMER = "timer"
     """A timer fired."""
     START = "start"
-    """An incarnation is ready; `took` is the time its `started` took."""
+    """`started` finished after `took` seconds."""
     RESTART = "restart"
-    """The supervisor will start the next incarnation; `waited` is the backoff."""
+    """A restart is scheduled in `waited` seconds."""
     STOP = "stop"
-    """An incarnation has ended: outcome normal, killed, or the error's type."""
+    """An incarnation ended: normal, killed, or the exception type."""
     NOTE = "note"
-    """A record of the application, for what travels inside batches."""
+    """An application event, typically for one item of a batch."""
     CALL = "call"
-    """A call has ended; `took` is the time that its caller saw."""
+    """A call ended after `took` seconds, measured by the caller."""
     ATTEMPT = "attempt"
-    """A call was sent to the node in `outcome`, in the request whose trace id is `message_id`."""
+    """A call was sent to node `outcome` as request `message_id`."""
     ANSWER = "answer"
-    """The node in `outcome` has answered the request `cause_id`; `type` says how."""
+    """Node `outcome` answered request `cause_id` with the result `type`."""
     WAIT = "wait"
-    """A wait of `took` seconds has ended; `type` says for what."""
+    """A wait for `type` ended after `took` seconds."""
     FAULT = "fault"
-    """An injected fault has hit the request or round `cause_id`; `outcome` names it."""
+    """The injected fault `outcome` hit request or round `cause_id`."""
     DECISION = "decision"
-    """An actor has decided what `type` says. `outcome` names the peers, with commas between them;
-    `bytes` is the amount."""
+    """The decision `type`, with comma-separated peers in `outcome` and an amount in `bytes`."""
     READ = "read"
-    """A reader passes the work `cause_id` on with the next message; `outcome` names its peer."""
+    """A reader forwards work `cause_id` from peer `outcome` in the next message."""
     CARRY = "carry"
-    """The next message carries the work `cause_id`, for the peer in `outcome`."""
+    """The next message carries work `cause_id` for peer `outcome`."""
     WORK = "work"
-    """The running handler does the work `cause_id`."""
+    """The current handler performs work `cause_id`."""
     LEAD = "lead"
-    """The work `cause_id` leads to the work `message_id`."""
+    """Work `cause_id` causes work `message_id`."""
     KEY = "key"
-    """The event `type` has happened to the keys in `outcome`; `actor` is the client or peer."""
+    """Client or peer `actor` caused event `type` on the keys in `outcome`."""
 
 
 @attrs.frozen
 class TraceRecord:
-    """One record, as a reader sees it. Times in seconds on the trio clock of its node.
+    """One trace record. Times are in seconds on its node's trio clock.
 
     Attributes:
         seq: Orders all records of the node.
-        at: The time on its monotonic clock, which is virtual in a simulation.
+        at: The time on the node's monotonic clock, which is virtual in a simulation.
         kind: See `Kind`.
         actor: The path of the actor that the record is about; for a `send`, the receiver.
         incarnation: The incarnation of that actor.
         message_id: Unique over all nodes.
-        cause_id: The message that was being handled when this one was sent; for one that was sent
-            after a batch, the last of that batch.
+        cause_id: The message that was being handled when this one was sent; after a batch, the
+            batch's last message.
         chain_id: The trace id of the client's request that this belongs to; 0 for none.
         type: The class name of the message.
         queue_len: Messages in the actor's mailbox.
-        waited: Time in the mailbox; for an ask, since it was sent; for a restart, the backoff.
-            For what is recorded afterwards, how long before `at` it happened.
-        took: Time of handling or starting.
+        waited: Time in the mailbox; for an ask, since it was sent; for a restart, the backoff. For
+            an event that is recorded late, how long before `at` it happened.
+        took: Duration of the handler, start, call or wait.
         outcome: How it ended; see `Kind`.
-        bytes: The weight of the message, if the mailbox weighs messages; in a note, what the
-            application counts.
+        bytes: The weight of the message, if the mailbox weighs messages; in a note, an amount that
+            the application defines.
     """
 
     seq: int
@@ -143,17 +141,7 @@ def _rows(fields: Iterable[Any]) -> Iterator[Any]:
 
 
 class TraceLog:
-    """The ring of one system, its clock and its source of ids.
-
-    Attributes:
-        append: Records one tuple. Look it up again for every batch: it changes with the sink.
-        next_seq: Returns the next sequence number.
-        new_id: Returns the next message id, unique over all logs with different prefixes.
-        clock: Returns seconds; the trio clock unless another was given.
-        kept: The records of decisions and of slow and failed calls, which outlast the ring.
-        hops: Records which work each message carries; None unless a sink wants that.
-        keys: Records what happens to each key; None unless a sink wants that.
-    """
+    """A system's ring buffer of trace records."""
 
     def __init__(
         self,
@@ -168,12 +156,13 @@ class TraceLog:
         """Create an empty log.
 
         Args:
-            node: The name of the node in trace files.
-            prefix: 0 to 2**24 - 1, the upper bits of all ids of this log.
-            capacity: Records in the ring; one takes about 200 bytes.
-            clock: Another clock than trio's.
-            boot_id: The boot of the node, for the header of trace files.
-            anchor_s: Wall clock minus trio clock, by which files of several nodes are merged.
+            node: The node's name in trace files.
+            prefix: 0 to 2**24 - 1, the upper bits of this log's ids.
+            capacity: Maximum number of records, about 200 bytes each.
+            clock: Returns the time in seconds.
+            boot_id: Identifies this run in trace files.
+            anchor_s: Wall clock minus `trio.current_time()`, for merging files. Do not use
+                `time.monotonic()`, which differs by hours.
         """
         if not 0 <= prefix <= PREFIX_MAX:
             raise ValueError(f"a trace prefix must be 0 to {PREFIX_MAX}, not {prefix}")
@@ -184,15 +173,20 @@ class TraceLog:
         self.anchor_s = anchor_s
         self.clock = clock
         self.kept: Final = KeptCalls()
+        """Records of decisions and of slow and failed calls, which outlast the ring buffer."""
         self.hops: HopLog | None = None
+        """Records which work each message carries; None unless the sink wants hops."""
         self.keys: KeyLog | None = None
+        """Records what happens to each key; None unless the sink wants keys."""
         self._ring: deque[Any] = deque(maxlen=capacity * WIDTH)
         self.append: Callable[[Record], None] = self._ring.extend
+        """Adds one record. Do not cache it across batches: `attach` and `detach` replace it."""
         self.next_seq: Callable[[], int] = itertools.count().__next__
         self.new_id: Callable[[], int] = itertools.count((prefix << ID_BITS) + 1).__next__
+        """Returns the next message id, unique across logs with different prefixes."""
 
     def bind_clock(self, clock: Callable[[], float]) -> None:
-        """Call the clock of the trio run directly, which is faster, unless `clock` was given."""
+        """Replace the default clock with the run's own clock method, which is faster."""
         if self.clock is trio.current_time:
             self.clock = clock
         if self.hops is not None:
@@ -203,10 +197,10 @@ class TraceLog:
     def attach(
         self, sink: Callable[[Record], None], *, hops: bool = False, keys: float = 0.0
     ) -> None:
-        """Pass every record to a sink as well. It must neither wait nor raise.
+        """Also pass every record to `sink`, which must not block or raise.
 
-        With `hops`, it also gets the kinds `read`, `carry`, `work` and `lead`; the ring never does.
-        The same applies to the kind `key`, which it gets for the share `keys` of all trace ids.
+        Only sinks get the kinds `read`, `carry`, `work` and `lead` (with `hops`), and `key` (for
+        the fraction `keys` of trace ids).
         """
         self.hops = HopLog(sink, self.next_seq, self.clock) if hops else None
         self.keys = KeyLog(sink, self.next_seq, self.clock, keys) if keys else None
@@ -219,7 +213,7 @@ class TraceLog:
         self.append = append
 
     def detach(self) -> None:
-        """Stop passing records to the sink; the ring continues."""
+        """Remove the sink."""
         self.hops = None
         self.keys = None
         self.append = self._ring.extend
@@ -229,7 +223,7 @@ class TraceLog:
         chain: int = 0, message_id: int = 0, cause: int = 0, outcome: str = "",
         took: float = 0.0, ago: float = 0.0, bytes: int = 0,  # noqa: A002  # likewise
     ) -> None:  # fmt: skip
-        """Record something that has happened `ago` seconds before now."""
+        """Record an event that happened `ago` seconds before now."""
         record = (
             self.next_seq(), self.clock(), kind, actor, 0,
             message_id, cause, chain, type, 0, ago, took, outcome, bytes,
@@ -237,7 +231,7 @@ class TraceLog:
         self.append(record)
         fresh = self.kept.fresh
         fresh += record
-        # The steps of a call are added just before its end, and have to be sifted with that.
+        # A call's steps are added just before its end, and must be sifted in the same block.
         if len(fresh) >= (self.kept.due_at if kind == "call" else 2 * BLOCK_FIELDS):
             self.kept.on_due()
 
@@ -245,11 +239,11 @@ class TraceLog:
         return len(self._ring) // WIDTH
 
     def records(self) -> Iterator[TraceRecord]:
-        """The records in the ring, oldest first."""
+        """Iterate over the records, oldest first."""
         return (TraceRecord(*record) for record in self.raw())
 
     def raw(self) -> tuple[Record, ...]:
-        """The ring as it is, oldest first."""
+        """Return the records as tuples, oldest first."""
         return tuple(_rows(self._ring.copy()))
 
     def where(
@@ -260,7 +254,7 @@ class TraceLog:
         type: str | None = None,  # noqa: A002  # the name of the field
         chain: int | None = None,
     ) -> list[TraceRecord]:
-        """The records that have all the given values, oldest first."""
+        """Return the records that match all arguments, oldest first."""
         wanted = [
             (position, value)
             for position, value in ((KIND, kind), (ACTOR, actor), (TYPE, type), (CHAIN_ID, chain))
@@ -268,7 +262,7 @@ class TraceLog:
         ]
         fields = self._ring.copy()
         rows = _rows(fields)
-        if wanted:  # most records fail the first test, which costs no Python code this way
+        if wanted:  # apply the first filter, which rejects most records, without a Python loop
             first, value = wanted[0]
             column = itertools.islice(fields, first, None, WIDTH)
             rows = itertools.compress(rows, map(operator.eq, column, itertools.repeat(value)))
@@ -279,15 +273,15 @@ class TraceLog:
         ]
 
     def chain(self, chain: int) -> list[TraceRecord]:
-        """All records of one client request."""
+        """Return the records with this trace id."""
         return self.where(chain=chain)
 
     def actor(self, path: str) -> list[TraceRecord]:
-        """All records of one actor."""
+        """Return an actor's records."""
         return self.where(actor=path)
 
     def last_of(self, path: str, count: int) -> list[TraceRecord]:
-        """Return the last records of one actor, oldest first, if a bounded search finds them."""
+        """Return an actor's last records among the newest 20,000, oldest first."""
         found: list[TraceRecord] = []
         for backwards in itertools.islice(_rows(reversed(self._ring)), SCAN_MAX):
             if backwards[-1 - ACTOR] == path:

@@ -1,4 +1,4 @@
-"""Calls and stories in a trace, for the console, commands and reports. No name is public."""
+"""Internal re-exports of call and story analysis, for the console, commands and reports."""
 
 # ruff: noqa: PLC0414 - only public modules have `__all__`
 

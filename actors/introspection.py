@@ -1,6 +1,6 @@
-"""The state of a running system: frozen statistics as a tree, and that tree as text.
+"""Immutable snapshots of a running system's supervision tree, and their text form.
 
-Reading the state visits all actors, and stops none of them.
+Taking a snapshot visits every actor without stopping any.
 """
 
 from collections.abc import Iterator
@@ -13,7 +13,7 @@ __all__ = ["ActorTree", "GroupTree", "actors", "render"]
 
 @attrs.frozen(kw_only=True)
 class ActorTree:
-    """One actor and the children it has started. Counters cover all incarnations."""
+    """An actor and its children. Counters cover all incarnations."""
 
     path: str
     state: str
@@ -22,7 +22,7 @@ class ActorTree:
     restarts: int
     crashes: int
     injected_crashes: int = 0
-    """How many of the crashes `ActorSystem.crash` caused."""
+    """Crashes caused by `ActorSystem.crash`."""
     last_error: str
     queue_len: int
     queue_peak: int
@@ -30,19 +30,19 @@ class ActorTree:
     queue_weight: int
     control_len: int
     oldest_s: float = 0.0
-    """The age of the oldest message that is waiting or being handled."""
+    """Age of the oldest queued or current message."""
     stalled_s: float | None = None
-    """How long messages have been held up because it is suspended or awaits something.
+    """How long a suspension or an `await` has delayed its messages.
 
-    None if it is idle, working, asking another actor, or only affected by `suspend_all`.
+    None if idle, working, asking another actor, or only affected by `suspend_all`.
     """
     recent_delays: int = 0
     """Stalls of at least 0.25 s in the last 30 s. Slow handlers count if `on_slow` is set."""
     handled: int
     refused: int
-    """Messages that the full mailbox refused."""
+    """Messages rejected by the full mailbox."""
     dropped: int
-    """Messages that the overflow policy dropped."""
+    """Messages dropped by the overflow policy."""
     dead: int
     late_replies: int
     waited_total_s: float
@@ -52,13 +52,13 @@ class ActorTree:
     helpers: int
     timers: int
     waiting_on: tuple[str, ...]
-    """The actors whose answer its handler waits for."""
+    """The actors that its handler is asking."""
     children: "tuple[Tree, ...]"
 
 
 @attrs.frozen(kw_only=True)
 class GroupTree:
-    """A group of children. Without a name of its own it has the path of its parent."""
+    """A supervisor's group. An unnamed group has its parent's path."""
 
     path: str
     strategy: str
@@ -71,7 +71,7 @@ Tree: TypeAlias = ActorTree | GroupTree
 
 
 def actors(tree: Tree) -> Iterator[ActorTree]:
-    """All actors of a tree, parents before children."""
+    """Yield all actors, parents before children."""
     if isinstance(tree, ActorTree):
         yield tree
     for child in tree.children:
@@ -79,7 +79,7 @@ def actors(tree: Tree) -> Iterator[ActorTree]:
 
 
 def render(tree: Tree) -> str:
-    """Render the tree as text, one actor per line."""
+    """Format the tree, one actor per line."""
     return "\n".join(_lines(tree, 0))
 
 

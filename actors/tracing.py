@@ -1,4 +1,4 @@
-"""The trace log: its records, its file format, and how to write and read files.
+"""The public tracing API: the trace log, its records, and file readers and writers.
 
 `docs/traces.md` says how to record and read a trace. In a test:
 
@@ -42,6 +42,6 @@ __all__ = [
 
 
 def explain_calls(paths: Iterable[str | Path], chains: Iterable[int]) -> dict[int, str]:
-    """Return why each call has failed and where its time went, by these trace files."""
+    """Explain each call's failure and latency from these trace files."""
     calls = calls_in(files_as_source(paths, []), chains)
     return {call.chain: printable(explain(call)) for call in calls}

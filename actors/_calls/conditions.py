@@ -1,4 +1,4 @@
-"""What nodes and clients have measured about themselves around the time of a call."""
+"""Interprets the stalls, load and delays that nodes and clients measured around a call."""
 
 import re
 from collections.abc import Iterable
@@ -7,8 +7,8 @@ from typing import Final
 from actors._calls.search import AROUND_S
 from actors._calls.structure import CallEvent
 
-MOST: Final = 0.5  # a condition explains a wait if it holds for this part of it
-ALL: Final = 0.9  # the rest is left for clocks that differ
+MOST: Final = 0.5  # a condition explains a wait if it covers this fraction of it
+ALL: Final = 0.9  # counts as full coverage, allowing for clock skew
 DELAYS: Final = {
     "disk": "its disk took up to {}",
     "journal": "its journal took up to {}",
@@ -21,13 +21,13 @@ WHOLE_MS_FROM_S: Final = 0.01
 
 
 def milliseconds(seconds: float) -> str:
-    """Format a duration with the digits that matter."""
+    """Format a duration in milliseconds, with one decimal below 10 ms."""
     decimals = 0 if seconds >= WHOLE_MS_FROM_S else 1
     return f"{seconds * 1000:.{decimals}f} ms"
 
 
 def _covered_s(notes: Iterable[CallEvent], begin_s: float, end_s: float) -> float:
-    """Return for how much of a time at least one of these notes holds."""
+    """Return how many seconds of an interval these notes cover."""
     covered_s = 0.0
     for each in sorted(notes, key=lambda each: each.begin_s):
         covered_s += max(0.0, min(end_s, each.end_s) - max(begin_s, each.begin_s))
@@ -36,7 +36,7 @@ def _covered_s(notes: Iterable[CallEvent], begin_s: float, end_s: float) -> floa
 
 
 class PlaceConditions:
-    """Reads the notes `Stall`, `Busy` and `Watched` among the holds of a call."""
+    """Queries the `Stall`, `Busy` and `Watched` notes among a call's holds."""
 
     def __init__(self, holds: Iterable[CallEvent]) -> None:
         self._notes: dict[tuple[str, str], list[CallEvent]] = {}
@@ -48,7 +48,7 @@ class PlaceConditions:
         return [each for each in notes if each.begin_s <= end_s and each.end_s >= begin_s]
 
     def busy(self, place: str, begin_s: float, end_s: float) -> str:
-        """Describe a node that was busy for most of a time; empty if it was not."""
+        """Describe a node that was busy for most of an interval; empty if it was not."""
         notes = self._during(place, "Busy", begin_s, end_s)
         busy_s = _covered_s(notes, begin_s, end_s)
         if busy_s <= MOST * (end_s - begin_s):
@@ -58,32 +58,32 @@ class PlaceConditions:
         return "it was busy" if has_worked else "it waited for a core"
 
     def stalled(self, stall: CallEvent) -> str:
-        """Describe a stall. Several timers may have noted it, and the earliest has seen most."""
+        """Describe a stall by its longest report, since several timers may have measured it."""
         span = stall.place, stall.begin_s, stall.end_s
         notes = [stall, *self._during(stall.place, "Stall", stall.begin_s, stall.end_s)]
         took_s = max(each.record.took for each in notes)
         return self.busy(*span) or DELAYS["stall"].format(milliseconds(took_s))
 
     def is_watched(self, place: str, begin_s: float, end_s: float) -> bool:
-        """Whether a node would have noted any delay of its own in a time."""
+        """Whether a node was monitoring its own delays throughout an interval."""
         notes = self._during(place, "Watched", begin_s, end_s)
         return _covered_s(notes, begin_s, end_s) > ALL * (end_s - begin_s)
 
     def unseen_s(self, place: str, begin_s: float, end_s: float) -> float:
-        """Return for how long a watched node may have stalled without noticing it."""
+        """Return the longest stall that a node could have missed during an interval."""
         notes = self._during(place, "Watched", begin_s, end_s)
         unseen_ms = max((each.record.bytes for each in notes), default=0)
         return unseen_ms / 1000
 
     def stall_after(self, place: str, at_s: float, end_s: float) -> str:
-        """Describe a stall that ended with a wait, and may have begun before timers showed it."""
+        """Describe a stall that ended with the wait, and may have begun before it was detected."""
         for each in self._during(place, "Stall", at_s, at_s + self.unseen_s(place, at_s, end_s)):
             if abs(end_s - each.end_s) < MOST * each.record.took:
                 return self.stalled(each)
         return ""
 
     def has_run(self, place: str, begin_s: float, end_s: float) -> bool:
-        """Whether a place had no stall or busy time that could explain a wait, by any clock."""
+        """Whether no stall or busy period at a place can explain a wait, even with clock skew."""
         around = begin_s - AROUND_S, end_s + AROUND_S
         notes = self._during(place, "Stall", *around) + self._during(place, "Busy", *around)
         longest_s = max((each.record.took for each in notes), default=0.0)
@@ -94,7 +94,7 @@ class PlaceConditions:
     def longest_delay(self, place: str, begin_s: float, end_s: float, *, of_requests: bool) -> str:
         """Describe a delay of a node that is long enough to explain a wait; empty if it had none.
 
-        With `of_requests`, the requests that it has coordinated count, too.
+        With `of_requests`, slow requests that it coordinated also count.
         """
         notes = self._during(place, "Watched", begin_s, end_s)
         outcomes = " ".join(each.record.outcome for each in notes)

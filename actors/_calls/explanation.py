@@ -1,9 +1,9 @@
-"""Says why a call has failed, and where its time went.
+"""Explains why a call failed, and where its time went.
 
 Only the critical path counts: from the end of the call back to the answer that it waited for, to
-the sending of that request, and so on. A slow owner that the call did not need is never named.
-Each moment on this path gets the cause that a record shows for it. Without such a record, the text
-only says between which places the time passed and, if it was long, that the cause is unknown.
+the sending of that request, and so on. A slow owner that the call did not need is never named. Each
+moment on this path is attributed to the cause that a record shows. Without such a record, the text
+only says where the time passed and, if it was long, that the cause is unknown.
 """
 
 import itertools
@@ -23,13 +23,13 @@ from actors._calls.structure import (
     PlaceWork,
 )
 
-SAME_S: Final = 2e-6  # wall clocks as floats are no more exact
-PROMPT_S: Final = 0.001  # a step that follows an answer so soon is its effect
-NEXT_ROUND_S: Final = 0.02  # the same for a new round, which no timer begins so soon
-QUICK_S: Final = 0.01  # a shorter time needs no cause, and is of no interest beside an error
+SAME_S: Final = 2e-6  # the precision of wall-clock times as floats
+PROMPT_S: Final = 0.001  # a step this soon after an answer is assumed to be caused by it
+NEXT_ROUND_S: Final = 0.02  # likewise for a new round, which no timer would start this soon
+QUICK_S: Final = 0.01  # shorter times get no "cause unknown", and are omitted next to an error
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
-WAY_MIN_S: Final = 0.1  # in a shorter trip, no timer of a client is due that could show a stall
+WAY_MIN_S: Final = 0.1  # shorter trips are not blamed on the network: a client could miss a stall
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
@@ -47,7 +47,7 @@ WAITS: Final = {
 
 
 class _Leg(NamedTuple):
-    """A time in which a place waited for answers, for something else, or worked itself."""
+    """An interval in which a place waited for answers, waited for something else, or worked."""
 
     begin_s: float
     end_s: float
@@ -72,13 +72,13 @@ def fault_text(fault: CallEvent, length: str = "") -> str:
 
 
 def has_no_cause(part: str) -> bool:
-    """Whether a part of an explanation only says where the time has passed."""
+    """Whether a part of an explanation gives only a location, but no cause."""
     _, _, why = part.rpartition(": ")
     return why.startswith((INSIDE, ROUND_TRIP, NOT_SENT))
 
 
 def explain(call: CallStructure) -> str:
-    """Return one line: the reason of a call's error, if it has one, and where its time went."""
+    """Return one line: the reason for a call's error, if it has one, and where its time went."""
     end = call.end
     if end is None:
         return "the end of this call is not in the trace"
@@ -131,7 +131,7 @@ def _part_text(part: tuple[tuple[str, str], ...], took_s: float, lost_frames: se
 
 
 def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
-    """Name a long stall that a port cannot time, or that may lie behind a wait for other calls."""
+    """Describe a long stall before a node read the call, or while it waited for other calls."""
     is_at_node = end.record.actor.startswith("/")
     waits_for_calls = any(
         event.record.kind == "wait" and event.record.type not in WAITS for event in call.events
@@ -155,7 +155,7 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
 
 
 def _meanwhile(call: CallStructure, end: CallEvent, line: str) -> str:
-    """Name the faults around a failed call: nodes send nothing to owners that they cannot reach."""
+    """List the faults active when a call failed, since nodes do not contact unreachable owners."""
     if end.record.outcome not in {"timeout", "unavailable"}:
         return ""
     places = {each.place for each in call.works.values()}
@@ -176,7 +176,7 @@ def _covers(span: CallEvent | _Leg, at_s: float) -> bool:
 
 
 def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
-    """Yield the times from a first sending to the next answer, which may never come."""
+    """Yield each interval from a send to the next answer, ending at infinity if there is none."""
     answered_s = -math.inf
     for send in exchange.sends:
         if send.end_s >= answered_s:
@@ -186,7 +186,7 @@ def _trips(exchange: PeerExchange) -> Iterator[_Leg]:
 
 
 def _legs(work: PlaceWork) -> Iterator[_Leg]:
-    """Yield the critical path through the work of one place; of two legs, the first one counts."""
+    """Yield the legs of one place's critical path. Where legs overlap, the first takes priority."""
     waits = [
         _Leg(event.begin_s, event.end_s, (), event)
         for event in work.events
@@ -198,7 +198,7 @@ def _legs(work: PlaceWork) -> Iterator[_Leg]:
         for event in work.events
         if event.is_end
     ]
-    has_end = bool(spans)  # without it, a gap may lie between two executions of a repeated request
+    has_end = bool(spans)  # otherwise a gap may just separate two runs of a retried request
     if trips and not has_end:
         spans = [(work.begin_s, max(each.end_s for each in trips + waits), False)]
     for begin_s, end_s, is_ok in spans:
@@ -230,7 +230,7 @@ def _is_failed_hedge(later: PeerExchange, earlier: PeerExchange) -> bool:
 
 
 def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
-    """Return what a place waited for until it took a step."""
+    """Return the leg that a place was waiting for before its step at `at_s`."""
     begun = [each for each in legs if each.begin_s < at_s - SAME_S]
     no_leg = _Leg(-math.inf, -math.inf)
     newest = max(begun, key=lambda leg: leg.begin_s, default=no_leg)
@@ -238,7 +238,7 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
     last_ended = max(ended, key=lambda leg: (leg.end_s, leg.begin_s), default=no_leg)
     if last_ended.end_s >= at_s - SAME_S:
         return last_ended
-    # Stragglers of earlier rounds hold up nothing.
+    # Stragglers from earlier rounds do not delay the call.
     unanswered = [
         each
         for each in begun
@@ -260,7 +260,7 @@ def _leg_before(at_s: float, legs: list[_Leg], prompt_s: float) -> _Leg:
 
 
 class _CriticalPath:
-    """Finds what a call waited for at any time; that changes only at its `moments`."""
+    """Finds what a call was waiting for at a given time. This changes only at `moments`."""
 
     def __init__(self, call: CallStructure) -> None:
         self._holds = call.holds
@@ -302,7 +302,7 @@ class _CriticalPath:
             ]
         blames = []
         for exchange in leg.exchanges:
-            # While the answer is under way, work on a repeat of the request holds up nothing.
+            # While the answer is in transit, work on a duplicate request does not delay the call.
             is_answered = any(
                 _covers(fault, at_s)
                 and fault.place.startswith(f"{exchange.peer}>")
@@ -352,7 +352,7 @@ class _CriticalPath:
         return _Blame(peer, silence or _why_unknown(exchange))
 
     def _by_exclusion(self, exchange: PeerExchange, leg: _Leg) -> _Blame:
-        """Blame the way to a watched peer, if neither end has had a delay that is long enough."""
+        """Blame the network if the peer was monitored and neither end had a long enough delay."""
         peer = exchange.peer
         first = exchange.sends[0]
         span = leg.begin_s, leg.end_s
@@ -371,7 +371,7 @@ class _CriticalPath:
         return _Blame(peer, f"{ROUND_TRIP} {first.place}")
 
     def _holds_at(self, place: str, at_s: float, until_s: float = -math.inf) -> list[CallEvent]:
-        """Return the holds at a moment. One that ended long before the wait has not caused it."""
+        """Return the holds at `at_s`, except those that ended too long before `until_s`."""
         return [
             each
             for each in self._holds
@@ -413,7 +413,7 @@ class _CriticalPath:
 
 
 def _contended_until(work: PlaceWork) -> float:
-    """Return the end of the last wait for a key. The attempts before it were lost to rivals."""
+    """Return when the last contention wait ended. Earlier attempts lost to competing writes."""
     waits = (each.end_s for each in work.events if each.record.type == "contention")
     return max(waits, default=-math.inf)
 

@@ -1,7 +1,7 @@
-"""Finds the readers and handlers that have worked on one call, or on what it has led to.
+"""Finds the connection readers and handlers that worked on one call, or on work that it caused.
 
-Only ids decide what belongs to it, never nearness in time. A message counts if a hop names it
-(`_hops`), if it has the chain, or if its handler has made a record about the call.
+Records are matched by id, never by time. A message is included if a hop names it (`_hops`), if it
+has the call's trace id, or if its handler wrote a record about the call.
 """
 
 import itertools
@@ -35,7 +35,7 @@ from actors._trace_files.entries import RECORD, Entry
 from actors._trace_files.writer import DROPPED
 
 PASSES_MAX: Final = 20
-TRIP_MIN_S: Final = 2e-5  # keeps an arrival behind the handler of the link that has sent it
+TRIP_MIN_S: Final = 2e-5  # sorts an arrival after the link handler that sent it
 READER: Final = "(reader)"
 NETWORK: Final = "(network)"
 UNHANDLED: Final = "not handled in this trace"
@@ -58,12 +58,12 @@ class HandlerStep:
 
     Attributes:
         at_s: When it began, on the wall clock.
-        node: The node or client on whose clock that is.
+        node: The node or client whose clock gave that time.
         actor: The path of the actor, `READER`, `NETWORK`, or empty.
         message: The type of the message.
-        waited_s: In the mailbox, or for the reader's turn; None if that does not apply.
-        took_s: In the handler or reader; likewise.
-        about: What the message carried of this call.
+        waited_s: Time in the mailbox, or waiting for the reader's turn; None if not applicable.
+        took_s: Time in the handler or reader; None if not applicable.
+        about: The parts of this call that the message carried.
         ending: Empty, unless the message was lost or its handler failed.
     """
 
@@ -86,7 +86,7 @@ class HandlerSteps:
 
 
 def handlers_of(source: Source, chain: int) -> HandlerSteps:
-    """Return the steps of a chain. The source has to include hops."""
+    """Return the steps for a trace id. The source must include hops."""
     subjects = _Subjects(chain)
     for _ in range(PASSES_MAX):  # a link may be recorded after the records that it leads to
         known = subjects.count
@@ -104,10 +104,10 @@ def handlers_of(source: Source, chain: int) -> HandlerSteps:
 
 
 class _Subjects:
-    """The ids that a chain leads to.
+    """The ids of the requests and rounds that a call causes.
 
-    A round may take the keys of other requests to other nodes. So it counts only together with a
-    node to which it has taken this one.
+    A round may also carry other requests' keys to other nodes. It is therefore matched only
+    together with a node to which it carried this request.
     """
 
     def __init__(self, chain: int) -> None:
@@ -120,7 +120,7 @@ class _Subjects:
         return len(self._anywhere) + len(self._rounds)
 
     def include(self, node: str, record: Record) -> bool:
-        """Whether a record is about one of them."""
+        """Whether a record is about one of these ids."""
         subject = subject_of(record)
         if subject in self._anywhere:
             return True
@@ -128,7 +128,7 @@ class _Subjects:
         return any((subject, place) in self._rounds for place in places)
 
     def follow(self, node: str, record: Record) -> None:
-        """Add what an included record leads to."""
+        """Add the id that an included record links to."""
         kind = record[KIND]
         link = record[MESSAGE_ID]
         if self.count >= RECORDS_MAX:
@@ -166,7 +166,7 @@ class _Crossings:
         times[way] = min(times.get(way, sighting), sighting)
 
     def shifts(self) -> dict[str, float]:
-        """Return the least delay for each clock by which nothing arrives before it has left."""
+        """Return the smallest offset for each clock so that nothing arrives before it was sent."""
         trips = [(self._sent[way], end) for way, end in self._arrived.items() if way in self._sent]
         shifts = {place: 0.0 for _, place in itertools.chain(*trips)}
         for _ in range(len(shifts)):
@@ -178,7 +178,7 @@ class _Crossings:
 
 
 class _Search:
-    """One pass through all records."""
+    """Collects a call's steps in one pass over all records."""
 
     def __init__(self, subjects: _Subjects) -> None:
         self.steps: Final = OrderedDict[HandlerStep, None]()
@@ -187,11 +187,11 @@ class _Search:
         self._subjects: Final = subjects
         self._messages: Final[dict[int, HandlerStep]] = {}
         self._in_hand: Final[dict[str, Entry]] = {}
-        """By actor, the delivery of the message that it handles."""
+        """The `deliver` entry of each actor's current message."""
         self._unclaimed: Final[dict[int, Entry]] = {}
-        """By waiting message, the reading that has brought it, if that names no subject."""
+        """For each queued message, the `read` hop that produced it, if that hop has no subject."""
         self._reading: Entry | None = None
-        """Such a reading of the next message."""
+        """The `read` hop without a subject that precedes the next message."""
         self._hops: list[Entry] = []
         """The included hops that name the next message."""
         self._has_caller = False
@@ -236,7 +236,7 @@ class _Search:
             self._on_work(entry, self._in_hand[actor])
 
     def _on_work(self, entry: Entry, delivery: Entry) -> None:
-        """Add the handler that made a record, and a reader that could not tell its subject."""
+        """Add the handler that made a record, and its reader if that had no subject."""
         _, node, record = entry
         if record[SEQ] < delivery[RECORD][SEQ]:
             return  # a sampled file gets the records of a slow call later
@@ -255,7 +255,7 @@ class _Search:
             step.about.append(objection)
 
     def _on_call(self, entry: Entry, place: str) -> None:
-        """Add the begin and the end of the call, once: a client may have told several nodes."""
+        """Add the call's start and end only once, even if the client reported to several nodes."""
         record = entry[RECORD]
         if self._has_caller:
             return
@@ -281,7 +281,7 @@ class _Search:
             self._in_hand[record[ACTOR]] = entry
         elif kind in {"handle", "fail"}:
             self._in_hand.pop(record[ACTOR], None)
-        elif self._hops and record[OUTCOME] != "drop_old":  # that one only makes room
+        elif self._hops and record[OUTCOME] != "drop_old":  # that is about an older message
             if texts := [_text_of(hop) for _, place, hop in self._hops if place == node]:
                 self._step_of(entry).about = list(dict.fromkeys(texts))
             self._hops = []
@@ -305,7 +305,7 @@ class _Search:
 
 
 def _objection_of(record: Record) -> str:
-    """Return why a replica has not done a request; empty if it has, and for other records."""
+    """Return why a replica rejected a request; empty for any other record."""
     is_of_replica = record[CHAIN_ID] and record[CAUSE_ID] and not record[MESSAGE_ID]
     if record[KIND] != "note" or not is_of_replica:
         return ""
@@ -319,7 +319,7 @@ def _step_of_reader(entry: Entry) -> HandlerStep:
 
 
 def _step_of_fault(entry: Entry) -> HandlerStep:
-    """Return a fault at the end that has recorded it; a simulation has a file of its own for it."""
+    """Return a fault's step at the node that recorded it or, in a simulation, at the sender."""
     _, node, record = entry
     ends = record[ACTOR].split(">")
     place = node if node in ends else ends[0]

@@ -1,4 +1,4 @@
-"""Says what each event did to a key, and why a read missed.
+"""Determines what each event did to a key, and why a read missed.
 
 A replica often cannot tell why it has no value: an eviction leaves the same marker as an expiry,
 `clear` leaves ordinary tombstones, and both are purged later. So a miss takes its reason from the

@@ -38,10 +38,10 @@ from actors._trace_files.entries import RECORD, Entry, Filter, entries_of
 from actors._trace_files.reader import TraceReader
 
 Source: TypeAlias = Callable[[], Iterable[Entry]]
-"""Returns all entries from the start; those of each node are in order."""
+"""Returns all entries afresh on each call. Each node's entries are in order."""
 
-RECORDS_MAX: Final = 20_000  # of one call that are kept; further ones are only counted
-HOLDS_MAX: Final = 2_000  # around one call
+RECORDS_MAX: Final = 20_000  # records kept per call; the rest are only counted
+HOLDS_MAX: Final = 2_000  # holds kept per call
 PASSES_MAX: Final = 10
 AROUND_S: Final = 0.2  # a hold may be recorded this long after the records that it delayed
 SILENCE_S: Final = 0.02
@@ -52,7 +52,7 @@ OF_CALLS: Final = LINKS | {"answer", "wait", "fault", "note"}
 
 
 def span_of(entry: Entry) -> tuple[float, float]:
-    """Return the begin and the end of what a record describes, on the wall clock."""
+    """Return the wall-clock start and end of the event that a record describes."""
     wall_s, _, record = entry
     at_s = wall_s - record[WAITED]
     if record[KIND] == "deliver":
@@ -63,11 +63,11 @@ def span_of(entry: Entry) -> tuple[float, float]:
 
 
 def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
-    """Add a note `Silence` wherever the complete trace of one node has a gap."""
+    """Add a `Silence` note wherever the unsampled trace of one node has a gap."""
     last_s = math.inf
     for entry in entries:
         wall_s, node, record = entry
-        if record[KIND] not in {"send", "timer"}:  # which go on in a simulated pause
+        if record[KIND] not in {"send", "timer"}:  # these continue during a simulated pause
             gap_s = wall_s - last_s
             if gap_s >= SILENCE_S and record[ACTOR].startswith("/"):
                 silence = *record[:2], "note", "", 0, 0, 0, 0, "Silence", 0, 0, gap_s, "", 0
@@ -79,7 +79,7 @@ def with_silences(entries: Iterable[Entry]) -> Iterator[Entry]:
 def files_as_source(
     paths: Iterable[str | Path], errors: list[str], *, hops: bool = False, keys: bool = False
 ) -> Source:
-    """Return a source that reads files as far as they are good; each pass adds to `errors`."""
+    """Return a source that reads each file up to any damage. Every pass adds to `errors`."""
     names = list(paths)
 
     def read() -> Iterator[Entry]:
@@ -95,7 +95,7 @@ def files_as_source(
 
 
 def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
-    """Return a source with the ring of a node, and with what it has kept for these chains."""
+    """Return a source with a node's ring buffer and its retained records for these trace ids."""
     ring = trace.raw()
     first = ring[0][SEQ] if ring else math.inf
     kept = trace.kept.records_for(chains)
@@ -106,7 +106,7 @@ def memory_as_source(trace: TraceLog, chains: Iterable[int]) -> Source:
 
 
 def holds_between(source: Source, first_s: float, last_s: float) -> list[Entry]:
-    """Return the holds around a time on the wall clock."""
+    """Return the holds in or near a wall-clock interval."""
     holds = (each for each in source() if is_hold(each[RECORD]))
     return [each for each in holds if _is_near(span_of(each), first_s, last_s)]
 
@@ -162,7 +162,7 @@ def _read(
     found: dict[int, CallRecords],
 ) -> None:
     """Add to `found` the entries of each call, and the delays that were recorded near its span."""
-    in_hand: dict[str, Entry] = {}  # by actor: the batch about whose requests it makes notes
+    in_hand: dict[str, Entry] = {}  # each actor's current batch, to which its notes belong
     for entry in entries:
         record = entry[RECORD]
         if record[KIND] in {"deliver", "handle"}:  # only the first has `waited`
@@ -187,10 +187,10 @@ def _read(
 
 
 def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> list[Entry]:
-    """Return the ends of the slowest calls, or of the last failed ones.
+    """Return the end records of the slowest calls, or of the latest failed ones.
 
-    A request counts as a call unless there is a call that it was a part of. The time in which a
-    pop has waited for an element does not make it slow.
+    A request counts as a call unless it is part of a recorded call. Time that a blocking pop spends
+    waiting for an element is excluded.
     """
 
     def ranked() -> Iterator[tuple[float, Entry]]:
@@ -220,7 +220,7 @@ def worst_calls(source: Source, count: int, wanted: Filter, *, failed: bool) -> 
 
 
 def _drop_parts_of_calls(ends: dict[int, Entry], entries: Iterable[Entry]) -> None:
-    """Remove from `ends`, which is by chain, the requests that were sent as a part of a call."""
+    """Remove the requests that are part of another call from `ends`, which is keyed by trace id."""
     for _, _, record in entries:
         request = record[MESSAGE_ID]
         if record[KIND] not in LINKS or request not in ends:

@@ -1,7 +1,7 @@
-"""The structure of a call: work at one place has exchanges with others, which lead to work there.
+"""Reconstructs a call as a tree of work at each place, linked by requests and their answers.
 
-Clocks often differ by more than a message takes. So the records of each place are moved by the
-least time that puts them between the requests to it and its answers.
+Clock skew often exceeds a message's transit time. Each place's records are therefore shifted by the
+smallest offset that puts them between the requests to it and its answers.
 """
 
 import math
@@ -16,8 +16,8 @@ from actors._trace import TraceRecord
 from actors._trace_files.entries import RECORD, Entry
 
 DEPTH_MAX: Final = 20
-STEP_S: Final = 0.005  # records of one place that are so close belong to one step
-REPORT_LATE_S: Final = 1.0  # how long the report of a client may have been on its way
+STEP_S: Final = 0.005  # records of one place that are this close belong to one step
+REPORT_LATE_S: Final = 1.0  # longest assumed transit time of a client's report
 HALTS: Final = ("paused", "killed", "stopped")
 REQUESTS: Final = frozenset({"ClientRequest", "DirectRead", "DirectWrite"})
 
@@ -35,7 +35,7 @@ class CallEvent:
 
     @classmethod
     def of(cls, entry: Entry) -> "CallEvent":
-        """Read an entry; a node also records for clients, and about the faults of others."""
+        """Convert an entry. Its place may be a client or a fault's target, not the file's node."""
         _, node, fields = entry
         record = TraceRecord(*fields)
         if record.kind == "fault":
@@ -50,7 +50,7 @@ class CallEvent:
 
 @attrs.define(eq=False)
 class PeerExchange:
-    """One request or round between two places, with all its sendings."""
+    """One request or round between two places, including resends."""
 
     id: int
     peer: str
@@ -63,7 +63,7 @@ class PeerExchange:
 
 @attrs.define(eq=False)
 class PlaceWork:
-    """The part of one place in a call, request or round."""
+    """One place's work on a call, request or round."""
 
     place: str
     events: list[CallEvent] = attrs.field(factory=list)
@@ -76,23 +76,23 @@ class PlaceWork:
         return min(each.begin_s for each in self.events + sends)
 
     def add_send(self, send: CallEvent, peer: str) -> None:
-        """Add a sending to the exchange with a peer."""
+        """Add a send or resend to the exchange with a peer."""
         key = send.record.message_id, peer
         self.exchanges.setdefault(key, PeerExchange(*key)).sends.append(send)
 
 
 class CallStructure:
-    """One call.
+    """One call, reconstructed from its records.
 
     Attributes:
         end: Its end at the caller, or else at the coordinator; None if neither is recorded.
-        reason: Why it has failed; empty if it has not, or if no record says why.
+        reason: Why it failed; empty if it succeeded, or if no record says why.
         is_call: False for a chain of plain messages between actors.
-        roots: The work that has this end, then all work that no recorded exchange leads to.
-        holds: The times in which nodes may have done no work.
-        size_bytes: Of the values that its requests or answers carried; 0 unless they were large.
-        exchanges: Those of all places.
-        decisions: Those that nodes have made about it; the call has not waited for them.
+        roots: The work that contains `end`, then any work that no recorded exchange leads to.
+        holds: The periods in which nodes may have been unable to work.
+        size_bytes: The size of the values in its requests or answers; 0 unless they were large.
+        exchanges: The exchanges of all places.
+        decisions: The decisions that nodes made about it. The call did not wait for them.
     """
 
     def __init__(self, chain: int, records: CallRecords) -> None:
@@ -141,7 +141,7 @@ class CallStructure:
         self._assign_halts()
 
     def _assign_halts(self) -> None:
-        """Give each exchange the halts of its peer between the request and the first answer."""
+        """Attach to each exchange its peer's pauses, kills and stops before the first answer."""
         halts = [hold for hold in self.holds if hold.record.outcome.startswith(HALTS)]
         for exchange in self.exchanges:
             sent_s = exchange.sends[0].end_s
@@ -164,11 +164,11 @@ class CallStructure:
     def _sort_in(self, event: CallEvent) -> None:
         """File an event under the faults, the answers, or the work of its place.
 
-        The ids of a note say what it is about; 0 stands for no id.
+        A note's meaning depends on which of its ids are 0:
 
-        * No chain: a replica's answer has arrived. The cause is its round.
-        * No message: work on the round or request that is its cause.
-        * A message other than the chain: that round was sent to the node in `outcome`.
+        * No trace id: a replica's answer arrived. The cause is its round.
+        * No message id: work on the round or request that is its cause.
+        * A message id other than the trace id: that round was sent to the node in `outcome`.
         """
         record = event.record
         end = self.end.record if self.end else None
@@ -213,7 +213,7 @@ class CallStructure:
                     self._connect(peer_work, depth + 1)
 
     def _align_clocks(self) -> None:
-        """Shift the times of all events to the caller's clock; see the module."""
+        """Shift the times of all events to the caller's clock."""
         shifts: dict[str, float] = {}
         unrecorded: dict[str, float] = {}
         for first in self.exchanges:
@@ -231,7 +231,7 @@ class CallStructure:
             event.end_s += shifts.get(event.clock, 0.0)
 
     def _shift_bounds(self, peer: str, shifts: dict[str, float]) -> tuple[float, float]:
-        """Return the least and the most by which the records of a peer may be moved."""
+        """Return the minimum and maximum clock offset that the exchanges with a peer allow."""
         min_s = -math.inf
         max_s = math.inf
         for exchange in self.exchanges:
@@ -271,7 +271,7 @@ def _reason_of(end: CallEvent | None, reasons: list[CallEvent]) -> str:
 
 
 def _sent_s(exchange: PeerExchange) -> float:
-    """Return the time of the first sending that no fault has dropped."""
+    """Return the time of the first send that no fault dropped."""
     drops = [
         each.begin_s
         for each in exchange.faults
@@ -284,7 +284,7 @@ def _sent_s(exchange: PeerExchange) -> float:
 
 
 def _backdate_end(work: PlaceWork) -> None:
-    """Move the end of a request back to when it ended: it is noted after the answer has left."""
+    """Correct a request's end time, which is recorded only after the answer has been sent."""
     arrivals = [each for each in work.events if each.record.type == "ClientRequest"]
     ends = [each for each in work.events if each.is_end and each.record.kind == "note"]
     if len(arrivals) != 1 or len(ends) != 1:
@@ -297,7 +297,7 @@ def _backdate_end(work: PlaceWork) -> None:
 
 
 def _times_at_peer(exchange: PeerExchange) -> tuple[float, float] | None:
-    """Return when a request came and when its answer can have left, on the clock of the peer."""
+    """Return when a request arrived and the earliest time of its answer, on the peer's clock."""
     faults = [each for each in exchange.faults if each.clock == exchange.peer]
     first_by_link = {fault.place: fault for fault in reversed(faults)}
     spans = [(fault.begin_s, fault.end_s) for fault in first_by_link.values()]
@@ -309,10 +309,10 @@ def _times_at_peer(exchange: PeerExchange) -> tuple[float, float] | None:
 
 
 def _done_s(work: PlaceWork) -> float:
-    """Return a time before which a place cannot have answered."""
+    """Return the earliest time at which a place could have answered."""
     first = {(each.record.kind, each.record.type): each for each in reversed(work.events)}
     done_s = work.begin_s
     for event in sorted(first.values(), key=lambda each: each.begin_s):
-        if event.begin_s < done_s + STEP_S:  # later ones may belong to a repeat of the request
+        if event.begin_s < done_s + STEP_S:  # later ones may belong to a resent request
             done_s = max(done_s, event.end_s)
     return done_s

@@ -1,1 +1,1 @@
-"""How a message reaches an actor: references, mailboxes, replies and dead letters."""
+"""Message delivery: references, mailboxes, replies and dead letters."""

@@ -1,10 +1,9 @@
-"""Which actor, if any, the running code belongs to, and which actor waits for which.
+"""Tracks which actor the running code belongs to, and which actors are waiting for each other.
 
-A handler runs in the task of its actor, a helper in a task of its own. `ACTIVE` tells them apart.
-An ask from a handler blocks the actor and counts in the wait-for graph; one from a helper does not.
-A message sent by a helper is caused by the message during which the helper was started, not by the
-one that the actor handles now. Every task of the runtime sets the variable first, because trio
-copies the context of the spawning task.
+`ACTIVE` distinguishes handlers from helper tasks. An ask from a handler blocks the actor and counts
+in the wait-for graph; one from a helper task does not. The cause of a helper task's messages is the
+message that started the task, not the one that the actor is handling now. Every runtime task sets
+`ACTIVE` first, because trio copies the context of the spawning task.
 """
 
 from contextvars import ContextVar
@@ -18,7 +17,7 @@ class Waiter:
     """An actor as a node of the wait-for graph.
 
     Attributes:
-        waiting_on: The actors whose answers its handler waits for.
+        waiting_on: The actors that its handler is asking.
         answered_at: When the last such wait ended.
     """
 
@@ -32,15 +31,16 @@ class Waiter:
 
 @attrs.define(eq=False)
 class Active:
-    """The actor and message that running code works for, if any."""
+    """The actor and message, if any, on whose behalf the current code runs."""
 
     blocks: Waiter | None = None
     """The actor that cannot handle messages while this code waits; None if it blocks none."""
     in_hand: Envelope | None = None
     """The message being handled."""
     cause: int = 0
-    """The id that is recorded as the cause of all messages sent now: that of the message being
-    handled or, while the actor settles, of the last one of its batch. 0: there is none."""
+    """The cause id for messages sent now: the current message or, in `settled`, the batch's last
+    one. 0 if there is none.
+    """
 
 
 NOBODY = Active()
@@ -48,19 +48,19 @@ ACTIVE: ContextVar[Active] = ContextVar("actors_active", default=NOBODY)
 
 
 def origin() -> tuple[int, int]:
-    """The cause and the chain of what the running code sends; 0 for one that it lacks."""
+    """Return the cause id and trace id for messages sent now; each is 0 if there is none."""
     active = ACTIVE.get()
     return active.cause, 0 if active.in_hand is None else active.in_hand[3]
 
 
 def waits_for(asked: Waiter, target: Waiter) -> bool:
-    """Whether `asked` is `target`, or waits for it through any number of handlers.
+    """Whether `asked` is `target`, or is waiting for it, directly or indirectly.
 
-    All actors live in one thread, so the answer is exact; the walk is a few steps, as handlers
+    The result is exact, because all actors run in one thread. The search is short, because handlers
     rarely wait.
     """
     reached = [asked]
-    for hop in reached:  # grows while it is walked
+    for hop in reached:  # the list grows during iteration
         if hop is target:
             return True
         reached.extend(other for other in hop.waiting_on if other not in reached)

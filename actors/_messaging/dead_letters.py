@@ -1,9 +1,8 @@
 """Collects messages that no actor will handle.
 
-These are messages for an ended actor, those still queued when an actor ends, and the one being
-handled at a crash. They are counted by reason (and per actor in its statistics), the last ones are
-kept by reference, and subscribers are called. A refused message is no dead letter, since its sender
-gets that result.
+These are messages sent to a terminated actor, those still queued when it terminates, and the one
+being handled when it crashes. A message rejected by a full mailbox is not a dead letter, because
+its sender is told.
 """
 
 import enum
@@ -22,20 +21,18 @@ class DeadReason(enum.Enum):
     """Why a message will never be handled."""
 
     ENDED = "ended"
-    """It was sent to an actor that has ended."""
+    """Its receiver had already terminated."""
     QUEUED = "queued"
-    """It was waiting when its actor ended."""
+    """It was queued when its receiver terminated."""
     CRASHED = "crashed"
-    """Its handler raised. It is not delivered again: a poison message would crash every
-    incarnation.
-    """
+    """Its handler raised. Redelivery could crash every incarnation."""
     CANCELLED = "cancelled"
-    """Its handler was cancelled: the grace of a stop ran out, or a helper crashed."""
+    """Its handler was cancelled: the grace period expired, or a helper task crashed."""
 
 
 @attrs.frozen
 class DeadLetter:
-    """One message that will never be handled."""
+    """A message that will never be handled."""
 
     at: float
     path: str
@@ -45,11 +42,11 @@ class DeadLetter:
     reason: DeadReason
     error: BaseException | None
     skipped: int = 0
-    """How many dead letters a rate-limited subscriber has missed since the last one."""
+    """Dead letters that a rate-limited subscriber missed before this one."""
 
 
 class DeadLetters:
-    """The dead letters of a system."""
+    """Collects a system's dead letters."""
 
     def __init__(self) -> None:
         self.total = 0
@@ -59,12 +56,12 @@ class DeadLetters:
 
     @property
     def counts(self) -> Mapping[DeadReason, int]:
-        """How many by reason."""
+        """Totals by reason."""
         return dict(self._counts)
 
     @property
     def recent(self) -> tuple[DeadLetter, ...]:
-        """The last ones, oldest first."""
+        """The latest 100, oldest first."""
         return tuple(self._recent)
 
     def add(self, letter: DeadLetter) -> None:
@@ -77,7 +74,7 @@ class DeadLetters:
     def subscribe(
         self, callback: Callable[[DeadLetter], None], *, per_second: float | None = None
     ) -> Callable[[], None]:
-        """Call back for every dead letter, or at most `per_second` times.
+        """Call `callback` for each dead letter, at most `per_second` times a second.
 
         Return a function that unsubscribes.
         """
@@ -88,7 +85,7 @@ class DeadLetters:
 
 @attrs.define(eq=False)
 class _Limited:
-    """Passes on one letter per interval and counts the others, so that a storm fills no log."""
+    """Forwards one dead letter per interval and counts the rest, so that a burst floods no log."""
 
     callback: Callable[[DeadLetter], None]
     interval_s: float

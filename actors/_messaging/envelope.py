@@ -1,9 +1,8 @@
-"""The items that wait in a mailbox: envelopes and control events.
+"""The items in a mailbox: envelopes and control events.
 
-On the user lane every item is an **envelope**, a plain tuple: building one costs a tenth of the
-smallest class, and every message needs one. On the control lane there are envelopes too, and
-three kinds of events that must be judged at the moment they are taken out, because the actor may
-have moved on since they were queued: `Tick`, `FromIncarnation` and `Directive`.
+Every item on the user lane is an **envelope**. It is a plain tuple, which costs a tenth as much to
+create as the smallest class instance. The control lane also holds `Tick`, `FromIncarnation` and
+`Directive` events. These are checked when dequeued, because they may have become stale.
 """
 
 import enum
@@ -19,7 +18,7 @@ Envelope: TypeAlias = tuple[object, int, int, int, float, Reply[Any] | None, int
 
 
 class Directive(enum.Enum):
-    """An order of the runtime to an actor."""
+    """Wakes an actor's loop so that it stops, suspends or calls `settled`."""
 
     STOP = "stop"
     SUSPEND = "suspend"
@@ -28,7 +27,7 @@ class Directive(enum.Enum):
 
 @attrs.frozen
 class Tick:
-    """A timer has fired; void if its key was set or cancelled since."""
+    """A fired timer. It is stale if its key has since been set again or cancelled."""
 
     key: Hashable
     generation: int
@@ -37,9 +36,9 @@ class Tick:
 
 @attrs.frozen
 class FromIncarnation:
-    """A message that an incarnation arranged for itself: the outcome of a helper, or a watch.
+    """A helper task's outcome or a watch notification, addressed to one incarnation.
 
-    It is void if the actor has restarted since, because it belongs to the lost state.
+    It is discarded if the actor has restarted since, because it refers to the lost state.
     """
 
     incarnation: int

@@ -1,8 +1,7 @@
-"""Callbacks of the host: loggers and counters that the runtime calls but does not depend on.
+"""Application callbacks, such as loggers and counters, whose failure must not affect the runtime.
 
-A hook that raises has a bug. It is reported once through the standard logging, with its traceback,
-and not called again, as trio does with its instruments: neither the running actor nor an ordered
-stop may fail because a log line could not be written.
+A callback that raises is logged with its traceback and then disabled, like a trio instrument.
+Neither an actor nor a shutdown may fail because a log line could not be written.
 """
 
 import logging
@@ -28,7 +27,7 @@ class Hook(Generic[T]):
         self._callbacks = [callback for callback in callbacks if callback is not None]
 
     def add(self, callback: Callable[[T], None]) -> Callable[[], None]:
-        """Call this function from now on; return a function that ends this."""
+        """Register a callback, and return a function that removes it."""
         self._callbacks.append(callback)
 
         def remove() -> None:
@@ -41,36 +40,33 @@ class Hook(Generic[T]):
         for callback in tuple(self._callbacks):
             try:
                 callback(value)
-            except Exception:  # noqa: BLE001  # see above: it is reported, with its traceback
+            except Exception:  # noqa: BLE001  # logged, and must not reach the actor
                 self._callbacks.remove(callback)
                 _LOG.exception("the hook %s raised and is not called again", self._name)
 
 
 @attrs.frozen
 class CrashReport:
-    """The details of a crash, reported before the supervisor acts on it."""
+    """A crash, reported before the supervisor reacts."""
 
     path: str
     incarnation: int
     error: BaseException
     message_type: str
-    """The type of the message that was being handled; empty if there was none."""
+    """The current message's type, or empty."""
     chain: int
     records: tuple[TraceRecord, ...]
-    """The last trace records of this actor, oldest first."""
+    """The actor's last trace records, oldest first."""
 
 
 def log_crash(report: CrashReport) -> None:
-    """Log a crash; used if the host has no callback for crashes."""
+    """Log a crash. This is the default for `on_crash`."""
     _LOG.error("%s crashed", report.path, exc_info=report.error)
 
 
 @attrs.frozen
 class SlowHandler:
-    """A handler that blocked its actor for too long.
-
-    If it never waited, it blocked the whole thread.
-    """
+    """A handler that took too long. Unless it awaited, it blocked the whole thread."""
 
     path: str
     type: str

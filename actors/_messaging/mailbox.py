@@ -1,13 +1,12 @@
-"""A bounded lane for users and a control lane that overtakes it, on trio memory channels.
+"""An actor's mailbox: a bounded user lane and a priority control lane, on trio memory channels.
 
-A task cannot wait on two channels at once. So a control message puts a wake token into the user
-channel: one at most, in a place of its own, and only while the owner waits. Both lanes are emptied
-without waiting, which is sixteen times cheaper than one `receive` per message.
+A task cannot wait on two channels at once. If the owner is waiting, a control message therefore
+puts a wake token into the user channel, which reserves one slot for it. Both lanes are drained with
+`receive_nowait`, which is sixteen times cheaper than awaiting each message.
 
-The mailbox belongs to the cell, not to an incarnation: closing the last receiving end would discard
-the queued messages, and these survive a restart. The control lane needs no limit, because its
-messages are few by construction: one stop, one notice per watch, one tick per timer key, one result
-per helper.
+The mailbox belongs to the cell, so queued messages survive a restart. The control lane needs no
+limit, because its messages are few by construction: one stop, one notification per watch, one tick
+per timer key and one result per helper task.
 """
 
 import enum
@@ -25,32 +24,27 @@ MAILBOX_CAPACITY: Final = 1024
 
 
 class Overflow(enum.Enum):
-    """What happens to a message sent to a full mailbox. No policy blocks the sender.
-
-    A sender that may wait, at the edge to a network, uses `Ref.offer`, with any policy.
-    """
+    """The policy for a full mailbox. No policy blocks the sender; to wait, use `Ref.offer`."""
 
     REJECT = "reject"
-    """It is refused: `tell` returns False, `ask` raises. For actors that must shed load early."""
+    """Shed load: `tell` returns False and `ask` raises."""
     DROP_NEW = "drop_new"
-    """As REJECT, but counted as expected: newer messages, or the same again, will come anyway."""
+    """Like REJECT, but counted as dropped. For messages that will be resent or superseded."""
     DROP_OLD = "drop_old"
-    """The oldest waiting message makes room."""
+    """Drop the oldest queued message."""
 
 
 @attrs.frozen(kw_only=True)
 class MailboxSpec:
-    """The capacity limits of an actor's mailbox."""
+    """A mailbox's limits."""
 
     capacity: int = attrs.field(default=MAILBOX_CAPACITY, validator=ge(1))
-    """Messages on the user lane."""
+    """Maximum number of user messages."""
     overflow: Overflow = Overflow.REJECT
     weigh: Callable[[Any], int] | None = None
-    """The weight of a message, usually its bytes; traced as such."""
+    """Returns a message's weight, which is traced as `bytes`."""
     weight_max: int | None = attrs.field(default=None, validator=optional(ge(1)))
-    """The highest sum of weights that may wait. An empty lane always accepts one message, so that
-    one heavier than the limit does not wait for ever.
-    """
+    """Maximum total weight. An empty mailbox accepts one message of any weight."""
 
 
 class _Wake(enum.Enum):
@@ -67,11 +61,11 @@ _ControlLane: TypeAlias = tuple[
 
 
 class Mailbox:
-    """The two lanes of an actor. One owner takes messages; any task may put some, and never waits.
+    """An actor's two message lanes. Only the owner takes messages; putting one never blocks.
 
     Attributes:
-        length: Number of user messages; `control_length` is that of the other lane.
-        waiting: Whether the owner waits for messages, or has not run since one came.
+        length: The number of user messages. `control_length` counts the control lane.
+        waiting: Whether the owner is blocked in `wait`, or was woken but has not run yet.
     """
 
     __slots__ = (
@@ -83,21 +77,21 @@ class Mailbox:
     def __init__(self, spec: MailboxSpec) -> None:
         self.capacity = spec.capacity
         self._weight_max = math.inf if spec.weight_max is None else spec.weight_max
-        # One place more than the capacity, for the wake token.
+        # One extra slot for the wake token.
         self._user_in, self._user_out = trio.open_memory_channel[Envelope | _Wake](
             spec.capacity + 1
         )
         self._control: _ControlLane | None = None
-        """Made when first used, so that an idle client takes less."""
+        """Created on first use, to save memory for each idle client."""
         # Bound once: these two run for every message.
         self._send: Callable[[Envelope], None] = self._user_in.send_nowait
         self._receive: Callable[[], Envelope | _Wake] = self._user_out.receive_nowait
         self._room = trio.lowlevel.ParkingLot()
         self._held: Envelope | None = None  # fetched from the channel, not yet taken
-        self._offers = 0  # senders that wait for room
+        self._offers = 0  # senders waiting for space
         self.waiting = False
         self._wake_queued = False
-        self._refuses = False  # closed or squeezed, in one look
+        self._refuses = False  # `closed or squeezed`, cached for the hot path
         self.closed = False
         self.squeezed = False
         self.length = 0
@@ -106,7 +100,7 @@ class Mailbox:
         self.weight = 0
 
     def put(self, envelope: Envelope) -> bool:
-        """Queue a user message; False if it is full (the caller applies the policy) or closed."""
+        """Queue a user message. Return False if the mailbox is full, squeezed or closed."""
         length = self.length
         if self._refuses or (
             length and (length >= self.capacity or self.weight + envelope[6] > self._weight_max)
@@ -120,15 +114,15 @@ class Mailbox:
         return True
 
     def put_newest(self, envelope: Envelope) -> list[Envelope]:
-        """Queue a user message and return the oldest ones, taken out to make room for it.
+        """Queue a user message, and return the oldest ones that were dropped to make room.
 
-        Not for a squeezed mailbox, in which no room can be made.
+        The mailbox must not be squeezed, because dropping messages would not help.
         """
         dropped: list[Envelope] = []
         while not self.put(envelope):
             if self._held is None and not self._user_out.statistics().current_buffer_used:
-                # The one message there is has been handed to the waiting owner, which has not run
-                # yet: it cannot be taken back, and has left the channel, so there is a place.
+                # The only message was passed directly to the waiting owner, which has not run
+                # yet. It cannot be dropped, but it has left the channel, so a slot is free.
                 self.length -= 1
                 self.put(envelope)
                 self.length += 1
@@ -157,7 +151,7 @@ class Mailbox:
             self._user_in.send_nowait(WAKE)
 
     def take(self) -> ControlItem | None:
-        """The next item, control messages first; None if nothing waits."""
+        """Dequeue the next item, control lane first. Return None if both lanes are empty."""
         if self.control_length:
             assert self._control is not None, "it holds so many"
             self.control_length -= 1
@@ -181,7 +175,7 @@ class Mailbox:
         return envelope
 
     def oldest_sent_at(self) -> float:
-        """When the oldest message was sent; infinite without one, or if the owner is waking up."""
+        """Return the oldest message's send time; infinity if empty or the owner is waking up."""
         if self.waiting:
             return math.inf
         while self.length and self._held is None:  # channels cannot be peeked at
@@ -199,10 +193,9 @@ class Mailbox:
         return oldest
 
     async def wait(self) -> None:
-        """Wait until something may be there to take; always a checkpoint.
+        """Wait until an item may be available. This is always a trio checkpoint.
 
-        An item handed over by the channel is held, so that a cancel in the same instant loses
-        nothing.
+        The received item is stored in `_held`, so that a simultaneous cancellation cannot lose it.
         """
         if self.length or self.control_length:
             await trio.lowlevel.checkpoint()
@@ -226,15 +219,12 @@ class Mailbox:
             self._offers -= 1
 
     def pass_room_on(self) -> None:
-        """Wake the next waiting sender: one message taken may leave room for several."""
+        """Wake the next waiting sender: removing one heavy message may make room for several."""
         if self._offers and self.length < self.capacity:
             self._room.unpark()
 
     def squeeze(self) -> None:
-        """Accept no more user messages, as if full, until released.
-
-        Waiting ones are still handled.
-        """
+        """Reject new user messages as if full, until `release`. Queued ones are still handled."""
         self.squeezed = self._refuses = True
 
     def release(self) -> None:
@@ -244,7 +234,7 @@ class Mailbox:
         self._room.unpark_all()
 
     def close(self) -> list[ControlItem]:
-        """Close both lanes for good and return the messages still in them, in order of taking."""
+        """Close both lanes permanently, and return the remaining items in dequeue order."""
         left: list[ControlItem] = []
         while (item := self.take()) is not None:
             left.append(item)

@@ -1,12 +1,11 @@
-"""References, the only way to reach an actor, and the recipients behind them.
+"""Actor references, and the `Recipient` that implements delivery for them.
 
-`tell` never waits, so two actors with full mailboxes cannot block each other. `ask` waits for an
-answer and ends in one of five ways: a value, `AskFailed`, `ActorStopped`, `AskTimeout` or
-`AskCycle`. `offer` waits for room. It is for the edge to a network, where the socket passes the
-backpressure on, and is refused inside handlers.
+`tell` never waits, so two actors with full mailboxes cannot block each other. `ask` returns a value
+or raises `AskFailed`, `ActorStopped`, `AskTimeout` or `AskCycle`. `offer` waits for space. It is
+meant for network readers, whose socket propagates the backpressure, and raises in handlers.
 
-A reference leads to a `Recipient`: an actor as its senders see it, with its mailbox, its records
-and its watchers. A `Cell` is a recipient with a life cycle, which does not matter here.
+A `Recipient` is the part of an actor that senders need: its mailbox, trace records and watchers.
+`Cell` extends it with the lifecycle.
 """
 
 from collections.abc import Callable
@@ -32,10 +31,10 @@ ASK_TIMEOUT_S: Final = 5.0
 
 
 class Ref(Generic[M_contra]):
-    """A reference to one actor, valid through all its restarts. There is one per actor.
+    """An actor's unique reference, valid across restarts.
 
-    Each sending records its cause in the trace. Unless `cause` names another one, that is the
-    message that the sender handles; in `Behaviour.settled`, the last one that it has handled.
+    `chain` is the trace id. `cause` defaults to the sender's current message or, in
+    `Behaviour.settled`, its last one.
     """
 
     __slots__ = ("_recipient", "path")
@@ -48,20 +47,18 @@ class Ref(Generic[M_contra]):
         return f"Ref({self.path})"
 
     def tell(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
-        """Send a message without waiting, and return whether it was accepted.
+        """Send a message without waiting.
 
-        False if the mailbox refused it, or the actor has ended (then it is a dead letter).
+        Return False if the mailbox rejects it, or if the actor has terminated (a dead letter).
         """
         return self._recipient.post(message, cause, chain)
 
     def hand_over(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
-        """Send a message; an idle actor that promises `never_waits` handles it at once.
+        """Like `tell`, but an idle `never_waits` actor handles the message immediately.
 
-        The handler then runs in the task of the caller, which saves a pass of the event loop. All
-        else is as with `tell`: the actor handles one message at a time, in the order of sending,
-        with traces, and a crash does not affect the caller. Use it where messages come in from
-        outside, and in `settled`, when no message is half handled. If the caller is an actor that
-        is handling a message, this is a plain `tell`.
+        The handler runs in the caller's task, which saves an event loop iteration. Ordering,
+        tracing and crash isolation are unchanged. Use it for external input and in `settled`;
+        inside a handler, it is a plain `tell`.
         """
         recipient, active = self._recipient, ACTIVE.get()
         is_at_work = active.in_hand is not None and active.blocks is not None
@@ -74,10 +71,7 @@ class Ref(Generic[M_contra]):
         return True
 
     def tell_control(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> bool:
-        """Send on the control lane, which overtakes all user messages and has no limit.
-
-        Only for messages that are few by their nature, such as one notice per rare event.
-        """
+        """Send on the unbounded control lane, ahead of user messages. Use only for rare events."""
         return self._recipient.post_control(message, cause or ACTIVE.get().cause, chain)
 
     async def ask(
@@ -88,13 +82,11 @@ class Ref(Generic[M_contra]):
         cause: int = 0,
         chain: int = 0,
     ) -> R:
-        """Send a request and wait for its answer, no longer than any enclosing deadline allows.
+        """Send a request and return its answer. Enclosing trio deadlines also apply.
 
         Raises:
-            AskFailed: The actor failed it, crashed on it, or refused it (`AskRefused`).
-            ActorStopped: The actor has ended, or ended before it answered.
-            AskTimeout: The deadline passed; the request may still be executed.
-            AskCycle: The actor waits for the asking one.
+            AskError: The base of `AskFailed`, `AskRefused`, `ActorStopped`, `AskTimeout` and
+                `AskCycle`.
         """
         asked = self._recipient
         now = asked.trace.clock()
@@ -117,11 +109,11 @@ class Ref(Generic[M_contra]):
             asker.answered_at = asked.trace.clock()
 
     async def offer(self, message: M_contra, *, cause: int = 0, chain: int = 0) -> None:
-        """Send a message, waiting until the mailbox has room.
+        """Wait for mailbox space, then send. For network readers that need backpressure.
 
         Raises:
-            OfferInHandler: When called by a handler.
-            ActorStopped: If the actor has ended.
+            OfferInHandler: If a handler calls it.
+            ActorStopped: If the actor has terminated.
         """
         if ACTIVE.get().blocks is not None:
             raise OfferInHandler(
@@ -146,15 +138,15 @@ class _Watcher:
 
 
 class Recipient(Waiter):
-    """The address of one actor, shared by all its incarnations.
+    """The receiving side of an actor, shared by all its incarnations.
 
     Attributes:
-        incarnation: The number of the last one, from 1.
-        handle_now: Handles a message in the task of the caller, and records it with the given kind;
-            None while the actor cannot. For an idle actor only, see `free`.
-        kept: The asks that its handlers have kept to answer them later, by message id.
-        watching: The actors whose end it waits to hear of; in order, unlike a set.
-        weigh: The function of its `MailboxSpec`.
+        incarnation: The number of the latest incarnation, starting at 1.
+        handle_now: Handles a message in the caller's task, tracing its arrival with the given kind.
+            None while that is impossible. The actor must be idle, so get it through `free`.
+        kept: The reply slots of deferred answers, by message id.
+        watching: The actors that it watches. A dict, to keep the order deterministic.
+        weigh: See `MailboxSpec.weigh`.
     """
 
     __slots__ = (
@@ -191,7 +183,7 @@ class Recipient(Waiter):
     ) -> bool:
         """Put a message on the user lane; return False if it was not accepted.
 
-        A message that is `offered` then stays with its sender, and is not counted as refused.
+        If `offered`, the sender will retry, so the overflow policy does not apply.
         """
         trace, mailbox = self.trace, self.mailbox
         now = trace.clock()
@@ -213,9 +205,9 @@ class Recipient(Waiter):
     def post_control(
         self, message: object, cause: int, chain: int, incarnation: int | None = None
     ) -> bool:
-        """Put a message on the control lane; return False if the actor has ended.
+        """Put a message on the control lane; return False if the actor has terminated.
 
-        If an incarnation arranged it for itself, it is void once that incarnation has ended.
+        With `incarnation`, the message is discarded once that incarnation has ended.
         """
         trace = self.trace
         envelope = (message, trace.new_id(), cause, chain, trace.clock(), None, 0)
@@ -231,8 +223,7 @@ class Recipient(Waiter):
     def free(self) -> HandleNow | None:
         """Return `handle_now` if the actor is idle, else None.
 
-        An actor that was told to stop or suspend has that order on its control lane, so it is not
-        idle.
+        A pending stop or suspension is queued on the control lane, so it counts as not idle.
         """
         mailbox = self.mailbox
         if mailbox.waiting and not (mailbox.length or mailbox.control_length or mailbox.squeezed):
@@ -240,7 +231,7 @@ class Recipient(Waiter):
         return None
 
     def _not_accepted(self, envelope: Envelope) -> bool:
-        """Handle a message for a full or closed mailbox; return whether it is queued after all."""
+        """Handle a message for a full or closed mailbox; return whether it was still queued."""
         if self.mailbox.closed:
             self.dead_letter(envelope, DeadReason.ENDED)
             return False
@@ -280,7 +271,7 @@ class Recipient(Waiter):
     def record(
         self, kind: str, envelope: Envelope, *, waited: float = 0.0, outcome: str = ""
     ) -> None:
-        """Trace something that happened to a message of this actor."""
+        """Trace an event for one of this actor's messages."""
         message, message_id, cause, chain, _, _, weight = envelope
         self.note(
             kind, type(message).__name__, message_id, cause, chain,
@@ -300,7 +291,7 @@ class Recipient(Waiter):
         outcome: str = "",
         size: int = 0,
     ) -> None:
-        """Trace something that happened to this actor."""
+        """Append a trace record for this actor."""
         trace = self.trace
         trace.append((
             trace.next_seq(), trace.clock(), kind, self.path, self.incarnation, message_id, cause,
@@ -308,7 +299,7 @@ class Recipient(Waiter):
         ))  # fmt: skip
 
     def ask_ended(self, reply: Reply[Any], kind: str, outcome: str) -> None:
-        """Record that an ask of this actor has ended, or got a late answer."""
+        """Trace the end of an ask sent to this actor, or a late answer to it."""
         self.kept.pop(reply.message_id, None)
         self.late_replies += kind == "late"
         waited = self.trace.clock() - reply.asked_at
@@ -320,22 +311,22 @@ class Recipient(Waiter):
     # Watching.
 
     def watch(self, target: "Recipient", message: object, cause: int, chain: int) -> None:
-        """Get a message when another actor has ended; at once if it has."""
+        """Deliver `message` to this actor when `target` terminates, or now if it already has."""
         watcher = _Watcher(self, self.incarnation, message, cause, chain)
         if target.mailbox.closed:
             target.tell_end(watcher)
         else:
             self.watching[target] = None
-            target._watchers.append(watcher)  # noqa: SLF001  # of the same class
+            target._watchers.append(watcher)  # noqa: SLF001  # same class
 
     def watch_nobody(self) -> None:
-        """End all watches, because the incarnation that set them has ended."""
+        """Cancel all watches, when the incarnation that set them ends."""
         for target in self.watching:
             target._watchers = [each for each in target._watchers if each.by is not self]  # noqa: SLF001
         self.watching.clear()
 
     def close(self) -> None:
-        """End for good: turn waiting messages into dead letters and notify the watchers."""
+        """Terminate: turn queued messages into dead letters and notify the watchers."""
         for item in self.mailbox.close():
             if isinstance(item, tuple):
                 self.dead_letter(item, DeadReason.QUEUED)
@@ -345,7 +336,7 @@ class Recipient(Waiter):
             self.tell_end(watcher)
 
     def tell_end(self, watcher: _Watcher) -> None:
-        """Notify a watcher that this actor has ended."""
+        """Notify a watcher that this actor has terminated."""
         by, cause, chain = watcher.by, watcher.cause, watcher.chain
         self.note("watch", cause=cause, chain=chain, outcome=by.path)
         by.post_control(watcher.message, cause, chain, watcher.incarnation)

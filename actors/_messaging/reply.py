@@ -1,8 +1,8 @@
-"""The reply slot of an ask: it takes one answer at most, and ends exactly once.
+"""The reply slot of an ask, which accepts at most one answer and completes exactly once.
 
-Late and second answers are counted and traced, but never raised: a server must not crash because
-its client was impatient, as it would with a reply channel of size one. The slot is an `Event` and a
-value, for a twentieth of the price of a channel.
+Late and duplicate answers are counted and traced, but do not raise: an actor must not crash because
+its caller timed out. The slot is an `Event` and a value, which costs a twentieth as much as a
+channel.
 """
 
 from collections.abc import Callable
@@ -18,10 +18,7 @@ R_co = TypeVar("R_co", covariant=True)
 
 
 class Request(Generic[R]):
-    """Base of messages that are asked; `R` is the type of the answer.
-
-    It has no content: type checkers take the result type of `ref.ask(message)` from it.
-    """
+    """Base class of messages for `ask`. `R` gives type checkers the answer's type."""
 
     __slots__ = ()
 
@@ -31,22 +28,21 @@ class Request(Generic[R]):
 
 
 class Askable(Protocol[M_co, R_co]):
-    """For annotations: a `Request` that is a message of type `M` and has an answer of type `R`.
+    """The annotation for a `Request` of type `M` with an answer of type `R`.
 
-    It lets type checkers reject a request that the actor does not accept.
+    Type checkers use it to reject unsupported requests.
     """
 
     def _with_answer(self) -> tuple[M_co, R_co]: ...
 
 
 class Reply(Generic[R]):
-    """The answer to one ask, to be given now or kept for later (`Context.answer_later`).
+    """The reply slot that `Context.answer_later` returns.
 
     Attributes:
-        deadline: When the asker gives up, in seconds on the trio clock.
-        open: Whether the asker still waits for an answer.
-        answered: Whether an answer was given, even if it came too late.
-        taken: Whether the handler has kept it.
+        deadline: When the asker times out, on the trio clock.
+        open: Whether the asker is still waiting.
+        answered: Whether it was answered, even too late.
     """
 
     __slots__ = (
@@ -63,7 +59,7 @@ class Reply(Generic[R]):
     ) -> None:
         """Create the slot.
 
-        `tell` is called with the kind and outcome of its end, and of each late answer.
+        `tell` gets the trace kind and outcome when the ask completes, and for each late answer.
         """
         self._path = path
         self._event = trio.Event()
@@ -73,33 +69,33 @@ class Reply(Generic[R]):
         self.asked_at = asked_at
         self.deadline = deadline
         self.open = True
-        self.answered = self.taken = False
+        self.answered = self.taken = False  # `taken`: the handler deferred the answer
         self.message_id = self.chain = 0
         self.type_name = ""
 
     def send(self, value: R) -> bool:
-        """Answer. Returns False if the asker has stopped waiting, or an answer was given before."""
+        """Send the answer. Return False if the asker has given up or was already answered."""
         return self._settle("ok" if self.open else "value", value, None)
 
     def fail(self, error: BaseException) -> bool:
-        """Answer with a failure: the asker gets `AskFailed` with `error` as its cause."""
+        """Make the asker raise `AskFailed`, caused by `error`."""
         return self.end(AskFailed(self._path, error), "failed")
 
     def end(self, error: AskError, outcome: str) -> bool:
-        """End the ask with an error of the runtime, raised at the asker as it is."""
+        """Make the asker raise `error` itself, without wrapping it."""
         return self._settle(outcome, None, error)
 
     def stop(self, error: BaseException | None = None) -> bool:
-        """End the ask because the actor ends, or has failed with an error."""
+        """Fail the ask because the actor has stopped, or has crashed with `error`."""
         if error is not None:
             return self.fail(error)
         return self.end(ActorStopped(self._path), "stopped")
 
     async def wait(self) -> R:
-        """Wait for the end of the ask.
+        """Wait for the answer and return it.
 
         Raises:
-            AskError: The ask ended without a value, in one of the four other ways.
+            AskError: If the ask failed or timed out.
         """
         try:
             with trio.CancelScope(deadline=self.deadline):
@@ -109,7 +105,7 @@ class Reply(Generic[R]):
                 self._abandon()
         if self._error is not None:
             raise self._error
-        return self._value  # type: ignore[return-value]  # settled without error: it is an R
+        return self._value  # type: ignore[return-value]  # without an error, it is an R
 
     def _settle(self, outcome: str, value: R | None, error: AskError | None) -> bool:
         self.answered = True
@@ -122,7 +118,7 @@ class Reply(Generic[R]):
         return True
 
     def _abandon(self) -> None:
-        """Close the slot, so that later answers do not arrive (Erlang's process alias)."""
+        """Close the slot so that later answers are discarded, like a process alias in Erlang."""
         now = trio.current_time()
         self.open, self._error = False, AskTimeout(self._path, now - self.asked_at)
         self._tell(self, "expire", "timeout" if now >= self.deadline else "cancelled")

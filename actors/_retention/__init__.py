@@ -1,1 +1,1 @@
-"""The records of decisions and of slow and failed calls, which outlast the ring in memory."""
+"""Keeps the records of decisions and of slow and failed calls after the ring buffer drops them."""

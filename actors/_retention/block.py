@@ -1,4 +1,4 @@
-"""Searches a block of records by its columns, so that quick calls cost no Python code."""
+"""Searches a block of records by column, so that no Python loop runs for fast calls."""
 
 from collections.abc import Container, Iterable, Iterator
 from itertools import compress, repeat
@@ -11,7 +11,7 @@ _RARE_KINDS: Final = frozenset({"call", "decision", "fault"})
 
 
 class RecordBlock:
-    """Some records, given as their fields one after the other."""
+    """A block of records, stored as one flat list of fields."""
 
     def __init__(self, fields: list[Any]) -> None:
         self._fields: Final = fields
@@ -22,7 +22,7 @@ class RecordBlock:
         self._chains: Final = fields[CHAIN_ID::WIDTH]
         self._attempts: Final = self._of_kind("attempt")
         self._endings: Final = self._where(map(str.islower, fields[TYPE::WIDTH]))
-        """The ends of requests and calls, and the answers to attempts."""
+        """The rows that end a request or call, or answer an attempt. Their types are lowercase."""
         self._endings.difference_update(self._of_kind("wait"))
 
     def __getitem__(self, row: int) -> Record:
@@ -35,7 +35,7 @@ class RecordBlock:
         return self._where(map(eq, self._kinds, repeat(kind))) if kind in self._kinds else set()
 
     def unusual_rows(self, slow_s: float) -> list[int]:
-        """Return the rows of calls, decisions and faults, and of all that was slow or failed."""
+        """Return the rows of calls, decisions and faults, and of slow or failed operations."""
         rows = self._where(map(ge, self._fields[TOOK::WIDTH], repeat(slow_s)))
         rows |= self._where(map(_RARE_KINDS.__contains__, self._kinds))
         outcomes = map(self._fields[OUTCOME::WIDTH].__getitem__, self._endings)
@@ -43,7 +43,7 @@ class RecordBlock:
         return sorted(rows | (failures - self._of_kind("answer")))
 
     def begun(self) -> dict[int, int]:
-        """Return the ids of the requests that arrived or were sent, each with its chain."""
+        """Return the trace id of each request that arrived or was sent, by request id."""
         rows = self._where(map(eq, self._links, self._chains)) | self._attempts
         links = map(self._links.__getitem__, rows)
         found = dict(zip(links, map(self._chains.__getitem__, rows), strict=True))
@@ -55,7 +55,7 @@ class RecordBlock:
         return set(map(self._causes.__getitem__, self._endings))
 
     def chains_in(self, rows: slice) -> list[int]:
-        """Return the chains of some rows."""
+        """Return the non-zero trace ids in these rows."""
         return list(filter(None, self._chains[rows]))
 
     def attempts_for(self, requests: Container[int]) -> Iterator[Record]:
@@ -64,10 +64,10 @@ class RecordBlock:
         return map(self.__getitem__, compress(self._attempts, map(requests.__contains__, links)))
 
     def links_of(self, chains: Container[int]) -> set[int]:
-        """Return the requests and rounds that these chains lead to."""
+        """Return the requests and rounds that these trace ids link to."""
         return set(compress(self._links, map(chains.__contains__, self._chains))) - {0}
 
     def naming(self, ids: Container[int]) -> Iterator[Record]:
-        """Return the records that have one of these ids as their chain or cause."""
+        """Return the records that have one of these ids as their trace id or cause."""
         flags = map(or_, map(ids.__contains__, self._chains), map(ids.__contains__, self._causes))
         return map(self.__getitem__, compress(self._rows, flags))

@@ -7,27 +7,27 @@ from typing import Final
 from actors._fields import CHAIN_ID, KIND, MESSAGE_ID, Record, subject_of
 from actors._retention.block import RecordBlock
 
-OPEN_MAX: Final = 4_096  # requests; beyond that the oldest are given up
-OPEN_S: Final = 65.0  # no request has a later deadline
-FOLLOWED_MAX: Final = 30_000  # records of all requests together
+OPEN_MAX: Final = 4_096  # open requests to track; the oldest are dropped first
+OPEN_S: Final = 65.0  # upper bound for request timeouts
+FOLLOWED_MAX: Final = 30_000  # total records across all requests
 CALL_RECORDS_MAX: Final = 250
 
 
 class FollowedRequests:
-    """The records of open requests and of wanted chains, with those of their rounds."""
+    """Holds the records of open requests and selected trace ids, including their rounds."""
 
     def __init__(self) -> None:
         self._open: dict[int, tuple[int, float]] = {}
-        """By request: the chain that waits for it, and since when."""
+        """For each open request, its call's trace id and when it was first seen."""
         self._records: dict[int, list[Record]] = {}
         self._senders: dict[int, set[int]] = {}
-        """By request: the chains that have sent it."""
+        """For each request, the trace ids of the calls that sent it."""
         self._count = 0
         self._sweep_at = CALL_RECORDS_MAX
         self._swept_s = 0.0
 
     def add(self, block: RecordBlock, wanted: set[int], now: float) -> None:
-        """Take the records of open requests and of the wanted chains out of a block."""
+        """Collect a block's records for open requests and for the trace ids in `wanted`."""
         begun = block.begun()
         ended = block.ended()
         for request in self._open.keys() & ended:
@@ -65,14 +65,14 @@ class FollowedRequests:
         return any(each[KIND] == "note" and each[MESSAGE_ID] == request for each in records)
 
     def records_of(self, chains: Collection[int]) -> list[Record]:
-        """Return the records of chains, of their senders, and of all that these lead to."""
+        """Return the records of these trace ids, the calls that sent them, and all linked work."""
         senders = [sender for each in chains for sender in self._senders.get(each, ())]
         found = sorted(itertools.chain(*self._reached([*chains, *senders]).values()))
         del found[CALL_RECORDS_MAX // 2 : -CALL_RECORDS_MAX // 2]  # the middle, if too many
         return found
 
     def _reached(self, chains: Iterable[int]) -> dict[int, list[Record]]:
-        """Follow the links of chains, the last one first, up to `FOLLOWED_MAX` records."""
+        """Follow links from these trace ids, last first, up to about `FOLLOWED_MAX` records."""
         reached: dict[int, list[Record]] = {}
         waiting = list(chains)
         count = 0
@@ -85,7 +85,7 @@ class FollowedRequests:
         return reached
 
     def sweep(self, wanted: set[int], now: float) -> None:
-        """Drop all but the open requests and the wanted chains, if the rest is large or old."""
+        """Drop everything but open requests and `wanted`, after enough growth or `OPEN_S`."""
         if self._count + len(self._records) < self._sweep_at and now < self._swept_s + OPEN_S:
             return
         self._swept_s = now

@@ -1,9 +1,9 @@
 """Decides which records of calls a node keeps.
 
-A client reports a slow call a second later, when the rings of busy nodes have long moved on. So no
-node waits to be told. Each keeps what was slow or failed in its own view: calls, requests, waits
-and holds. Its notes `Watched` say how long its longest delays were, so that it is known what the
-absence of a record means. Quick calls displace none of this.
+A client reports a slow call a second later, when a busy node's ring buffer has already overwritten
+it. Each node therefore keeps whatever it saw as slow or failed: calls, requests, waits and holds
+(see `is_hold`). Its `Watched` notes give its longest delays in each interval, so that a missing
+record can be interpreted. Fast calls never displace these records.
 """
 
 import itertools
@@ -40,21 +40,21 @@ from actors._retention.watched import WatchedTimes
 SLOW_S: Final = 0.01
 BLOCK_FIELDS: Final = 512 * WIDTH
 PERIODS: Final = ((60.0, 11, 64 << 10), (3600.0, 24, 32 << 10))
-"""Their seconds, their number, and the bytes that each of `GROUPS` has in one."""
+"""For each tier: a period's length in seconds, the number of periods, and the bytes per group."""
 GROUPS: Final = ("call", "request", "wait", "hold")
 FAILED_BYTES: Final = 256 << 10
 LONG_STALL_S: Final = 0.1
-BESIDE_STALL: Final = 4  # records on each side of a long stall whose chains are kept with it
+BESIDE_STALL: Final = 4  # a long stall is kept with the calls of this many records on each side
 
 
 class KeptCalls:
-    """The kept records of one node; see the module.
+    """Holds one node's retained records.
 
     Attributes:
-        fresh: The fields of the records that are not sifted yet. Writers extend it, and call
-            `on_due` if it then has `due_at` items.
-        on_notable: Takes the records of all that is slow or has failed, some more than once.
-        story: The latest decisions, as far as they are sifted.
+        fresh: The flattened records that `sift` has not yet processed. Writers extend it, and call
+            `on_due` once it has `due_at` items.
+        on_notable: Called with the records of each slow or failed operation. Records may repeat.
+        story: The latest decisions, up to the last `sift`.
     """
 
     def __init__(self) -> None:
@@ -78,7 +78,7 @@ class KeptCalls:
         self._pinned: Final[dict[int, list[bytes]]] = {}
 
     def pin(self, chain: int) -> None:
-        """Keep the records of a chain that ends about now, until `unpin`."""
+        """Keep the records of a call that is just ending, until `unpin`."""
         self._pins[chain] += 1
         self._new_pins.add(chain)
 
@@ -92,12 +92,12 @@ class KeptCalls:
             self._pinned.pop(chain, None)
 
     def wake_at_next_call(self, wake: Callable[[], None]) -> None:
-        """Call a function once, at the next record that has a chain."""
+        """Call `wake` once, at the next record that has a trace id."""
         self._wake = wake
         self.due_at = 0
 
     def on_due(self) -> None:
-        """Wake the waiter of `wake_at_next_call`, and sift a full block."""
+        """Run the callback of `wake_at_next_call` if it is due, and sift a full block."""
         if self._wake is not None and self.fresh and self.fresh[CHAIN_ID - WIDTH]:
             self._wake()
             self._wake = None
@@ -106,21 +106,21 @@ class KeptCalls:
             self.sift()
 
     def take_delays(self) -> str:
-        """Return the longest delays since the last time, as the outcome of a note `Watched`."""
+        """Return and reset the longest delays, formatted as the outcome of a `Watched` note."""
         self.sift()
         delays_s = self._delays_s
         self._delays_s = {}
         return " ".join(f"{name}={took_s * 1000:.0f}" for name, took_s in delays_s.items())
 
     def take_silence_s(self, now: float) -> float:
-        """Return the longest time without a record since the last time."""
+        """Return and reset the longest gap between records."""
         self.sift()
         silence_s = max(self._silence_s, now - self._recorded_at)
         self._silence_s = 0.0
         return silence_s
 
     def sift(self) -> None:
-        """Keep what matters of the fresh records, and drop the rest."""
+        """Retain the notable and pinned records in `fresh`, and discard the rest."""
         if self.fresh:
             block = RecordBlock(self.fresh.copy())
             times = [self._recorded_at, *self.fresh[AT::WIDTH]]
@@ -145,7 +145,7 @@ class KeptCalls:
     def _notable_in(
         self, block: RecordBlock, rows: dict[int, Record]
     ) -> list[tuple[Record, float, list[int]]]:
-        """Return the records to keep, each with its length and the chains to keep with it."""
+        """Return the records to keep, each with its duration and related trace ids."""
         calls = {each[CHAIN_ID] for each in rows.values() if each[KIND] == "call"}
         blocked_s: dict[int, float] = {}
         found = []
@@ -168,7 +168,7 @@ class KeptCalls:
         return found
 
     def _keep(self, record: Record, took_s: float, chains: list[int]) -> None:
-        """Keep a record with those of its chains, if it is among the slowest or is a failure."""
+        """Keep a record and its related records, if it is a failure or among the slowest."""
         group = _group_of(record)
         if group == "hold" and record[TYPE] == "Watched":
             self._watched.add(record)
@@ -193,7 +193,7 @@ class KeptCalls:
                 self._failed_bytes -= ENTRY_BYTES + len(self._failed.popleft())
 
     def records_for(self, chains: Iterable[int]) -> set[Record]:
-        """Return all holds, and at least the kept records that these chains lead to."""
+        """Return all holds and the retained records linked to these trace ids, possibly more."""
         self.sift()
         ids = list(chains)
         found = {*self._watched, *self._followed.records_of(ids)}
@@ -202,7 +202,7 @@ class KeptCalls:
         unread = set(self._failed).union(
             *self._pinned.values(), *itertools.chain(*self._longest.values())
         )
-        for chain in itertools.islice(ids, CALL_RECORDS_MAX):  # grows by the links that are found
+        for chain in itertools.islice(ids, CALL_RECORDS_MAX):  # `ids` grows as links are found
             pattern = msgpack.packb(chain)
             for data in [data for data in unread if pattern in data]:
                 unread.remove(data)
@@ -219,7 +219,7 @@ def _group_of(record: Record) -> str:
 
 
 def _delay_name(record: Record, group: str) -> str:
-    """Return the name of a delay in notes `Watched`; empty if it is none of this node's."""
+    """Return a delay's name in `Watched` notes; empty for calls, which span other nodes."""
     if group == "call":
         return ""
     if record[KIND] == "fault":

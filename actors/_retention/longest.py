@@ -6,11 +6,11 @@ from collections import deque
 from collections.abc import Iterator
 from typing import Final
 
-ENTRY_BYTES: Final = 150  # the memory of an entry beside its data
+ENTRY_BYTES: Final = 150  # memory overhead per entry
 
 
 class LongestEvents:
-    """The longest events of the last periods that had any, in `period_bytes` for each period."""
+    """Holds up to `period_bytes` of the longest events for each recent non-empty period."""
 
     def __init__(self, period_s: float, periods: int, period_bytes: int) -> None:
         self._period_s: Final = period_s
@@ -19,7 +19,7 @@ class LongestEvents:
         self._until = -math.inf
         self._free_bytes = 0
         self._floor_s = -math.inf
-        """The length of the last event that was displaced in this period."""
+        """The duration of the last event that was displaced in this period."""
 
     def __iter__(self) -> Iterator[bytes]:
         return (data for heap in self._heaps for _, data in heap)

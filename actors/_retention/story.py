@@ -1,7 +1,7 @@
-"""Keeps the latest records of a node's story, so that it can be told without trace files.
+"""Keeps the latest records of a node's story, so that it is available without trace files.
 
 Some decisions are recorded every second for hours, such as hints or evictions. Their records are
-added up into one, so that they do not displace the decisions that explain them.
+merged into one, so that they do not displace the decisions that explain them.
 """
 
 from collections.abc import Iterator
@@ -12,29 +12,29 @@ from actors._fields import ACTOR, AT, BYTES, KIND, OUTCOME, STORY_GAP_S, TOOK, T
 RECORDS_MAX: Final = 2_000
 
 _Subject: TypeAlias = tuple[str, str, str]
-"""The actor, the phrase and the peers of a decision."""
+"""The actor, type and peers of a decision."""
 
 
 class KeptStory:
-    """The records of one node's story. In a sum of decisions, `took` is the time that it covers.
+    """One node's story records. In a merged decision, `took` is the time span that it covers.
 
     Attributes:
-        dropped_until: The time of the latest record that had to be dropped; None: none was.
+        dropped_until: The time of the newest dropped record; None if none was dropped.
     """
 
     def __init__(self) -> None:
         self.dropped_until: float | None = None
         self._records: Final[dict[int, Record]] = {}
-        """By a running number, in the order of their last change."""
+        """By sequence number, ordered by last update."""
         self._sums: Final[dict[_Subject, int]] = {}
-        """The number of the latest record of each decision that has amounts."""
+        """The sequence number of the latest record for each decision that has an amount."""
         self._count = 0
 
     def __iter__(self) -> Iterator[Record]:
         return iter(self._records.values())
 
     def add(self, record: Record) -> None:
-        """Keep a record, or add it to the sum that it continues."""
+        """Keep a record, merging it with a recent one for the same decision."""
         self._count += 1
         if record[KIND] == "decision" and record[BYTES]:
             subject = _subject_of(record)

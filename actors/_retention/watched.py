@@ -1,7 +1,8 @@
-"""Keeps the notes `Watched`, without which the way to a node cannot be told from the node.
+"""Keeps `Watched` notes, which are needed to tell network delays from delays inside a node.
 
-A node at work makes one every few seconds, and most name some small delay. So older notes lose
-their small delays, which lets them be joined.
+Each covers `took` seconds. `outcome` lists the node's longest delays, and `bytes` is the longest
+stall, in milliseconds, that it could have missed. An active node writes one every few seconds,
+usually with some small delay. Older notes drop their small delays so that they can be merged.
 """
 
 import itertools
@@ -14,13 +15,13 @@ from actors._fields import AT, BYTES, OUTCOME, TOOK, Record
 
 EXACT_MAX: Final = 1_200
 OLDER_MAX: Final = 3_000
-SMALL_MS: Final = 50  # half of the shortest wait for which a way is blamed
-COARSE_S: Final = 60.0  # older notes share their longest unseen time for so long
-GAP_S: Final = 0.001  # two notes that are so close leave no time out
+SMALL_MS: Final = 50  # half of the shortest wait that is attributed to the network
+COARSE_S: Final = 60.0  # older notes with different `bytes` are merged up to this duration
+GAP_S: Final = 0.001  # notes this close together count as contiguous
 
 
 class WatchedTimes:
-    """The notes `Watched` of one node; see the module."""
+    """One node's `Watched` notes: the recent ones exactly, and older ones merged."""
 
     def __init__(self) -> None:
         self._exact: Final = deque[Record]()
@@ -30,7 +31,7 @@ class WatchedTimes:
         return itertools.chain(self._older, self._exact)
 
     def add(self, note: Record) -> None:
-        """Keep the newest note."""
+        """Add a note, and coarsen the oldest exact one if there are too many."""
         _append(self._exact, note, coarse_s=0.0)
         if len(self._exact) > EXACT_MAX:
             old = self._exact.popleft()
@@ -40,7 +41,7 @@ class WatchedTimes:
 
 
 def _append(notes: deque[Record], note: Record, coarse_s: float) -> None:
-    """Append a note, or join it to the last one if neither names a delay."""
+    """Append a note, or merge it with the last one if they are contiguous and list no delay."""
     last = notes[-1] if notes else None
     if last and not last[OUTCOME] and not note[OUTCOME]:
         added_s = note[AT] - last[AT]

@@ -1,8 +1,8 @@
-"""An alarm: wakes the one task that waits for it, at a time that may be moved meanwhile.
+"""An alarm that wakes one waiting task, at a time that can change while it waits.
 
-On trio's own clock that is a cancel scope that times out. Cancelling a task and catching that costs
-several times as much as waking one. So a clock that can wake tasks by itself offers its own alarms
-(`testing.VirtualClock`): simulated clusters do little else than wait.
+With trio's clock, this is a cancel scope with a deadline. Cancelling a task costs several times as
+much as waking it, and simulated clusters mostly wait. `testing.VirtualClock` therefore provides its
+own alarms.
 """
 
 import math
@@ -12,40 +12,40 @@ import trio
 
 
 class Alarm(Protocol):
-    """An alarm made by `new_alarm`. Times are on the clock of the run.
+    """A movable alarm on the run's clock, from `new_alarm`.
 
     Attributes:
-        due: When it rings, or rang last.
+        due: Its current or last due time.
     """
 
     due: float
 
     def move(self, due: float) -> None:
-        """Change the time for the task that waits now."""
+        """Change the due time of the current `wait`."""
 
     async def wait(self, due: float) -> None:
-        """Return at that time, or at once if it has passed; always a checkpoint."""
+        """Sleep until `due`. Always a trio checkpoint."""
 
 
 class ScopeAlarm:
-    """An alarm for any clock."""
+    """An alarm based on a cancel scope, which works with any clock."""
 
     def __init__(self) -> None:
         self.due = math.inf
         self._scope = trio.CancelScope()
 
     def move(self, due: float) -> None:
-        """Change the time for the task that waits now."""
+        """Change the due time of the current `wait`."""
         self.due = self._scope.deadline = due
 
     async def wait(self, due: float) -> None:
-        """Return at that time."""
+        """Sleep until `due`."""
         self.due = due
         with trio.CancelScope(deadline=due) as self._scope:
             await trio.sleep_forever()
 
 
 def new_alarm() -> Alarm:
-    """Create an alarm of this run's clock, or else one that works with any clock."""
+    """Create an alarm, using the clock's own implementation if available."""
     alarm: Alarm = getattr(trio.lowlevel.current_clock(), "alarm", ScopeAlarm)()
     return alarm

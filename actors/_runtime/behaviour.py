@@ -1,8 +1,8 @@
-"""What users of the runtime write or declare: behaviours, children and groups.
+"""The classes with which users define actors and supervision trees.
 
-A behaviour is the replaceable half of an actor: its factory builds it anew for every incarnation,
-while the cell keeps name, mailbox and counters. The factory must create all state of the behaviour.
-If it reused an object, such as a dict from outside, corrupted state would survive the restart.
+Each incarnation gets a new behaviour from the factory, while the cell keeps the path, mailbox and
+counters. The factory must create all of the behaviour's state: corruption in a reused object, such
+as a shared dict, would survive the restart.
 """
 
 from collections.abc import Awaitable, Callable
@@ -28,10 +28,10 @@ HOW_TO_ANSWER: Final = "to answer a message, call ctx.answer(message, value)"
 
 @attrs.frozen(kw_only=True)
 class RestartLimits:
-    """How often the children of a group may crash before the group gives up."""
+    """A group's restart limits."""
 
     intensity: int = attrs.field(default=INTENSITY, validator=ge(0))
-    """Restarts within period_s; one more is too many."""
+    """Maximum restarts within `period_s`."""
     period_s: float = attrs.field(default=PERIOD_S, validator=gt(0.0))
     backoff: Backoff = attrs.field(factory=Backoff)
 
@@ -39,48 +39,47 @@ class RestartLimits:
 class Behaviour(Generic[M]):
     """An actor's code and state for one incarnation.
 
-    All methods run in the actor's own task, unless it promises `never_waits`.
+    Methods run in the actor's task, except as `never_waits` allows.
     """
 
     child_limits: ClassVar[RestartLimits] = RestartLimits()
-    """How often the children started with `Context.start_child` may crash."""
+    """Restart limits for `Context.start_child`."""
 
     batch_s: ClassVar[float] = BATCH_S
-    """After so many seconds of handling messages, the actor settles and lets other tasks run."""
+    """Seconds of message handling before the actor calls `settled` and yields."""
 
     never_waits: ClassVar[bool] = False
-    """Promises that `receive` never waits while it handles a message that `Ref.hand_over` delivers.
-    An idle actor can then handle it in the task of the caller. If `settled` has to wait, that is
-    left to the actor's own task.
+    """Declares that `receive` returns None for timer and `Ref.hand_over` messages.
+
+    An idle actor then handles them in the sender's task. If `settled` must wait, it runs in the
+    actor's own task.
     """
 
     async def started(self, ctx: "Context[M]") -> None:
-        """Prepare the actor; messages wait until this returns. An exception is a start failure."""
+        """Initialize the actor before any message is handled. An exception fails the start."""
 
     def receive(self, ctx: "Context[M]", message: M) -> Awaitable[None] | None:
-        """Handle one message: a plain def on hot paths, or an async def.
+        """Handle one message. An exception crashes the incarnation.
 
-        One message at a time: nothing else of this actor runs until it is done. An exception
-        crashes the incarnation.
+        It may be `async def`, but plain `def` is faster. The next message waits until it returns.
         """
         raise NotImplementedError(f"{type(self).__name__} has no receive()")
 
     def settled(self, ctx: "Context[M]") -> Awaitable[None] | None:
-        """Called after a batch of messages, before the actor yields or waits.
+        """Run after each batch of messages, before the actor yields or waits.
 
-        Output gathered by several `receive` calls leaves as one batch from here. Costs nothing
-        unless it is overridden.
+        Override it to send the output of several `receive` calls together. It is free otherwise.
         """
 
     async def stopping(self, ctx: "Context[M]") -> None:
-        """Clean up during an orderly stop, within the grace period.
+        """Clean up during a graceful stop, within the grace period.
 
-        Children have stopped, helpers still run.
+        Children have stopped; helper tasks still run.
         """
 
 
 def awaitable_of(method: str, result: object) -> Awaitable[None]:
-    """Return the result of a behaviour's method if it can be awaited; else name the mistake."""
+    """Return a behaviour method's result if it is awaitable, or raise a helpful `TypeError`."""
     if isawaitable(result):
         return result
     if method in {"started", "stopping"}:
@@ -90,30 +89,30 @@ def awaitable_of(method: str, result: object) -> Awaitable[None]:
 
 @attrs.frozen
 class ChildSpec:
-    """An actor as a child of a group."""
+    """Describes a supervised actor."""
 
     name: str
     factory: Callable[[], Behaviour[Any]]
     restart: Restart = Restart.PERMANENT
     grace_s: float = attrs.field(default=GRACE_S, validator=ge(0.0))
-    """Seconds that an ordered stop waits for the current message and for `stopping`."""
+    """How long a graceful stop waits for the current message and `stopping`."""
     mailbox: MailboxSpec = attrs.field(factory=MailboxSpec)
     start_timeout_s: float = attrs.field(default=START_TIMEOUT_S, validator=gt(0.0))
-    """How long `started` may take; longer is a start failure."""
+    """Time limit for `started`."""
 
 
 @attrs.frozen
 class SupervisorSpec:
-    """A group of children, started in order and stopped in reverse order.
+    """A supervised group, started in order and stopped in reverse.
 
-    A name adds a level to the paths below it; an empty one does not.
+    A non-empty name adds a level to its children's paths.
     """
 
     name: str
     children: "tuple[Spec, ...]"
     strategy: Strategy = Strategy.ONE_FOR_ONE
     intensity: int = attrs.field(default=INTENSITY, validator=ge(0))
-    """Restarts within period_s; one more and the group gives up, and its parent decides."""
+    """Maximum restarts within `period_s`. Further failures escalate to the parent."""
     period_s: float = attrs.field(default=PERIOD_S, validator=gt(0.0))
     backoff: Backoff = attrs.field(factory=Backoff)
 

@@ -1,8 +1,8 @@
 """The cell of an actor: the part that survives its restarts.
 
-As a `Recipient` it has the path, the mailbox and the watchers; this class adds the life cycle,
-which its supervisor drives. An `Incarnation` owns all that a crash must wipe out. Messages queued
-for a crashed actor wait in the cell for the next incarnation.
+`Recipient` provides the path, mailbox and watchers. This class adds the lifecycle, which the
+supervisor drives. An `Incarnation` owns everything that a crash must discard. Messages queued for a
+crashed actor stay in the cell for the next incarnation.
 """
 
 import math
@@ -26,22 +26,22 @@ from actors.introspection import ActorTree
 if TYPE_CHECKING:
     from actors._runtime.system import ActorSystem
 
-FLIGHT_RECORDS: Final = 50  # the records of its own that a crash report carries
+FLIGHT_RECORDS: Final = 50  # number of the actor's trace records in a crash report
 DELAY_S: Final = 0.25
 DELAYS_KEPT_S: Final = 30.0
 
 
 class Cell(Recipient):
-    """One actor, from the creation of the system (or `start_child`) to its end.
+    """One actor, from its creation until it terminates.
 
     Attributes:
         current: The running incarnation.
-        gate: The event that it waits for while it is suspended.
-        restart: Which of its exits are followed by a restart.
+        gate: The event that resumes it; None unless it is suspended.
+        restart: Its restart type.
         slow_s: The duration in seconds beyond which a handler is reported as slow.
         blocked_at: When its handler or `settled` began to wait; infinite if neither does.
-        frozen_at: When it alone was suspended; infinite if it is not.
-        delays_at: When its latest delays ended.
+        frozen_at: When `ActorSystem.suspend` suspended it; infinite otherwise.
+        delays_at: When its recent stalls of at least `DELAY_S` ended.
     """
 
     __slots__ = (
@@ -70,12 +70,12 @@ class Cell(Recipient):
 
     @property
     def rng(self) -> random.Random:
-        """Its stream of randomness, named by its path; made when first used (2.5 kB)."""
+        """The actor's random generator, seeded by its path. Created lazily, as it takes 2.5 kB."""
         if self._rng is None:
             self._rng = self.system.stream(self.path)
         return self._rng
 
-    # Life: driven by the supervisor.
+    # Lifecycle, driven by the supervisor.
 
     async def incarnate(self, on_ready: Callable[[], None]) -> Exception | None:
         """Run one incarnation; return the error that ended it if it crashed."""
@@ -95,11 +95,11 @@ class Cell(Recipient):
         return incarnation.failure
 
     def step(self, step: LifecycleEvent) -> None:
-        """Advance the life cycle."""
+        """Apply a lifecycle event."""
         self.state = advance(self.state, step)
 
-    def request_stop(self, *, final: bool) -> None:  # noqa: ARG002  # groups need to know
-        """Begin the ordered stop of the running incarnation, if there is one."""
+    def request_stop(self, *, final: bool) -> None:  # noqa: ARG002  # only groups use it
+        """Begin a graceful stop of the running or just launched incarnation."""
         self.resume()
         if self.current is None:
             self._stop_early = True  # launched, but its task has not run yet
@@ -111,7 +111,7 @@ class Cell(Recipient):
         self.crashes += 1
         self.injected_crashes += InjectedCrash.caused(error)
         self.last_error = error
-        envelope = ACTIVE.get().in_hand  # for a helper, the message that it was started for
+        envelope = ACTIVE.get().in_hand  # in a helper task, the message that started it
         outcome = type(error).__name__
         if envelope is None:
             self.note("fail", outcome=outcome)
@@ -129,14 +129,14 @@ class Cell(Recipient):
         )
 
     def restarting(self, delay_s: float) -> None:
-        """Count and trace that another incarnation follows."""
+        """Count and trace a scheduled restart."""
         self.restarts += 1
         self.note("restart", waited=delay_s)
         (record,) = self.trace.last_of(self.path, 1)
         self.trace.kept.story.add(attrs.astuple(record))
 
     def close(self) -> None:
-        """End for good, and free the name."""
+        """Terminate permanently, and free the path."""
         if self.state is not State.ENDED:
             self.step(LifecycleEvent.END)
             super().close()
@@ -176,7 +176,7 @@ class Cell(Recipient):
         return min(self.trace.clock() - since, self._oldest_s())
 
     def introspect(self, *, children: bool = True) -> ActorTree:
-        """Its statistics, and optionally those of its children."""
+        """Return a snapshot of the actor's statistics, optionally with its children."""
         mailbox, current = self.mailbox, self.current
         group = current.group if current and children else None
         return ActorTree(

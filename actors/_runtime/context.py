@@ -1,8 +1,8 @@
-"""The interface of an actor to its runtime, while it handles a message.
+"""The `ctx` argument through which a behaviour uses the runtime.
 
-A context belongs to one incarnation. Messages sent through it carry the cause (the message being
-handled) and the chain (the client request). In a helper task these are the ones of the message
-during which the helper was started.
+A context belongs to one incarnation. Messages sent through it inherit the current message's trace
+id, and record that message as their cause. In a helper task, the current message is the one that
+started the task.
 """
 
 import random
@@ -28,13 +28,13 @@ T = TypeVar("T")
 
 
 class Context(Generic[M_contra]):
-    """The interface of one incarnation of an actor to its runtime.
+    """An incarnation's interface to the runtime.
 
     Attributes:
         path: The actor's path.
         ref: Its reference.
-        incarnation: Its number, from 1.
-        now: Returns the seconds on the trio clock.
+        incarnation: The incarnation's number, from 1.
+        now: Returns the trio clock's time.
     """
 
     __slots__ = (
@@ -53,35 +53,35 @@ class Context(Generic[M_contra]):
 
     @property
     def system(self) -> "ActorSystem":
-        """The system this actor lives in."""
+        """The actor's system."""
         return self._cell.system
 
     @property
     def rng(self) -> random.Random:
-        """This actor's own random stream, named by its path; it continues over restarts."""
+        """A random generator, seeded per path, that survives restarts."""
         return self._cell.rng
 
     @property
     def message_id(self) -> int:
-        """The id of the message being handled; 0 if there is none."""
+        """The current message's id, or 0."""
         envelope = ACTIVE.get().in_hand
         return 0 if envelope is None else envelope[1]
 
     @property
     def chain(self) -> int:
-        """The trace id of the message being handled; 0 if it has none."""
+        """The current message's trace id, or 0."""
         return origin()[1]
 
     # Sending.
 
     def tell(self, ref: Ref[T], message: T, *, chain: int | None = None) -> bool:
-        """Send like `Ref.tell`, with the current trace id unless one is given."""
+        """Like `Ref.tell`, but `chain` defaults to the current trace id."""
         return ref.tell(message, chain=self.chain if chain is None else chain)
 
     async def ask(
         self, ref: Ref[T], request: Askable[T, R], *, timeout_s: float = ASK_TIMEOUT_S
     ) -> R:
-        """Ask like `Ref.ask`, with the trace id, and end no later than the ask being handled."""
+        """Like `Ref.ask`, but keep the current trace id, and the current request's deadline."""
         envelope = ACTIVE.get().in_hand
         if envelope is None:
             return await ref.ask(request, timeout_s=timeout_s)
@@ -93,34 +93,26 @@ class Context(Generic[M_contra]):
     # Answering.
 
     def answer(self, _request: Request[R], value: R, /) -> None:
-        """Answer the request being handled. Type checkers take the type of `value` from it.
-
-        Raises:
-            NotAnAsk: If it was not asked, or was answered.
-        """
+        """Answer the current request. Raises `NotAnAsk` unless an answer is pending."""
         self.reply(value)
 
     def answer_later(self, _request: Request[R], /) -> Reply[R]:
-        """Take the reply slot of the request being handled. Raises as `answer` does.
+        """Defer the answer, and return its reply slot. Raises like `answer`.
 
-        If the incarnation ends before it has answered, the ask ends with it.
+        The ask fails if the incarnation ends first.
         """
         return self.take_reply()
 
     def reply(self, value: object) -> None:
-        """Answer the ask being handled, as `answer` does, but with a value of any type.
-
-        Raises:
-            NotAnAsk: If there is none, or it was answered.
-        """
+        """Like `answer`, without type checking."""
         self._slot().send(value)
 
     def fail(self, error: BaseException) -> None:
-        """Answer the ask being handled with a failure. Raises as `reply` does."""
+        """Fail the current request. Raises like `answer`."""
         self._slot().fail(error)
 
     def take_reply(self) -> Reply[Any]:
-        """Take the reply slot, as `answer_later` does, but for a value of any type."""
+        """Like `answer_later`, without type checking."""
         slot = self._slot()
         slot.taken = True
         self._cell.kept[slot.message_id] = slot
@@ -128,7 +120,7 @@ class Context(Generic[M_contra]):
 
     def _slot(self) -> Reply[Any]:
         envelope = self._active.in_hand
-        # A helper runs beside any message that the actor handles by now.
+        # A helper task must not answer: the actor may be handling another message by now.
         slot = None if envelope is None or ACTIVE.get() is not self._active else envelope[5]
         if slot is None or slot.taken or slot.answered:
             raise NotAnAsk(f"{self.path} is not handling an ask that awaits an answer")
@@ -139,14 +131,14 @@ class Context(Generic[M_contra]):
     def set_timer(self, key: Hashable, delay_s: float, message: M_contra) -> None:
         """Send this actor a message after a delay, on the control lane.
 
-        Setting a key again replaces its timer, even one whose message is already on its way.
-        Timers end with the incarnation.
+        Reusing a key replaces its timer, even if its message is queued. Timers end with the
+        incarnation.
         """
         payload = message, ACTIVE.get().cause
         self._cell.system.timers.set(self._cell, key, self.now() + max(0.0, delay_s), payload)
 
     def cancel_timer(self, key: Hashable) -> None:
-        """Drop the timer of a key, even if its message is already on its way."""
+        """Cancel a timer, even if its message is queued."""
         self._cell.system.timers.cancel(self._cell, key)
 
     def start_task(
@@ -156,31 +148,24 @@ class Context(Generic[M_contra]):
         then: "Callable[[Outcome[T]], M_contra] | None" = None,
         name: str | None = None,
     ) -> None:
-        """Run `fn(*args)` as a background task of the actor.
+        """Run `fn(*args)` as a helper task, which is cancelled when the incarnation ends.
 
-        Its outcome comes back as the message `then(outcome)`, on the control lane, unless the
-        actor has been restarted. It is cancelled when the incarnation ends. Without `then` an
-        exception crashes the actor.
+        This incarnation receives `then(outcome)` on the control lane. Without `then`, an exception
+        crashes the actor.
         """
         label = name or str(getattr(fn, "__name__", "helper"))
         self._incarnation.start_task(partial(fn, *args), then, label)
 
     def watch(self, ref: Ref[Any], message: M_contra) -> None:
-        """Get a message once another actor has ended; at once if it has already.
+        """Receive `message` once `ref` has terminated. Restarts do not count."""
+        self._cell.watch(ref._recipient, message, *origin())  # noqa: SLF001  # same package
 
-        A restart does not count as its end.
-        """
-        self._cell.watch(ref._recipient, message, *origin())  # noqa: SLF001  # one package
-
-    # Children and life.
+    # Children, stopping and lookup.
 
     def start_child(self, spec: "ChildSpec") -> Ref[Any]:
-        """Start a child of this actor, in a one_for_one group with `Behaviour.child_limits`.
+        """Start a child, supervised one-for-one within `Behaviour.child_limits`.
 
-        It is restarted by its spec, and stopped before this actor stops or restarts.
-
-        Raises:
-            NameTaken: If a child of this name has not ended yet.
+        It stops before this actor stops or restarts. Raises `NameTaken` if the name is in use.
         """
         return self._incarnation.start_child(spec)
 
@@ -188,7 +173,7 @@ class Context(Generic[M_contra]):
         """Stop a child permanently, and wait until its name is free."""
         group = self._incarnation.group
         if group is not None:
-            await group.remove_child(ref._recipient)  # noqa: SLF001  # one package
+            await group.remove_child(ref._recipient)  # noqa: SLF001  # same package
 
     def stop(self) -> None:
         """Stop this actor after the current message."""
@@ -196,10 +181,9 @@ class Context(Generic[M_contra]):
             self._cell.request_stop(final=False)
 
     def lookup(self, path: str) -> Ref[Any]:
-        """The actor with an absolute path, or with one relative to the siblings of this actor.
+        """Find an actor by its path, absolute or relative to this actor's parent.
 
-        Raises:
-            NoSuchActor: If the actor does not exist.
+        Raises `NoSuchActor`.
         """
         return self._cell.system.find(path, beside=self.path)
 
@@ -215,10 +199,9 @@ class Context(Generic[M_contra]):
         outcome: str = "",
         bytes: int = 0,  # noqa: A002  # the name of the field
     ) -> None:
-        """Trace one `note` for each trace id of a batch, more cheaply than by calls of `note`.
+        """Like calling `note` for each trace id, but faster.
 
-        With `cause` 0, the cause of each note is the first message with its trace id. With
-        `message_id` None, each note is itself the first: the trace id is its message id.
+        If `cause` is 0 or `message_id` is None, each note uses its trace id for that field.
         """
         append, next_seq, now = self._trace.append, self._trace.next_seq, self.now()
         path, incarnation = self.path, self.incarnation
@@ -247,7 +230,7 @@ class Context(Generic[M_contra]):
         took: float = 0.0,
         actor: str | None = None,
     ) -> None:
-        """Trace something that travels inside a batch and so has no envelope of its own."""
+        """Trace an item inside a batch, which has no message of its own."""
         trace = self._trace
         record = (
             trace.next_seq(), self.now(), "note", actor or self.path, self.incarnation,

@@ -1,13 +1,11 @@
-"""One incarnation of an actor: its behaviour, its task, its helpers, its children.
+"""One run of an actor between restarts: its behaviour, message loop, helper tasks and children.
 
-The actor's task waits for messages and handles up to `BATCH` of them without waiting, or as many as
-take its `batch_s`. Then it calls `settled` and yields, since an unbounded loop would starve all
-other tasks. The error that ends the incarnation is recorded as data; no exception of an actor ever
-reaches the nursery of its supervisor.
+The actor's task handles up to `BATCH` messages, or as many as fit in `batch_s`. It then calls
+`settled` and yields, so that other tasks do not starve. A crash is stored in `failure` instead of
+being raised, so no actor's exception reaches its supervisor's nursery.
 
-It runs shielded, so that only its own supervisor can end it: by asking for an ordered stop, with a
-grace after which it is cancelled. A cancel from outside makes the supervisors perform an ordered
-stop.
+The task is shielded from outside cancellation, which makes the supervisors stop their children
+gracefully instead. An actor that exceeds its grace period is then cancelled.
 """
 
 import math
@@ -45,7 +43,7 @@ _ONE_BATCH: Final = range(BATCH)
 
 
 class Incarnation:
-    """The parts of an actor that a crash wipes out.
+    """The part of an actor that is discarded when it stops or crashes.
 
     Attributes:
         group: The supervisor of the children started so far, if any.
@@ -74,16 +72,16 @@ class Incarnation:
         """The message that is being handled."""
         return self._active.in_hand
 
-    # From beginning to end.
+    # Lifecycle.
 
     async def run(self, on_ready: Callable[[], None]) -> None:
-        """Run to the end. Never raises an Exception; `failure` has the error, if there was one."""
+        """Run until the actor stops or crashes. A crash is stored in `failure`, not raised."""
         ACTIVE.set(self._active)
         try:
             with self._scope:
                 await self._live_with_helpers(on_ready)
-        except Exception as error:  # noqa: BLE001  # turned into data, for the supervisor
-            # A group that also holds a cancellation is no Exception, so inner handlers missed it.
+        except Exception as error:  # noqa: BLE001  # stored for the supervisor
+            # The inner handler misses exception groups that also contain a cancellation.
             self.crash(error)
         self._end()
 
@@ -91,7 +89,7 @@ class Incarnation:
         async with trio.open_nursery() as self._nursery:
             try:
                 await self._live(on_ready)
-            except Exception as error:  # noqa: BLE001  # turned into data, for the supervisor
+            except Exception as error:  # noqa: BLE001  # stored for the supervisor
                 self.crash(error)
             except BaseException:
                 self._lose_in_hand(DeadReason.CANCELLED)
@@ -102,7 +100,7 @@ class Incarnation:
     async def _live(self, on_ready: Callable[[], None]) -> None:
         cell = self._cell
         if self.stopping:
-            return  # the stop came before the task had run
+            return  # stopped before the task first ran
         began = cell.trace.clock()
         self._behaviour = cell.spec.factory()
         try:
@@ -130,7 +128,7 @@ class Incarnation:
         cell.note("stop", outcome=outcome)
 
     def crash(self, error: Exception) -> None:
-        """End the incarnation with an error: of a handler, a helper or the group of children."""
+        """End the incarnation because a handler, a helper task or its group of children failed."""
         if self.failure is None:
             self.failure = error
             self._cell.handle_now = None
@@ -146,14 +144,14 @@ class Incarnation:
             self._cell.dead_letter(envelope, reason, self.failure)
 
     def _end_kept_asks(self) -> None:
-        """End the kept asks now, so that their askers do not wait until their deadlines."""
+        """Fail the deferred asks now, so that their askers need not wait for a timeout."""
         for reply in tuple(self._cell.kept.values()):
             reply.stop(self.failure)
 
-    # The ordered stop.
+    # Graceful stop.
 
     def request_stop(self) -> None:
-        """Stop after the current message; cancel when the grace has run out."""
+        """Stop after the current message, or cancel it when the grace period expires."""
         if self.stopping:
             return
         self.stopping = True
@@ -167,25 +165,22 @@ class Incarnation:
         self._scope.deadline = min(grace_ends, cell.system.stop_deadline)
 
     def shorten_grace(self, deadline: float) -> None:
-        """Shorten a grace that has begun, so that it ends by this time."""
+        """If the actor is stopping, end its grace period no later than `deadline`."""
         if self.stopping:
             self._scope.deadline = min(self._scope.deadline, deadline)
 
     async def _stop_children(self) -> None:
-        """Stop the children, each with its own grace.
-
-        The parent's grace starts when they have ended.
-        """
+        """Stop the children, each within its own grace period, then restart the parent's."""
         if self.group is not None:
             self._scope.deadline = self._cell.system.stop_deadline
             await self.group.shut_down()
             self._set_grace()
 
-    # The loop.
+    # The message loop.
 
     async def _serve(self) -> None:
         cell, behaviour = self._cell, self._behaviour
-        if type(behaviour).settled is not Behaviour.settled:  # the default costs nothing
+        if type(behaviour).settled is not Behaviour.settled:  # skip the default no-op
             self._settled = behaviour.settled
         cell.handle_now = self._handle_now if behaviour.never_waits else None
         while not self.stopping:
@@ -202,7 +197,7 @@ class Incarnation:
             self._active.cause = 0
 
     async def _drain(self) -> None:
-        """Handle the waiting messages, up to the budget. Most batches have just one."""
+        """Handle one batch of queued messages. Most batches contain just one."""
         cell, active = self._cell, self._active
         mailbox, trace = cell.mailbox, cell.trace
         began = trace.clock()
@@ -212,7 +207,7 @@ class Incarnation:
             if type(item) is not tuple:
                 if item is None:
                     break
-                item = self._valid_envelope(item)  # the message in it, unless it is void
+                item = self._valid_envelope(item)  # None for a directive or a stale event
                 if item is None:
                     if self.stopping or cell.gate is not None:
                         break
@@ -250,7 +245,7 @@ class Incarnation:
             began = now
 
     def _handle_now(self, envelope: Envelope, kind: str) -> None:
-        """Handle one message as `_drain` would, in the task of the caller."""
+        """Handle one message as `_drain` would, but in the caller's task."""
         cell, active, handle_now = self._cell, self._active, self._cell.handle_now
         cell.handle_now = None  # one message at a time
         message, message_id, cause, chain, sent_at, _, weight = envelope
@@ -272,13 +267,13 @@ class Incarnation:
             assert waiting is None, f"{path} promised never to wait, so receive must return None"
             active.in_hand = None
             if self._settled is not None and (waiting := self._settled(self._context)) is not None:
-                # The caller does not wait for this actor: its own task wakes up and settles again.
+                # The caller cannot await this, so wake the actor's task to call `settled` again.
                 assert isinstance(waiting, Coroutine), "settled returns a coroutine or nothing"
-                waiting.close()  # not begun
+                waiting.close()  # it has not started yet
                 cell.mailbox.put_control(Directive.SETTLE)
             else:
                 active.cause = 0
-        except Exception as error:  # noqa: BLE001  # turned into data, as in `run`
+        except Exception as error:  # noqa: BLE001  # stored for the supervisor
             self.crash(error)
             return
         finally:
@@ -308,14 +303,14 @@ class Incarnation:
             cell.system.on_slow(SlowHandler(cell.path, type_name, took_s))
 
     def _valid_envelope(self, item: ControlItem) -> Envelope | None:
-        """The message inside a control event, unless the actor has moved on since."""
+        """Return the envelope of a control event; None for a directive or a stale event."""
         cell = self._cell
         if isinstance(item, Tick):
             valid = cell.system.timers.claim(cell, item.key, item.generation)
             return item.envelope if valid else None
         if isinstance(item, FromIncarnation):
             return item.envelope if item.incarnation == cell.incarnation else None
-        return None  # an order is only there to wake the loop, which looks at the flags
+        return None  # a directive only wakes the loop, which then checks the flags
 
     def _expired(self, envelope: Envelope, reply: Reply[Any], now: float) -> bool:
         """Whether the asker has given up or its deadline has passed; if so, trace the drop."""
@@ -329,7 +324,7 @@ class Incarnation:
     def start_task(
         self, fn: Callable[[], Awaitable[T]], then: Callable[[Outcome[T]], Any] | None, name: str
     ) -> None:
-        """Run a helper beside the actor, until the end of the incarnation at most."""
+        """Start a helper task, which is cancelled when the incarnation ends."""
         self.helpers += 1
         starter = ACTIVE.get()
         active = Active(in_hand=starter.in_hand, cause=starter.cause)
@@ -349,13 +344,13 @@ class Incarnation:
                 self._cell.post_control(then(outcome), cause, chain, self._cell.incarnation)
             elif outcome.error is not None:
                 self.crash(outcome.error)
-        except Exception as error:  # noqa: BLE001  # `then` raised: the actor's code, its crash
+        except Exception as error:  # noqa: BLE001  # `then` is the actor's code, so it crashes
             self.crash(error)
         finally:
             self.helpers -= 1
 
     def start_child(self, spec: ChildSpec) -> Ref[Any]:
-        """Create a child in this actor's group; it starts soon, and messages wait for it."""
+        """Add a child to this actor's group. Its messages are queued until it has started."""
         system = self._cell.system
         if self.group is None:
             limits = self._behaviour.child_limits

@@ -1,11 +1,11 @@
-"""The life of a cell as a table.
+"""The lifecycle of a cell, as a state transition table.
 
     new -> starting -> running -> stopping -> waiting -> ended
                ^                                 |
                +------------ restart ------------+
 
-`waiting` is the time between two incarnations: the cell keeps its mail and has no behaviour. A
-suspended actor is still `running`; it merely takes no mail.
+Between incarnations, a cell is `waiting`: it keeps its messages but has no behaviour. A suspended
+actor is still `running`, but does not dequeue messages.
 """
 
 import enum
@@ -28,7 +28,7 @@ class State(enum.Enum):
 
 
 class LifecycleEvent(enum.Enum):
-    """The events in the life cycle of a cell."""
+    """The events that change a cell's state."""
 
     LAUNCH = "launch"
     """An incarnation begins."""
@@ -60,10 +60,10 @@ TRANSITIONS: Final[Mapping[tuple[State, LifecycleEvent], State]] = MappingProxyT
 
 
 def advance(state: State, step: LifecycleEvent) -> State:
-    """The state after a step.
+    """Return the state that follows an event.
 
     Raises:
-        InvalidTransition: If the table has no such line.
+        InvalidTransition: If the event is not allowed in this state.
     """
     after = TRANSITIONS.get((state, step))
     if after is None:

@@ -1,11 +1,11 @@
-"""Decides which children a supervisor restarts, and when, as a pure function over data.
+"""Decides which children a supervisor restarts, and when. It does no I/O and reads no clock.
 
 The strategies, restart types and the limit "more than `intensity` restarts within `period_s`" are
 those of Erlang/OTP's `supervisor`; the jittered backoff is not in OTP. A supervisor reports exits
 and carries the decisions out; it decides nothing itself.
 
-Intensities multiply over levels: with 10 here and 10 below, 100 restarts happen before the upper
-group gives up.
+Intensities multiply across levels: with 10 at each of two levels, about 100 restarts happen before
+the upper group gives up.
 """
 
 import enum
@@ -21,35 +21,35 @@ PERIOD_S: Final = 30.0
 
 
 class Restart(enum.Enum):
-    """Which exits of a child are followed by a restart."""
+    """When a child is restarted."""
 
     PERMANENT = "permanent"
-    """Every exit."""
+    """After any exit."""
     TRANSIENT = "transient"
-    """A crash, but not an actor that stops itself."""
+    """Only after a crash."""
     TEMPORARY = "temporary"
-    """No exit."""
+    """Never."""
 
     def follows(self, *, failed: bool) -> bool:
-        """Whether a restart follows a crash (`failed`), or else a stop."""
+        """Whether to restart a child that crashed (`failed`) or stopped itself."""
         return self is Restart.PERMANENT or (self is Restart.TRANSIENT and failed)
 
 
 class Strategy(enum.Enum):
-    """Which children are restarted when one of them is."""
+    """Which children restart together."""
 
     ONE_FOR_ONE = "one_for_one"
     ONE_FOR_ALL = "one_for_all"
     REST_FOR_ONE = "rest_for_one"
-    """That child and the ones started after it."""
+    """The exited child and those started after it."""
 
 
 @attrs.frozen(kw_only=True)
 class Backoff:
-    """How long a restart waits: first_s, times factor each time, up to max_s.
+    """Restart delays, which grow from `first_s` by `factor` up to `max_s`.
 
-    The jitter shortens it by up to that fraction, so that actors that crashed for one reason do not
-    restart simultaneously. The delay starts over once no restart was needed for reset_s.
+    Each is randomly shortened by up to the fraction `jitter`, to spread simultaneous restarts. They
+    reset after `reset_s` without a restart.
     """
 
     first_s: float = attrs.field(default=0.05, validator=ge(0.0))
@@ -59,7 +59,7 @@ class Backoff:
     reset_s: float = attrs.field(default=60.0, validator=ge(0.0))
 
     def delay_s(self, attempt: int, rng: random.Random) -> float:
-        """The wait before the given attempt, counted from 0."""
+        """Return the delay before `attempt`, counted from 0."""
         # The exponent is bounded so that the power cannot overflow before min() sees it.
         full = min(self.max_s, self.first_s * self.factor ** min(attempt, 64))
         return full * (1.0 - self.jitter * rng.random())
@@ -67,19 +67,19 @@ class Backoff:
 
 @attrs.frozen
 class GiveUp:
-    """More crashes than allowed: the group ends and its parent decides."""
+    """The restart limit is exceeded: the group stops and escalates to its parent."""
 
     restarts: int
 
 
 @attrs.frozen
 class ChildDone:
-    """The child is done and is not started again."""
+    """The child is not restarted."""
 
 
 @attrs.frozen
 class RestartChildren:
-    """Stop these (in this order), wait, start those (in this order)."""
+    """Stop the children in `stop`, wait `delay_s`, then start those in `start`, each in order."""
 
     stop: tuple[int, ...]
     start: tuple[int, ...]
@@ -99,7 +99,7 @@ class _History:
 
 @attrs.define
 class RestartPolicy:
-    """The decisions of one group."""
+    """Makes the restart decisions for one group."""
 
     strategy: Strategy
     intensity: int

@@ -1,11 +1,10 @@
-"""A group of children: starts them in order, restarts them, stops them in reverse order.
+"""Supervises a group of children: starts them in order, restarts them, and stops them in reverse.
 
-A nursery provides parenthood, but neither order nor restarts: when it is cancelled, its tasks end
-in an order that differs from run to run. So every child runs in a shielded scope in a task that
-never raises and reports its end as data, and only this supervisor stops it. `RestartPolicy` decides
-what follows an exit; the supervisor carries it out.
+A trio nursery provides neither ordering nor restarts: when cancelled, its tasks end in a different
+order on each run. Every child therefore runs in a shielded task that reports its exit instead of
+raising, and only its supervisor stops it. `RestartPolicy` decides what follows an exit.
 
-A cancel from outside, an ordered stop and an escalation all end the group in the same way.
+Outside cancellation, a requested stop and an escalation all shut the group down in the same way.
 """
 
 import contextlib
@@ -31,19 +30,19 @@ class Child(Protocol):
 
     @property
     def restart(self) -> Restart:
-        """Which of its exits are followed by a restart."""
+        """When it is restarted."""
 
     async def incarnate(self, on_ready: Callable[[], None]) -> Exception | None:
         """Run one incarnation, shielded; return the error that ended it, if there was one."""
 
     def request_stop(self, *, final: bool) -> None:
-        """Begin the ordered stop; final if there will be no other incarnation."""
+        """Begin a graceful stop. `final` means that no restart will follow."""
 
     def restarting(self, delay_s: float) -> None:
-        """Note that another incarnation will follow."""
+        """Record that a restart is scheduled."""
 
     def close(self) -> None:
-        """End for good. Called when no incarnation runs."""
+        """Terminate permanently. Called only while no incarnation is running."""
 
     def introspect(self) -> Tree:
         """Return its statistics."""
@@ -51,15 +50,15 @@ class Child(Protocol):
 
 @attrs.define(eq=False)
 class Slot:
-    """A child and its supervisor's notes about it."""
+    """A child, and the state that its supervisor tracks for it."""
 
     child: Child
     run: int = 0
-    """Counts the incarnations; tells a new exit from one that was already handled."""
+    """Increases with each start and requested stop, so that stale exit reports can be ignored."""
     running: bool = False
     ready: bool = False
     leaving: bool = False
-    """Whether `remove_child` is stopping it for good."""
+    """Whether `remove_child` is stopping it permanently."""
     due: float = math.inf
     """When its next incarnation starts."""
     failure: Exception | None = None
@@ -67,11 +66,11 @@ class Slot:
     """Set when it is ready, or has ended before that."""
     over: trio.Event = attrs.field(factory=trio.Event)
     gone: trio.Event = attrs.field(factory=trio.Event)
-    """Set when it has ended for good."""
+    """Set when it has terminated permanently."""
 
 
 class Supervisor:
-    """One group, for as many incarnations as its parent allows."""
+    """Supervises one group. Like a cell, it can be restarted by its parent."""
 
     def __init__(
         self, path: str, policy: RestartPolicy, *, final: bool, stop_begins: Callable[[], None]
@@ -84,9 +83,9 @@ class Supervisor:
         self._final = final
         self._stop_begins = stop_begins
         self._slots: dict[Slot, None] = {}
-        """In start order. There may be one for each client, and all may end at once."""
+        """In start order. A dict makes removal cheap when many client sessions end at once."""
         self._exits_in, self._exits_out = trio.open_memory_channel[tuple[Slot, int]](math.inf)
-        # Made before it is entered: a stop may come before the task of the group has run.
+        # Created in advance, because a stop may be requested before the group's task first runs.
         self._serving = trio.CancelScope()
         self._nursery: trio.Nursery
         self._over = trio.Event()
@@ -104,9 +103,9 @@ class Supervisor:
     # One incarnation of the group.
 
     async def incarnate(self, on_ready: Callable[[], None]) -> Exception | None:
-        """Start all children, supervise them, stop them.
+        """Start, supervise and finally stop all children.
 
-        Return the error if it was not asked to stop.
+        Return the error if a child failed to start or the restart limit was exceeded.
         """
         failure: Exception | None = None
         try:
@@ -129,7 +128,7 @@ class Supervisor:
         return failure
 
     async def _start_all(self) -> None:
-        await trio.lowlevel.checkpoint()  # a stop that came first ends it here
+        await trio.lowlevel.checkpoint()  # an earlier stop request cancels here
         self.running = True
         for slot in tuple(self._slots):
             if slot.due == math.inf:  # `_serve` starts the children of `add_now`
@@ -147,7 +146,7 @@ class Supervisor:
         await slot.begun.wait()
 
     async def _host(self, slot: Slot, run: int) -> None:
-        """Run an incarnation in the only task of a child. No exception of the child gets out."""
+        """Run one incarnation of a child in this task, and report its exit instead of raising."""
         ACTIVE.set(NOBODY)
 
         def on_ready() -> None:
@@ -192,10 +191,10 @@ class Supervisor:
                 self._remove(slot)
             return
         if run != slot.run or slot.running:
-            return  # dealt with already, or the wake-up of `add_now`
+            return  # already handled, or just the wake-up from `add_now`
         failed = slot.failure is not None
         if not slot.child.restart.follows(failed=failed):
-            self._remove(slot)  # without a look at the other children
+            self._remove(slot)  # fast path: avoids listing the other children
             return
         now = trio.current_time()
         children = [(other.child.path, other.child.restart) for other in self._slots]
@@ -231,10 +230,10 @@ class Supervisor:
                 continue
             await self._start(slot)
             if not slot.ready:
-                return  # its exit is in the feed and may concern the ones after it
+                return  # handle its exit first, which may affect the later children
 
     def _remove(self, slot: Slot) -> None:
-        """Remove a child that has ended; its name is free from now on."""
+        """Remove a child that has exited, and free its name."""
         if slot in self._slots:
             del self._slots[slot]
             self._policy.forget(slot.child.path)
@@ -242,7 +241,7 @@ class Supervisor:
             slot.gone.set()
 
     async def remove_child(self, child: object) -> None:
-        """Stop a child for good and wait until it has ended."""
+        """Stop a child permanently, and wait until it has terminated."""
         for slot in self._slots:
             if slot.child is child:
                 slot.leaving = True
@@ -253,7 +252,7 @@ class Supervisor:
     # Stopping.
 
     def request_stop(self, *, final: bool) -> None:
-        """Begin the ordered stop of the group."""
+        """Begin a graceful stop of the group."""
         self._final = self._final or final
         self._serving.cancel(f"ordered stop of {self.path}")
 
@@ -262,12 +261,12 @@ class Supervisor:
         self.request_stop(final=True)
         await self._over.wait()
 
-    def restarting(self, delay_s: float) -> None:  # noqa: ARG002  # cells trace it
+    def restarting(self, delay_s: float) -> None:  # noqa: ARG002  # only cells use it
         """Count a restart of the whole group."""
         self.restarts += 1
 
     def close(self) -> None:
-        """End all children for good, last started first."""
+        """Terminate all children permanently, in reverse start order."""
         for slot in reversed(self._slots):
             slot.child.close()
             slot.gone.set()
@@ -291,7 +290,7 @@ class Supervisor:
                 slot.gone.set()
 
     async def _stop(self, slot: Slot, *, final: bool) -> None:
-        """Stop a child, if it runs, and wait; its exit then counts as handled."""
+        """Stop a child if it is running, wait for it, and mark its exit as handled."""
         slot.due = math.inf
         if slot.running:
             slot.child.request_stop(final=final)

@@ -1,4 +1,4 @@
-"""The actor system: one supervision tree, its names, its trace, its dead letters.
+"""The actor system: one supervision tree with its path registry, trace log and dead letters.
 
 All cells of the static tree exist as soon as the system is created, so that factories can be given
 references to any of them. `run` then starts them in order. When it ends, for any reason, all have
@@ -34,18 +34,15 @@ NAME: Final = re.compile(r"[A-Za-z0-9._:@\[\]-]{1,128}")
 
 
 class ActorSystem:
-    """All actors of one node.
+    """Runs a supervision tree of actors.
 
     Attributes:
         name: The first part of all paths.
-        trace: The trace ring.
-        dead_letters: Collects messages that no actor will handle.
-        timers: The timers of all actors.
-        on_crash: Called with a `CrashReport` at every crash; without a callback it is logged.
-        on_timers: Called whenever timers fire, with how late the first of them is in seconds: all
-            actors are late by as much, because this thread or machine is busy.
-        stop_deadline: When all graces end, on the trio clock; infinite until the stop begins.
-        on_slow: Called with a `SlowHandler` when one has taken longer than `slow_handler_s`.
+        trace: The trace log.
+        dead_letters: Messages that will never be handled.
+        on_crash: Called for each crash. The default logs it.
+        on_timers: Called with the event loop's lag in seconds whenever timers fire.
+        on_slow: Called when a handler exceeds `slow_handler_s`.
     """
 
     def __init__(
@@ -70,15 +67,16 @@ class ActorSystem:
         self.on_slow: Hook[SlowHandler] = Hook("on_slow", on_slow)
         self.slow_handler_s = slow_handler_s if on_slow is not None else math.inf
         self.stop_deadline = math.inf
+        """When all grace periods end, on the trio clock; infinite until the system stops."""
         self._stop_timeout_s = stop_timeout_s
         self._seed = rng.getrandbits(64)
-        self._cells: dict[str, Cell] = {}  # by path, in the order they were made
+        self._cells: dict[str, Cell] = {}  # by path, in creation order
         self._all_suspended = False
         self._has_run = False
         path = join("", name)
         self._root = self.make_group(root, path, final=True, stop_begins=self._stop_begins)
 
-    # Making things.
+    # Construction.
 
     def make_group(
         self,
@@ -88,7 +86,7 @@ class ActorSystem:
         final: bool = False,
         stop_begins: Callable[[], None] = lambda: None,
     ) -> Supervisor:
-        """Make a group and all cells below it."""
+        """Create a group and all cells below it."""
         policy = RestartPolicy(
             spec.strategy, spec.intensity, spec.period_s, spec.backoff,
             self.stream(f"{path}/supervisor"),
@@ -105,7 +103,7 @@ class ActorSystem:
         """Create a cell and give it its path.
 
         Raises:
-            NameTaken: If the path belongs to an actor that has not ended.
+            NameTaken: If another actor still has the path.
             ValueError: If the name is invalid.
         """
         if not spec.name:
@@ -119,18 +117,18 @@ class ActorSystem:
         return cell
 
     def forget(self, cell: Cell) -> None:
-        """Free the path of a cell that has ended."""
+        """Free the path of a terminated cell."""
         del self._cells[cell.path]
 
     def stream(self, name: str) -> random.Random:
-        """Return an independent random stream for this name."""
+        """Return an independent random generator for `name`."""
         digest = hashlib.blake2b(f"{self._seed}:{name}".encode(), digest_size=16).digest()
         return random.Random(int.from_bytes(digest, "big"))  # noqa: S311  # reproducible on purpose
 
-    # Using it.
+    # Lookup, running and stopping.
 
     def ref(self, path: str) -> Ref[Any]:
-        """The reference to an actor, by its absolute path or one relative to the system.
+        """Find an actor by its path, absolute or relative to the system.
 
         Raises:
             NoSuchActor: If the actor does not exist.
@@ -138,11 +136,11 @@ class ActorSystem:
         return self.cell(path).ref
 
     def find(self, path: str, *, beside: str) -> Ref[Any]:
-        """The reference to an actor, by its absolute path or one relative to `beside`'s parent."""
+        """Like `ref`, but relative to the parent of `beside`."""
         return self.cell(path, beside).ref
 
     def cell(self, path: str, beside: str = "") -> Cell:
-        """Return the cell behind a reference, for the runtime and for fault injection."""
+        """Return the cell at a path, for the runtime and for fault injection."""
         siblings = (beside or f"/{self.name}/").rpartition("/")[0]
         full = path if path.startswith("/") else f"{siblings}/{path}"
         cell = self._cells.get(full)
@@ -151,23 +149,23 @@ class ActorSystem:
         return cell
 
     def new_id(self) -> int:
-        """A message id, unique over all systems whose traces have different prefixes."""
+        """Return a new message id, unique across systems with different trace prefixes."""
         return self.trace.new_id()
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Start everything in order, serve until `stop`, stop everything in reverse order.
+        """Start all actors, and run them until `stop` or cancellation.
 
-        A cancel from outside leads to the same ordered stop. A system runs once.
+        Actors start in order, and always stop gracefully in reverse order. A system runs only once.
 
         Raises:
-            StartFailed: If an actor could not start; the ones before it have been stopped.
-            RestartLimit: If crashes went over the limit of the root group.
+            StartFailed: If an actor could not start. Earlier ones are stopped.
+            RestartLimit: If the root group exceeded its limit.
         """
         assert not self._has_run, "an actor system can run only once, and this one has stopped"
         self._has_run = True
         self.trace.bind_clock(trio.lowlevel.current_clock().current_time)
         async with trio.open_nursery() as nursery:
-            timers = trio.CancelScope(shield=True)  # stopping actors still have timers
+            timers = trio.CancelScope(shield=True)  # actors may use timers while stopping
             nursery.start_soon(self._run_timers, timers, name=f"/{self.name}/timers")
             try:
                 failure = await self._root.incarnate(task_status.started)
@@ -182,14 +180,11 @@ class ActorSystem:
             await self.timers.run()
 
     def stop(self) -> None:
-        """Begin the ordered stop; `run` returns when it has finished.
-
-        May be called before `run`.
-        """
+        """Begin a graceful stop, which ends `run`. May be called before `run`."""
         self._root.request_stop(final=True)
 
     def _stop_begins(self) -> None:
-        """Set the common deadline at which every grace ends."""
+        """Set the deadline by which all grace periods end."""
         self.stop_deadline = trio.current_time() + self._stop_timeout_s
         for cell in self._cells.values():
             if cell.current is not None:
@@ -198,10 +193,10 @@ class ActorSystem:
     # Faults, for tests and simulations.
 
     def crash(self, path: str) -> None:
-        """Crash an actor with `InjectedCrash`. Its supervisor reacts as to any other crash.
+        """Crash an actor with `InjectedCrash`. Normal supervision applies.
 
         Raises:
-            NoSuchActor: If the actor does not exist, or is starting, stopping or restarting.
+            NoSuchActor: Unless the actor is running.
         """
         cell = self.cell(path)
         if cell.state is not State.RUNNING or cell.current is None or cell.current.failure:
@@ -223,9 +218,7 @@ class ActorSystem:
         cell.suspend()
 
     def resume(self, path: str) -> None:
-        """Resume a suspended actor.
-
-        After `suspend_all`, `resume_all` must follow.
+        """Undo `suspend`. This does not override `suspend_all`.
 
         Raises:
             NoSuchActor: If the actor does not exist.
@@ -237,25 +230,22 @@ class ActorSystem:
             cell.resume()
 
     def suspend_all(self) -> None:
-        """Suspend every actor, including children and actors that are created later.
-
-        Helper tasks and timers continue; messages that they send wait.
-        """
+        """Suspend all current and future actors. Helper tasks and timers keep queuing messages."""
         self._all_suspended = True
         for cell in self._cells.values():
             cell.suspend()
 
     def resume_all(self) -> None:
-        """End `suspend_all`; an actor that was suspended by itself stays so."""
+        """Undo `suspend_all`. Individually suspended actors stay suspended."""
         self._all_suspended = False
         for cell in self._cells.values():
             if cell.frozen_at == math.inf:
                 cell.resume()
 
     def squeeze(self, path: str) -> None:
-        """Make an actor's mailbox reject user messages as if it were full, until released.
+        """Make a mailbox reject new user messages as if full, until `release`.
 
-        This does not affect its control lane, or messages that wait already.
+        Queued messages and the control lane are unaffected.
 
         Raises:
             NoSuchActor: If the actor does not exist.
@@ -271,11 +261,11 @@ class ActorSystem:
         self.cell(path).mailbox.release()
 
     def flight_recorder(self, path: str, count: int = FLIGHT_RECORDS) -> list[TraceRecord]:
-        """The last trace records of one actor, oldest first."""
+        """Return an actor's last trace records, oldest first."""
         return self.trace.last_of(path, count)
 
     def delayed_actors(self) -> list[ActorTree]:
-        """The actors that are stalled or have had delays, without their children."""
+        """Return snapshots of the actors that are or have been stalled, without their children."""
         return [
             cell.introspect(children=False)
             for cell in self._cells.values()
@@ -283,16 +273,15 @@ class ActorSystem:
         ]
 
     def introspect(self) -> Tree:
-        """The whole tree with states, queues, times and waits, as it is now."""
+        """Return a snapshot of the supervision tree."""
         return self._root.introspect()
 
 
 def join(parent: str, name: str) -> str:
-    """The path of a child, like `/n1/peers/n2`. An empty name adds no level.
+    """Return a child's path, such as `/n1/peers/n2`. An empty name adds no level.
 
     Raises:
-        ValueError: If the name holds a slash, a space or anything else that would make a path
-            ambiguous.
+        ValueError: If the name does not match `NAME`, which keeps paths unambiguous.
     """
     if not name:
         return parent

@@ -1,16 +1,16 @@
 """The timers of all actors of a system, and the one task that fires them.
 
-Timers are keyed. Setting a key again replaces its timer, and voids a tick of the old one that is
-already on its way: each timer has a generation, and a tick is `claim`ed by key and generation when
-it would be handled. So cancelling always works, and at most one valid tick per key exists.
+Setting a key again replaces its timer and invalidates any queued tick. Each timer has a generation,
+which `claim` checks just before the tick is handled. Cancelling therefore always works, and each
+key has at most one valid tick.
 
-One heap serves all actors. Moving a timer further away leaves its heap entry where it is, to be
-pushed again when it comes up. So an actor that moves its one timer after every batch does not grow
-the heap.
+One heap serves all actors. Postponing a timer leaves its heap entry in place, to be pushed again
+when it becomes due. An actor that postpones its timer after every batch therefore does not grow the
+heap.
 
 The task waits for an alarm that is moved when an earlier timer is set, so a timer needs neither a
-task nor a scope. An idle actor that promises `never_waits` handles its tick in this task; any other
-gets it on its control lane.
+task nor a scope. An idle `never_waits` actor handles its tick in this task; other actors get it on
+their control lane.
 """
 
 import heapq
@@ -27,7 +27,7 @@ from actors._runtime.alarm import Alarm, new_alarm
 
 Payload: TypeAlias = tuple[object, int]  # the message, and the id of the message that set the timer
 
-COMPACT_FROM: Final = 64  # with fewer heap entries, removing dead ones is not worth it
+COMPACT_FROM: Final = 64  # with fewer heap entries, removing stale ones is not worth it
 
 
 @attrs.define(eq=False)
@@ -43,7 +43,7 @@ class _Timer:
 
 @attrs.frozen
 class Due:
-    """A timer that has come up."""
+    """A timer that is due."""
 
     owner: Recipient
     key: Hashable
@@ -52,7 +52,7 @@ class Due:
 
 
 class TimerTable:
-    """Timers by owner and key; it holds no clock and runs nothing."""
+    """Stores timers by owner and key. It reads no clock and runs no task."""
 
     def __init__(self) -> None:
         self._timers: dict[Recipient, dict[Hashable, _Timer]] = {}
@@ -73,23 +73,23 @@ class TimerTable:
             self._push(timer)
 
     def cancel(self, owner: Recipient, key: Hashable) -> bool:
-        """Drop the timer of a key, even if its tick is on its way; False if there was none."""
+        """Cancel a timer, even if its tick is queued. Return False if there was none."""
         timer = self._timers.get(owner, {}).get(key)
         return timer is not None and self.claim(owner, key, timer.generation)
 
     def cancel_all(self, owner: Recipient) -> None:
-        """Drop all timers of an owner."""
+        """Cancel all of an owner's timers."""
         for timer in self._timers.pop(owner, {}).values():
             self._drop(timer)
 
     def next_due(self) -> float:
-        """Return a time before which no timer comes up; `math.inf` without timers."""
+        """Return a lower bound for the next due time; `math.inf` without timers."""
         while self._heap and self._stale(self._heap[0]):
             heapq.heappop(self._heap)
         return self._heap[0][0] if self._heap else math.inf
 
     def pop_due(self, now: float) -> list[Due]:
-        """All timers that have come up, in order of time; each stays claimable."""
+        """Pop the due timers from the heap, in time order. Each stays valid until it is claimed."""
         due: list[Due] = []
         while self.next_due() <= now:
             timer = heapq.heappop(self._heap)[2]
@@ -102,7 +102,7 @@ class TimerTable:
         return due
 
     def claim(self, owner: Recipient, key: Hashable, generation: int) -> bool:
-        """Whether a tick is still valid; this uses it up."""
+        """Return whether a tick is still valid, and if so remove its timer."""
         timers = self._timers.get(owner, {})
         timer = timers.get(key)
         if timer is None or timer.generation != generation:
@@ -113,7 +113,7 @@ class TimerTable:
         return True
 
     def count(self, owner: Recipient) -> int:
-        """How many timers an owner has."""
+        """Return the number of timers that an owner has."""
         return len(self._timers.get(owner, ()))
 
     def __len__(self) -> int:
@@ -145,7 +145,7 @@ class Timers(TimerTable):
     def __init__(self, tell_late: Callable[[float], None]) -> None:
         """Create the timers.
 
-        `tell_late` is called at each wake-up with how late it is, in seconds.
+        `tell_late` is called at each wake-up with the delay past its due time, in seconds.
         """
         super().__init__()
         self._tell_late = tell_late
@@ -158,24 +158,24 @@ class Timers(TimerTable):
             self._alarm.move(due)
 
     def cancel(self, owner: Recipient, key: Hashable) -> bool:
-        """Drop a timer, even if its tick is on its way."""
+        """Cancel a timer, even if its tick is queued."""
         found = super().cancel(owner, key)
         if self._alarm is not None and self._alarm.due < (due := self.next_due()):
-            self._alarm.move(due)  # nothing to wake up for until then
+            self._alarm.move(due)  # avoid a needless wake-up
         return found
 
     async def run(self) -> None:
         """Fire timers until cancelled."""
         self._alarm = alarm = new_alarm()
         while True:
-            # next_due() is a lower bound: a timer that was moved away may wake us for nothing.
+            # next_due() is a lower bound: a postponed timer may cause a needless wake-up.
             await alarm.wait(self.next_due())
             now = trio.current_time()
             self._tell_late(now - alarm.due)
             was_handled_here = False
             for due in self.pop_due(now):
                 if was_handled_here:
-                    await trio.lowlevel.checkpoint()  # that took a while: others first
+                    await trio.lowlevel.checkpoint()  # let other tasks run between handlers
                 was_handled_here = self._fire(due)
 
     def _fire(self, due: Due) -> bool:

@@ -1,6 +1,6 @@
-"""Unpacks trace files that another program, such as logrotate, has compressed.
+"""Decompresses trace files that another program, such as logrotate, has compressed.
 
-The first bytes of a file tell its compression, whatever its name is.
+The format is detected from the file's first bytes, not from its name.
 """
 
 import importlib
@@ -15,12 +15,12 @@ from actors._errors import TraceFormatError
 
 @attrs.frozen
 class Compression:
-    """One format of compressed files.
+    """A compression format.
 
     Attributes:
-        program: The program that makes and unpacks such files.
-        magic: The bytes with which they begin. No trace begins so.
-        module: The module of the standard library that reads them; empty if there is none.
+        program: The command-line tool for this format.
+        magic: The first bytes of such files, which never start an uncompressed trace.
+        module: The standard library module that reads it; empty if there is none.
     """
 
     program: str
@@ -28,7 +28,7 @@ class Compression:
     module: str = ""
 
     def refusal(self, name: str) -> TraceFormatError:
-        """Return the error for such a file where it cannot be unpacked."""
+        """Return the error that asks the user to decompress the file first."""
         return TraceFormatError(f"{name}: compressed with {self.program}; unpack it first")
 
 
@@ -51,10 +51,10 @@ def compression_of(begin: bytes) -> Compression | None:
 
 
 class Content:
-    """The bytes of an open file, unpacked if it is compressed. The caller closes the file.
+    """Reads an open file, decompressing it if necessary. The caller closes the file.
 
     Raises:
-        TraceFormatError: If this Python cannot unpack it.
+        TraceFormatError: If this Python cannot decompress it.
     """
 
     def __init__(self, name: str, file: BufferedReader) -> None:
@@ -65,16 +65,16 @@ class Content:
             self._stream = _module_for(name, self._compression).open(file)
 
     def read(self, bytes_max: int) -> bytes:
-        """Return the next bytes; none at the end.
+        """Return the next bytes; empty at the end of the file.
 
         Raises:
-            TraceFormatError: After the last good bytes of a compressed file that is damaged.
+            TraceFormatError: On reaching a damaged part of a compressed file.
         """
         if self._compression is None:
             return self._stream.read(bytes_max)
         try:
             return self._stream.read1(bytes_max)  # `read` would drop good bytes before the damage
-        except Exception as error:  # the errors of the modules have no other common class
+        except Exception as error:  # the modules' errors have no narrower common base
             raise TraceFormatError(
                 f"{self._name}: compressed with {self._compression.program}, and damaged or "
                 f"truncated: {error}"
@@ -82,7 +82,7 @@ class Content:
 
 
 def _module_for(name: str, compression: Compression) -> ModuleType:
-    """Import the module only now, since Python may have been built without it."""
+    """Import the decompression module lazily, since Python may have been built without it."""
     if not compression.module:
         raise compression.refusal(name)
     try:

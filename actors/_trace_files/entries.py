@@ -1,7 +1,7 @@
-"""The stream that all views of traces are made of: entries of any number of files, filtered.
+"""Filters and merges the records of trace files into the stream of entries that all views read.
 
-An entry is a plain tuple, not a class: a million of them pass here in a few seconds. Filters work
-on the records of each file before the files are merged, so that only what is shown is merged.
+An entry is a plain tuple, so that a million can be processed in a few seconds. Each file is
+filtered before merging, which keeps the merge small.
 """
 
 import heapq
@@ -18,7 +18,7 @@ from actors._trace import Record
 from actors._trace_files.reader import TraceReader
 
 Entry: TypeAlias = tuple[float, str, Record]
-"""Wall-clock time by the anchor of the node, in seconds; the node; the record."""
+"""A record with its wall-clock time in seconds and its node's name."""
 WALL_S: Final = 0
 RECORD: Final = 2
 """Indexes into an entry."""
@@ -26,17 +26,15 @@ RECORD: Final = 2
 
 @attrs.frozen(kw_only=True)
 class Filter:
-    """Which records are shown; None for any."""
+    """Selects the records to show. A field that is None matches everything."""
 
     chain: int | None = None
     actor: str | None = None
-    """A path: this actor and all below it. Without a leading slash, it also stands for that path
-    below any other actor."""
+    """Matches this actor and its descendants. A relative path matches at any depth."""
     type: str | None = None
     node: str | None = None
     carriers: bool = False
-    """Whether to include the messages that carried the requests of the chain; see `with_carriers`.
-    """
+    """Whether to include the batches that carried the call's requests; see `with_carriers`."""
     hops: bool = False
     """Whether to include the records that say which work a message carries."""
     keys: bool = False
@@ -51,9 +49,9 @@ class Filter:
         return (each for each in entries if self.since_s <= each[WALL_S] <= self.until_s)
 
     def of_file(self, node: str, records: Iterable[Record]) -> Iterable[Record]:
-        """The records of one node that are shown."""
+        """Return the matching records from one node's file."""
         if self.node is not None and node != self.node:
-            deque(records, maxlen=0)  # read to the end: damage is reported
+            deque(records, maxlen=0)  # still read it all, so that damage is reported
             return ()
         hidden = set() if self.hops else set(HOP_KINDS)
         if not self.keys:
@@ -81,13 +79,13 @@ class Filter:
 
 
 def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
-    """Yield the records of a chain, and the handling of each message during which it was noted.
+    """Yield the records with a trace id, and those of the batch messages that carried it.
 
-    Requests that travel in batches are only noted. But it concerns them, too, if the batch had to
-    wait or took long. An actor makes its notes while it handles the message that it took last.
+    A request inside a batch has only notes, but the batch's queueing and handling times affect it
+    too. Each note belongs to the message that its actor dequeued last.
     """
-    in_hand: dict[str, Record] = {}  # messages being handled, by actor, if not of this chain
-    shown: dict[str, int] = {}  # the ids of those among them that are shown
+    in_hand: dict[str, Record] = {}  # each actor's current message, unless it has this trace id
+    shown: dict[str, int] = {}  # the ids of the current messages that were yielded
     for record in records:
         kind = record[KIND]
         actor = record[ACTOR]
@@ -108,7 +106,7 @@ def with_carriers(records: Iterable[Record], chain: int) -> Iterator[Record]:
 
 
 def entries_of(reader: TraceReader, wanted: Filter, errors: list[str]) -> Iterator[Entry]:
-    """Yield the wanted entries of one file as far as it is good; add any error to `errors`."""
+    """Yield one file's matching entries up to any damage, which is added to `errors`."""
     anchor_s = reader.header.anchor_s
     node = reader.header.node
     try:
@@ -119,5 +117,5 @@ def entries_of(reader: TraceReader, wanted: Filter, errors: list[str]) -> Iterat
 
 
 def merged(streams: list[Iterator[Entry]]) -> Iterator[Entry]:
-    """Yield all entries in order of time, as far as each file is in order."""
+    """Merge the streams by time, assuming that each is sorted."""
     return streams[0] if len(streams) == 1 else heapq.merge(*streams)

@@ -1,4 +1,4 @@
-"""Ids of messages and chains, read from text that people copy."""
+"""Parses the trace ids that users paste, and derives client names from trace ids."""
 
 import contextlib
 from typing import Final
@@ -7,10 +7,9 @@ ID_MAX: Final = (1 << 64) - 1
 
 
 def ids_of(text: str) -> tuple[int, ...]:
-    """Return the possible meanings of an id, the likeliest first; empty if it is none.
+    """Return the ids that `text` may denote, likeliest first.
 
-    Traces show ids in hexadecimal, sometimes as `chain=...`. A program that prints the trace id of
-    a client's last request shows a decimal number, which may look like a hexadecimal one.
+    Accepts hexadecimal, as traces print it, and decimal, with an optional `chain=` prefix.
     """
     digits = text.strip().removeprefix("chain=")
     found = []

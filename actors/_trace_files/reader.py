@@ -1,8 +1,7 @@
-"""Reads trace files of any size as streams, in the memory of one chunk.
+"""Streams trace files of any size, holding one chunk in memory at a time.
 
-All good records of a file are returned. The rest is refused, with the byte at which it begins:
-wrong types, invalid times, objects of absurd size. `_views.follow` reads growing files by the same
-decoder.
+Records are returned up to the first invalid one (wrong types, impossible times or excessive size),
+whose byte offset is reported. `_views.follow` uses the same decoder for growing files.
 """
 
 import itertools
@@ -22,9 +21,9 @@ from actors._trace_files.writer import FORMAT, VERSION
 READ_BYTES: Final = 64 << 10
 RECORD_BYTES_MAX: Final = 64 << 10  # for one object
 ITEMS_MAX: Final = 64  # in one array or map
-TIME_MAX_S: Final = 1e11  # longest time, span or anchor: sums stay dates (until the year 6300)
+TIME_MAX_S: Final = 1e11  # limit for times, durations and anchors, so that sums are valid dates
 
-# `at`, `waited` and `took` may be integers; all else has one type, and True is no number.
+# `at`, `waited` and `took` may be int or float. Types must match exactly, so bool is rejected.
 _NUMBER: Final = (int, float)
 _TYPES: Final = frozenset(
     itertools.product(
@@ -36,25 +35,25 @@ _TYPES: Final = frozenset(
 
 @attrs.frozen
 class TraceHeader:
-    """The header of a trace file."""
+    """A trace file's header."""
 
     node: str
     boot_id: int
     anchor_s: float
-    """Wall clock minus the clock of the records, in seconds."""
+    """Wall clock minus record time, in seconds."""
     is_sampled: bool = False
-    """Whether the file has only a share of all trace ids."""
+    """Whether some trace ids were omitted."""
     has_keys: bool = True
-    """False if the file is from a release that wrote no records of the kind `key`."""
+    """False if its release wrote no `key` records."""
 
 
 class Decoder:
     """Decodes the bytes of one file into its header and its records.
 
     Attributes:
-        name: The file, for messages.
+        name: The file name, for error messages.
         header: The header, once it has been decoded.
-        end: The byte at which the last good object ended.
+        end: The offset just after the last valid object.
     """
 
     def __init__(self, name: str) -> None:
@@ -78,7 +77,7 @@ class Decoder:
         return self.end == self._fed
 
     def feed(self, data: bytes) -> None:
-        """Add at most `READ_BYTES` more of the file; then use up `records`.
+        """Add up to `READ_BYTES` of input. Exhaust `records` before calling this again.
 
         Raises:
             TraceFormatError: If the file does not begin with the header of a trace.
@@ -103,7 +102,7 @@ class Decoder:
         """Yield the next complete records.
 
         Raises:
-            TraceFormatError: After the last good record, if anything else follows it.
+            TraceFormatError: On reaching invalid data.
         """
         if self.header is None:
             return
@@ -138,9 +137,9 @@ class Decoder:
 
 
 class TraceReader:
-    """Reads one trace file as a stream; close it or use it in a `with`.
+    """A context manager that streams a trace file's records.
 
-    The file may be compressed by gzip, bzip2 or xz, and from Python 3.14 on by zstd.
+    Supports gzip, bzip2, xz and, from Python 3.14, zstd.
 
     Raises:
         OSError: If the file cannot be opened.
@@ -168,12 +167,12 @@ class TraceReader:
         """Yield the records in the order in which they were written.
 
         Raises:
-            TraceFormatError: After the last good record, if anything else follows it.
+            TraceFormatError: On reaching invalid data.
         """
         return (TraceRecord(*record) for record in self.raw())
 
     def raw(self) -> Iterator[Record]:
-        """Yield the records as plain tuples, which is several times cheaper."""
+        """Yield plain tuples, which is several times faster."""
         decoder = self._decoder
         read = self._content.read
         yield from decoder.records()

@@ -1,15 +1,15 @@
 """Picks the records of a sampled trace.
 
-It has a share of the requests and of the messages between actors, and all that is rare: starts,
-failures, decisions, faults and stalls. Whether a call is slow or fails is known only at its end.
-Then its records are added, so these stand later in the file than their times say.
+A sample contains a fraction of the requests and actor messages, and all rare events: starts,
+failures, decisions, faults and stalls. Slow and failed calls are recognized only when they end.
+Their records are added then, so they appear out of time order in the file.
 """
 
 from typing import Final
 
 from actors._fields import CAUSE_ID, CHAIN_ID, KEY_KIND, KIND, MESSAGE_ID, SEQ, Record, sampled
 
-REMEMBERED: Final = 20_000  # ids and records, at least
+REMEMBERED: Final = 20_000  # each `_RecentNumbers` remembers at least this many
 
 _OF_MESSAGES: Final = frozenset({"send", "deliver", "handle", "timer", "reply"})
 _OF_ROUNDS: Final = frozenset({"note", "wait"})
@@ -34,7 +34,7 @@ class _RecentNumbers:
 
 
 class TraceSample:
-    """The sample of one file; `share` is 0 to 1."""
+    """Decides which records a sampled file gets. `share` is a fraction from 0 to 1."""
 
     def __init__(self, share: float) -> None:
         self._share: Final = share
@@ -42,7 +42,7 @@ class TraceSample:
         self._taken: Final = _RecentNumbers()
 
     def takes(self, record: Record) -> bool:
-        """Whether a new record is written at once."""
+        """Whether to write a new record immediately."""
         if record[KIND] in _NEVER_SKIPPED:
             return True
         if not record[CHAIN_ID] and record[KIND] in _OF_ROUNDS and record[CAUSE_ID]:

@@ -1,9 +1,8 @@
-"""Trace files and how they are written: a header, then records, as a stream of msgpack objects.
+"""Writes trace files: a stream of msgpack objects, with a header followed by records.
 
 The header is a map; every record is an array of the 14 fields of `TraceRecord`, in order. A
 separate task writes them from a bounded buffer. Records that do not fit are dropped and counted, so
-tracing never slows an actor down. If the file cannot be written any more, only the tracing ends,
-not the node. `reader` reads the files.
+tracing never slows an actor down. A write error stops the tracing, but not the node.
 
 Another program, such as logrotate, may empty, rename or remove the file. The writer then begins a
 new one under the same name.
@@ -31,27 +30,27 @@ from actors._trace_files.sampling import TraceSample
 
 FORMAT: Final = "actors-trace"
 VERSION: Final = 1
-BUFFER_MAX: Final = 50_000  # records that wait to be written
-SLICE: Final = 500  # records packed in one go, about 0.3 ms
+BUFFER_MAX: Final = 50_000  # records waiting to be written
+SLICE: Final = 500  # records serialized at a time, about 0.3 ms
 GATHER_S: Final = 0.05  # records are collected this long and written together
-CHECK_S: Final = 1.0  # while a sample leaves nothing to write, the file is checked this often
+CHECK_S: Final = 1.0  # interval for noticing a rotated file when a sample has nothing to write
 FILE_BYTES_MAX: Final = 4 << 30
-FILE_MODE: Final = 0o600  # of a new file: its keys may be secrets, such as session ids
-FLUSH_TIMEOUT_S: Final = 2.0  # for the last slices: a pipe may have no reader
+FILE_MODE: Final = 0o600  # traced keys may be secrets, such as session ids
+FLUSH_TIMEOUT_S: Final = 2.0  # limits the final flush, since a pipe's reader may be stuck
 
 DROPPED: Final = "records dropped"  # the type of a note whose outcome is their number
 
-_FORMAT_WITHIN: Final = 64  # bytes from the start of a file
+_FORMAT_WITHIN: Final = 64  # `FORMAT` occurs within this many bytes of a trace's start
 _LOG = logging.getLogger("actors")
 
 
 class TraceWriter:
-    """Writes the records of a log to a file while `run` runs.
+    """Copies a log's records to a file.
 
     Attributes:
-        written: Records in the file so far.
-        dropped: Records that found the buffer full or the file at its limit.
-        failed: Whether the tracing has ended because the file could not be written.
+        written: Records written so far.
+        dropped: Records lost to a full buffer or file.
+        failed: Whether a write error stopped the tracing.
     """
 
     def __init__(
@@ -65,19 +64,18 @@ class TraceWriter:
         threads: bool = True,
         older_files: int = 0,
     ) -> None:
-        """Create a writer; `run` creates or overwrites the file.
+        """Configure the writer.
 
         Args:
-            path: The file.
-            trace: The log to write.
-            sample: The share of trace ids and other messages to write, 0 to 1. Slow and failed
-                calls are always written.
-            buffer_max: How many records may wait.
-            file_bytes_max: Maximum file size in bytes.
-            threads: Write in a worker thread, so that a slow disk delays no actor. False under
-                virtual time, where the run must not wait for anything real.
-            older_files: How many full files are kept, as `n1.older1.trace` and so on, while a new
-                one is begun. With 0, the trace ends when the file is full.
+            path: The file, which `run` overwrites.
+            trace: The log to copy.
+            sample: The fraction of trace ids and other messages to write. Slow and failed calls are
+                always written.
+            buffer_max: Maximum buffered records.
+            file_bytes_max: Maximum file size.
+            threads: Use a thread, so that slow disks delay no actor. Pass False in virtual time.
+            older_files: Rotated files to keep (`n1.older1.trace`, ...). With 0, tracing ends at the
+                size limit.
         """
         if not 0.0 <= sample <= 1.0:
             raise ValueError(f"the sample rate must be from 0 to 1, not {sample}")
@@ -92,7 +90,7 @@ class TraceWriter:
         self._file_bytes_max = file_bytes_max
         self._file: io.FileIO
         self._part = 0  # how many files came before this one
-        self._size = 0  # the bytes that were written to this one
+        self._size = 0  # bytes written to the current file
         self._dropped_noted = 0
         self._buffer: deque[Record] = deque()
         self._buffer_max = buffer_max
@@ -101,16 +99,16 @@ class TraceWriter:
         self._wake = trio.Event()
         self._is_woken = False
         self._packed = b""  # a slice being written; a cancel may come before its thread starts
-        self._writing = threading.Lock()  # by one thread at a time, the older one first
+        self._writing = threading.Lock()  # the final flush waits for an abandoned write
         self._packer = msgpack.Packer()
 
     def sink(self, record: Record) -> None:
-        """Take a record to be written; never waits."""
+        """Buffer a record for writing, without blocking."""
         if self._sample is None and len(self._buffer) < self._buffer_max:
             self._buffer.append(record)  # the usual case, without another call
         elif self._sample is None or self._sample.takes(record):
             self._add(record)
-        if not self._is_woken:  # also for one that is left out: it may end a slow call
+        if not self._is_woken:  # even for an unsampled record, which may end a slow call
             self._is_woken = True
             self._wake.set()
 
@@ -126,10 +124,10 @@ class TraceWriter:
             self._add(record)
 
     async def run(self, *, task_status: trio.TaskStatus[None] = trio.TASK_STATUS_IGNORED) -> None:
-        """Write until cancelled, then write what is left and close the file.
+        """Write until cancelled, then flush and close the file.
 
         Raises:
-            OSError: If the file cannot be made. Later errors end the tracing and are logged.
+            OSError: If the file cannot be created. Later errors are logged and stop the tracing.
         """
         ACTIVE.set(NOBODY)
         self._begin_file()
@@ -158,7 +156,7 @@ class TraceWriter:
         self._file = file
 
     def _write_header(self, file: io.FileIO) -> None:
-        part = {"part": self._part} if self._part else {}  # shows followers that the file is new
+        part = {"part": self._part} if self._part else {}  # lets `--follow` detect a new file
         header = msgpack.packb(part | self._header)
         self._write(file, header)
         self._size = len(header)
@@ -212,7 +210,7 @@ class TraceWriter:
                 if self.dropped > self._dropped_noted:
                     self._write(self._file, self._packer.pack(self._note_of_dropped()))
             finally:
-                self._file.close()  # by the writing thread, which may be stuck
+                self._file.close()  # only here: a stuck thread may still be writing
 
     def _pack_slice(self) -> bytes:
         """Take up to `SLICE` records and pack them; drop them if the file is at its limit."""
@@ -254,7 +252,7 @@ class TraceWriter:
         self._write_behind_header(packed)
 
     def _write_behind_header(self, packed: bytes) -> None:
-        """Write records. If the file turns out to have been emptied, begin it again with them.
+        """Write records. If another program has truncated the file, rewrite the header first.
 
         The size is checked afterwards, since the file may be emptied at any moment.
         """
@@ -267,7 +265,7 @@ class TraceWriter:
         self._size += len(packed)
 
     def _rotate(self, mode: int) -> None:
-        """Keep the full file as an older one, and begin the next; the oldest one is dropped."""
+        """Rename the full file, discard the oldest one, and start a new file."""
         path = self.path.resolve()
         if not _is_trace_or_free(path):
             raise FileExistsError(errno.EEXIST, "another file has replaced it")
@@ -303,7 +301,7 @@ class TraceWriter:
 
 
 def _is_vacated(path: Path, written: os.stat_result) -> bool:
-    """Whether the written file has left its path, and a new one may begin there."""
+    """Whether the open file was moved or deleted, and a new one can be started at `path`."""
     try:
         found = path.stat()
     except FileNotFoundError:
@@ -315,7 +313,7 @@ def _is_vacated(path: Path, written: os.stat_result) -> bool:
 
 
 def _is_trace_or_free(path: Path) -> bool:
-    """Whether rotation may use a name. It moves and replaces nothing but traces."""
+    """Whether rotation may use this path. It must never move or replace other files."""
     try:
         if not stat.S_ISREG(path.lstat().st_mode):
             return False
@@ -334,7 +332,7 @@ def _open(path: Path) -> io.FileIO:
     """
     if not hasattr(os, "O_NONBLOCK"):
         raise OSError(errno.ENOSYS, "a TraceWriter needs Linux or macOS: use write_ring")
-    # Without a buffer; and not emptied before it is known to be ours.
+    # No O_TRUNC: the file is truncated only after it has been locked.
     flags = os.O_WRONLY | os.O_CREAT | os.O_APPEND | os.O_NONBLOCK
     file = io.FileIO(os.open(path, flags, FILE_MODE), "wb")
     try:
@@ -360,7 +358,7 @@ def _lock(file: io.FileIO) -> None:
 
 
 def write_ring(trace: TraceLog, path: str | Path) -> int:
-    """Write the records that are in the ring now, and return their number."""
+    """Write the buffered records to a file, and return their number."""
     records = trace.raw()
     packer = msgpack.Packer()
     with Path(path).open("wb") as file:

@@ -16,7 +16,7 @@ from actors._views.lines import aligned, as_json, printable, time_text
 from actors._views.mermaid import Diagram
 from actors._views.sequence import ANSWERED, HANDLED, LOST
 
-CALLS_AT_ONCE: Final = 100  # whose records are in memory together
+CALLS_AT_ONCE: Final = 100  # calls whose records are held in memory at a time
 HEADINGS: Final = ("ms", "since", "caller", "call", "outcome", "chain", "key", "why")
 
 
@@ -25,11 +25,11 @@ class _ShownStep(NamedTuple):
     at_s: float
     event: CallEvent
     text: str
-    arrow: tuple[str, str, str] | None = None  # source, sign and target; no name: the client
+    arrow: tuple[str, str, str] | None = None  # source, style, target; "" is the client
 
 
 def calls_in(source: Source, chains: Iterable[int]) -> Iterator[CallStructure]:
-    """Yield the call of each chain."""
+    """Yield the reconstructed call for each trace id."""
     wanted = list(chains)
     for start in range(0, len(wanted), CALLS_AT_ONCE):
         for chain, records in records_of(source, wanted[start : start + CALLS_AT_ONCE]).items():
@@ -42,7 +42,7 @@ def _steps(call: CallStructure) -> list[_ShownStep]:
 
 
 def _in_order(groups: list[list[_ShownStep]]) -> list[_ShownStep]:
-    """Sort steps by time, each with those below it."""
+    """Sort groups of steps by their first step's time, and flatten them."""
     groups = sorted(filter(None, groups), key=lambda group: round(group[0].at_s, 5))
     return [step for group in groups for step in group]
 
@@ -82,7 +82,7 @@ def _of_work(work: PlaceWork, asker: str, depth: int, seen: set[PlaceWork]) -> l
 
 
 def _of_exchange(exchange: PeerExchange, depth: int, seen: set[PlaceWork]) -> list[_ShownStep]:
-    """Return the sending of a request, and below it all that followed, in order of time."""
+    """Return the step that sends a request, followed by its nested steps in time order."""
     first, *repeats = exchange.sends
     place = first.place
     peer = exchange.peer
@@ -129,9 +129,9 @@ def _of_fault(fault: CallEvent, depth: int) -> _ShownStep:
 
 
 def tree(call: CallStructure) -> Iterator[str]:
-    """Yield the steps as indented lines, and last the cause."""
+    """Yield the steps as indented lines, followed by the explanation."""
     steps = _steps(call)
-    for each in call.decisions:  # not in JSON, whose rows stay as released
+    for each in call.decisions:  # omitted from JSON, which keeps its released rows
         steps.append(_ShownStep(1, each.end_s, each, f"{each.record.type} {each.record.outcome}"))
     yield f"chain {call.chain:x} at {time_text(steps[0].at_s)}"
     for step in steps:
@@ -143,7 +143,7 @@ def tree(call: CallStructure) -> Iterator[str]:
 
 
 def tree_as_json(call: CallStructure) -> Iterator[str]:
-    """Yield the steps with the fields of a tree of messages; the end of the call has `why`."""
+    """Yield the steps as JSON, with the fields of a message tree. The call's end adds `why`."""
     for depth, at_s, event, text, _ in _steps(call):
         record = event.record
         yield json.dumps({
@@ -167,7 +167,7 @@ def call_diagram(call: CallStructure) -> Iterator[str]:
         if source != target:
             diagram.arrow(("", source or "client"), sign, ("", target or "client"), text)
         else:
-            place, _, _ = step.event.place.partition(">")  # of a link, its sender
+            place, _, _ = step.event.place.partition(">")  # for a link, use the sender
             diagram.note(("", place), text)
     diagram.left_out += call.left_out
     return diagram.lines()
@@ -178,7 +178,7 @@ def listed_calls(
 ) -> list[dict[str, Any]]:
     """Return the slowest or the last failed calls.
 
-    Each has the fields of its end, and `seconds`, `caller`, `key`, `reason` and `why`.
+    Each has the fields of its end record, and `seconds`, `caller`, `key`, `reason` and `why`.
     """
     ends = worst_calls(source, count, wanted or Filter(), failed=failed)
     calls = calls_in(source, [end[RECORD][CHAIN_ID] for end in ends])
@@ -222,7 +222,7 @@ def missing_failures(source: Source) -> Iterator[str]:
 
 
 def table(calls: list[dict[str, Any]]) -> Iterator[str]:
-    """Return listed calls as lines."""
+    """Format the result of `listed_calls` as a table."""
     fields = ("since", "caller", "type", "outcome", "chain_id", "key", "why")
     rows = []
     for call in calls:

@@ -1,4 +1,4 @@
-"""Trace files while they are written: like `tail -f`, over several files at once.
+"""Follows several growing trace files, like `tail -f`.
 
 Files are polled in rounds. The new entries of a round, from all files, are shown in order of time.
 A node writes its records within 100 ms, so the order between rounds may be off by as much. A file
@@ -19,16 +19,16 @@ from actors._trace_files.entries import Entry, Filter
 from actors._trace_files.reader import READ_BYTES, Decoder
 
 ROUND_S: Final = 0.2
-LAST: Final = 20  # entries shown at the start, of all that the files hold
-CHUNKS_MAX: Final = 16  # most for one file and round, so that no file delays the others
-HEAD_BYTES: Final = 256  # beginning of a file that shows whether it was overwritten
+LAST: Final = 20  # existing entries to show at the start, across all files
+CHUNKS_MAX: Final = 16  # per file and round, so that no file delays the others
+HEAD_BYTES: Final = 256  # bytes compared to detect that a file was overwritten
 
 
 class FollowedFile:
     """A trace file that is read while it grows; it may be missing, or replaced by a new one.
 
     Attributes:
-        behind: Whether the last round left something unread, because it had reached its limit.
+        behind: Whether the last round left data unread.
     """
 
     def __init__(self, name: str, wanted: Filter, complain: Callable[[str], None]) -> None:
@@ -49,7 +49,7 @@ class FollowedFile:
             self._file = None
 
     def read(self) -> list[Entry]:
-        """The wanted entries that were written since the last time."""
+        """Return the matching entries written since the last call."""
         self.behind = False
         try:
             if self._file is not None and self._begun_anew():
@@ -92,7 +92,7 @@ class FollowedFile:
             return False  # removed: the open file may still grow
 
     def _is_renamed(self) -> bool:
-        """Whether the open file lives on under another name, so that its end is still good."""
+        """Whether the open file was renamed instead of overwritten, so its rest is readable."""
         assert self._file is not None
         is_same = os.path.samestat(os.fstat(self._file.fileno()), Path(self.name).stat())
         return not (is_same or self._broken)
@@ -116,7 +116,7 @@ class FollowedFile:
         return entries
 
     def _decoded(self) -> Iterator[Entry]:
-        """The wanted entries that are complete."""
+        """Yield the matching entries that have been fully read."""
         records: Iterable[Record] = self._decoder.records()
         header = self._decoder.header
         if header is not None:
@@ -130,7 +130,7 @@ def follow(
     wait: Callable[[float], None],
     complain: Callable[[str], None],
 ) -> Iterator[list[Entry]]:
-    """Yield the new entries of all files, round by round, without end.
+    """Yield the new entries of all files, one list per round, forever.
 
     Args:
         names: The files.
@@ -153,7 +153,7 @@ def follow(
 
 
 def _catch_up(files: list[FollowedFile]) -> list[Entry]:
-    """Return the last entries of all files at the start."""
+    """Read the existing content of all files, and return the last `LAST` entries."""
     last: deque[Entry] = deque(maxlen=LAST)
     for file in files:
         while True:

@@ -1,4 +1,4 @@
-"""Shows the way of one call through readers and actors, and lists the background work to follow."""
+"""Shows one call's path through readers and actors, or lists the traceable background work."""
 
 import heapq
 import json
@@ -44,7 +44,7 @@ def as_json_lines(steps: Sequence[HandlerStep]) -> Iterator[str]:
 
 
 def work_lines(entries: Iterable[Entry], *, as_json: bool) -> Iterator[str]:
-    """Return the latest pieces of work that have a name, each with the id that finds its steps."""
+    """List the latest named background work, each with the id to pass to `--chain`."""
     named = (each for each in entries if each[RECORD][KIND] == "lead" and each[RECORD][TYPE])
     rows = [
         (time_text(wall_s), node, record[TYPE], record[OUTCOME], f"{record[MESSAGE_ID]:x}")

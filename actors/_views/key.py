@@ -1,7 +1,7 @@
 """Shows the history of keys: their calls, hints and repairs at all nodes.
 
 The first pass collects the key records (`_key_log`), and merges those of one request into one row.
-The second pass adds what the records of whole calls know: their outcomes, and their requests.
+The second pass adds each call's outcome and requests from its call records.
 """
 
 import heapq
@@ -36,7 +36,7 @@ from actors._views.lines import aligned, printable, time_text
 HEADINGS: Final = ("since", "key", "nodes", "event", "by", "outcome", "result", "chain", "stamp")
 LOCK_SUFFIX: Final = b":lock"
 NOTED_KEY_BYTES: Final = 100
-"""The note `Key` of a reported call has at most this many bytes of its first key."""
+"""The `Key` note of a reported call has at most this many bytes of its first key."""
 UNKNOWN: Final = "unknown"
 _ESCAPE: Final = re.compile(rb"\\(x[0-9A-Fa-f]{1,2}|[nrte'\\])")
 _ESCAPED: Final = {b"n": b"\n", b"r": b"\r", b"t": b"\t", b"e": b"\x1b", b"'": b"'", b"\\": b"\\"}
@@ -83,7 +83,7 @@ def key_history(
 def _naming(
     entries: Iterable[Entry], loaded: set[str], keys: Sequence[bytes], warnings: list[str]
 ) -> Iterator[tuple[Entry, bytes]]:
-    """Yield each record with each key that it names. A note that may be truncated names none."""
+    """Yield a pair for each record and key that it names, skipping possibly truncated notes."""
     texts = {key: key_text(key) for key in keys}
     noted = {x.decode(errors="backslashreplace"): x for x in keys if len(x) < NOTED_KEY_BYTES}
     incomplete = set()
@@ -134,14 +134,14 @@ def _merged(entries: Iterable[Entry]) -> list[KeyHistoryRow]:
 
 
 class _LinkedCalls:
-    """The whole calls that have some trace ids, or that sent requests with them."""
+    """The calls that have one of the given trace ids, or that sent a request with one."""
 
     def __init__(self, entries: Iterable[Entry], chains: set[int]) -> None:
         self._ends: dict[int, Entry] = {}
         self._requests = {chain: {chain} for chain in chains}
         self._clears: dict[str, list[Entry]] = {}
         self._names = {name: name for name in map(client_name, chains)}
-        """A scenario gives its clients other names."""
+        """Maps default client names to the names that a scenario gave them."""
         for entry in entries:
             record = entry[RECORD]
             chain = record[CHAIN_ID]
@@ -157,8 +157,8 @@ class _LinkedCalls:
                     self._clears.setdefault(record[ACTOR], []).append(entry)
 
     def join(self, events: Sequence[KeyHistoryRow], chains: set[int]) -> list[KeyHistoryRow]:
-        """Complete the events of a key. Returns those of its calls that have no event."""
-        # A port sends its requests in the name of its node, so only its calls name the clients.
+        """Add call details to a key's events. Return new rows for its calls that have no event."""
+        # A port sends requests under its node's name, so only call records identify the client.
         clients: dict[int, set[str]] = {}
         for event in events:
             end = self._ends.get(event.chain)
@@ -215,7 +215,7 @@ def _without_polls(events: Iterable[KeyHistoryRow]) -> list[list[KeyHistoryRow]]
 
 
 def table(events: Sequence[KeyHistoryRow], keys: Sequence[bytes]) -> Iterator[str]:
-    """Return the events as lines. Where nodes differ, their outcomes follow the order of nodes."""
+    """Format the events as a table. Differing outcomes are listed in the order of the nodes."""
     rows: list[Sequence[str]] = [HEADINGS]
     for each, *repeats in _without_polls(events):
         nodes, outcomes = zip(*sorted(each.outcomes.items()), strict=True)

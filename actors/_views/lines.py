@@ -1,4 +1,4 @@
-"""Trace records as lines of text or as JSON, with hexadecimal ids; rows as aligned columns."""
+"""Formats trace records as text or JSON, with hexadecimal ids, and aligns table columns."""
 
 import datetime as dt
 import functools
@@ -12,7 +12,7 @@ from actors._trace import TraceLog, TraceRecord
 from actors._trace_files.entries import Entry
 
 WALL_FROM: Final = 1e8  # smaller times come from a simulated run, and are shown as seconds
-WORDS_KEPT: Final = 4096  # names of actors and types that are kept in their JSON form
+WORDS_KEPT: Final = 4096  # size of the cache of JSON-encoded actor and type names
 
 
 def text(entry: Entry) -> str:
@@ -40,7 +40,7 @@ def text(entry: Entry) -> str:
 
 
 def ids_text(message_id: int, cause_id: int, chain_id: int) -> str:
-    """The ids that are not 0, each after a space and its name."""
+    """Format the non-zero ids as ` id=... cause=... chain=...`."""
     line = f" id={message_id:x}" if message_id else ""
     if cause_id:
         line += f" cause={cause_id:x}"
@@ -53,25 +53,25 @@ def printable(line: str) -> str:
 
 
 def line_of(record: TraceRecord, trace: TraceLog) -> str:
-    """One line, as `python -m actors` would print it, for a record that is still in the ring."""
+    """Format a record of `trace` as `python -m actors` does."""
     return text((trace.anchor_s + record.at, trace.node, attrs.astuple(record)))
 
 
 def time_text(wall_s: float) -> str:
-    """A time of day in UTC with microseconds, or plain seconds of a simulated run."""
+    """Format a time as UTC time of day with microseconds, or as seconds for a simulated run."""
     if wall_s < WALL_FROM:
         return f"{wall_s:.6f}"
     second, micro = divmod(round(wall_s * 1e6), 1_000_000)
     return f"{_second_text(second)}.{micro:06}"
 
 
-@functools.lru_cache(maxsize=16)  # records come in order of time, nearly: a second costs one miss
+@functools.lru_cache(maxsize=16)  # records are nearly sorted, so about one miss per second
 def _second_text(second: int) -> str:
     return dt.datetime.fromtimestamp(second, dt.UTC).strftime("%H:%M:%S")
 
 
 def as_json(entry: Entry) -> str:
-    """One object with node, wall_s (microseconds) and all fields of the record (nanoseconds)."""
+    """Format an entry as JSON: `node`, `wall_s` and all fields of the record."""
     return f"{{{fields_json(entry)}}}"
 
 
@@ -101,7 +101,7 @@ def word(value: str) -> str:
 
 
 def aligned(rows: Sequence[Sequence[str]], left: frozenset[int]) -> Iterator[str]:
-    """Lines with two spaces between the columns; the columns in `left` are set flush left."""
+    """Yield the rows as aligned columns. Those in `left` are left-aligned, the rest right."""
     widths = [max(map(len, column)) for column in zip(*rows, strict=True)]
     for row in rows:
         cells = [

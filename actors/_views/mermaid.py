@@ -1,9 +1,9 @@
-"""Builds Mermaid sequence diagrams step by step, with any names in them.
+"""Builds Mermaid sequence diagrams step by step, escaping arbitrary names.
 
 Mermaid parses its text with patterns that fail on many characters, some of them anywhere in a line
-(`%%{`, `;`, `#`). So everything except plain letters, digits and a few signs is written as
-character codes, and participants get short ids. A diagram is bounded, because Mermaid refuses more
-than 50,000 characters, and a thousand arrows are unreadable.
+(`%%{`, `;`, `#`). So everything except plain letters, digits and a few punctuation marks is written
+as character codes, and participants get short ids. A diagram is bounded, because Mermaid refuses
+more than 50,000 characters, and a thousand arrows are unreadable.
 """
 
 import re
@@ -18,7 +18,7 @@ STEPS_MAX: Final = 400
 CHARS_MAX: Final = 45_000
 PARTICIPANTS_MAX: Final = 32
 LINE_CHARS: Final = 64  # an upper limit for the text around the names in a line
-TEXT_MAX: Final = 120  # characters of one name or text, before they are coded
+TEXT_MAX: Final = 120  # characters of one name or text, before escaping
 
 _RISKY: Final = re.compile(r"[^A-Za-z0-9 _./+,()=-]")
 
@@ -45,11 +45,11 @@ class Diagram:
     _chars: int = 0
 
     def arrow(self, source: tuple[str, str], sign: str, target: tuple[str, str], text: str) -> None:
-        """Add an arrow from one participant to another, each a box and a name in it."""
+        """Add an arrow between two participants, each given as a (box, name) pair."""
         self._step([source, target], f"%s{sign}%s: {coded(text)}")
 
     def note(self, over: tuple[str, str], text: str) -> None:
-        """A step that is a note on one participant."""
+        """Add a note over one participant."""
         self._step([over], f"Note over %s: {coded(text)}")
 
     def _step(self, participants: list[tuple[str, str]], form: str) -> None:
@@ -70,7 +70,7 @@ class Diagram:
         self._chars = chars
 
     def lines(self) -> Iterator[str]:
-        """The text of the diagram."""
+        """Yield the diagram's lines."""
         yield "sequenceDiagram"
         yield f"    title {coded(self.title)}"
         boxes: dict[str, list[tuple[str, str]]] = {"": []}  # participants without a box come first

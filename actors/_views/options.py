@@ -16,7 +16,7 @@ _PROGRAM = "python -m actors"
 
 
 def parse(argv: list[str] | None = None) -> argparse.Namespace:
-    """The arguments, checked; bad ones end the program with a message and status 2."""
+    """Parse and validate the arguments. Exit with status 2 if they are invalid."""
     parser = _parser(_PROGRAM if argv is not None else _name_as_called())
     args = parser.parse_args(argv)
     args.chains = () if args.chain is None else ids_of(args.chain)
@@ -59,7 +59,7 @@ def _check_view(parser: argparse.ArgumentParser, args: argparse.Namespace) -> No
 
 
 def _name_as_called() -> str:
-    """Return the name of this program. One that runs it as a command puts its own into `argv`."""
+    """Return the program name for help texts. A wrapping command sets its own in `sys.argv`."""
     return _PROGRAM if sys.argv[0].endswith((".py", ".pyc")) else sys.argv[0]
 
 

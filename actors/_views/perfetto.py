@@ -1,13 +1,13 @@
-"""A trace for Perfetto (ui.perfetto.dev) in the Chrome trace event format.
+"""Exports a trace for Perfetto (ui.perfetto.dev) in the Chrome trace event format.
 
 Each node is a process and each actor a thread. The handling of a message is a slice, other events
-are instants, and the number of messages waiting for an actor is a counter. A flow leads from the
-handling during which a message was sent to the handling of that message, also between nodes. Notes
-of the application link the handlings in which they were made.
+are instants, and the number of messages waiting for an actor is a counter. A flow links the slice
+that sent a message to the slice that handled it, also across nodes. Application notes link the
+slices in which they were made.
 
-Events are written as the records come. A flow is written as a whole when its end is known, and the
-slice in which it begins is always written, at the latest at the end. Perfetto finds the slice for
-the end of a flow by its time, so all ends lie inside a slice, not at its edge.
+Events are streamed. A flow is written once its end is known, and unfinished slices are written at
+the end of the trace. Perfetto binds a flow to slices by time, so both of its ends must lie strictly
+inside a slice.
 """
 
 import itertools
@@ -36,7 +36,7 @@ from actors._views.lines import time_text, word
 MESSAGES_MAX: Final = 50_000  # at least this many of the latest messages can begin a flow
 EDGE_NS: Final = 1
 EVENTS_AT_ONCE: Final = 1000
-LEAST_NS: Final = 3 * EDGE_NS  # the length of a slice that has an inside
+LEAST_NS: Final = 3 * EDGE_NS  # shortest slice that can contain a flow's end
 
 
 class OutputError(ActorError):
@@ -45,7 +45,7 @@ class OutputError(ActorError):
 
 @attrs.define
 class Slice:
-    """One handling, on its thread; `end_ns` is None while it lasts."""
+    """One run of a handler. `end_ns` is None until it finishes."""
 
     track: "Track"
     begin_ns: int
@@ -66,7 +66,7 @@ class Slice:
 
 @attrs.define
 class Track:
-    """One actor: a thread of the process that stands for its node."""
+    """One actor, shown as a thread in its node's process."""
 
     place: str
     """Its pid and tid as members of a JSON object."""
@@ -197,7 +197,7 @@ class Converter:
         if message_id and message_id not in self._slices:
             self._slices[message_id] = where
             if len(self._slices) >= MESSAGES_MAX:
-                # Two generations: to delete the first key of a dict again and again is slow.
+                # Swap generations, because repeatedly deleting a dict's first key is slow.
                 self._older = self._slices
                 self._slices = {}
 
@@ -215,7 +215,7 @@ class Converter:
 
 
 def _us(ns: int) -> str:
-    """Convert nanoseconds to the unit of the format. With integers, neighbours never overlap."""
+    """Format nanoseconds as microseconds exactly, so that adjacent slices never overlap."""
     return f"{ns // 1000}.{ns % 1000:03}"
 
 
@@ -259,7 +259,7 @@ def write(entries: Iterable[Entry], path: str) -> Iterator[str]:
 
 
 def _refuse_a_trace(path: str) -> None:
-    """Raise if the file is a trace: without an output name, the first trace would be lost."""
+    """Refuse to overwrite a trace, as would happen if the user omitted the output name."""
     try:
         TraceReader(path).__exit__()
     except (OSError, TraceFormatError):

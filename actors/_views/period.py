@@ -44,7 +44,7 @@ def parse_time(text: str) -> float | TimeOfDay:
 def resolve_period(
     since: float | TimeOfDay, until: float | TimeOfDay, files: list[str]
 ) -> tuple[float, float]:
-    """Return both ends on the wall clock. They include the rows that show these times."""
+    """Return both ends as wall-clock times, widened to include rows that display these times."""
     first_s = last_s = math.nan
     if isinstance(since, TimeOfDay) or isinstance(until, TimeOfDay):
         boots = boots_in(files, errors=[])  # the view reads them again, and reports errors

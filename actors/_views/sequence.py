@@ -1,12 +1,11 @@
-"""One request as a Mermaid sequence diagram over nodes and actors.
+"""Draws one request as a Mermaid sequence diagram over nodes and actors.
 
-An arrow leads from the actor that handled the cause to the one that took the message, at the time
-when it was taken. The arrow of a message that no actor took ends in a cross. A note about a request
-is drawn as an arrow if another actor noted its cause, else as a note. Messages that carried the
-request in a batch are notes with their waits.
+An arrow leads from the actor that handled a message's cause to the receiver, at the time of
+delivery. It ends in a cross if the message was never delivered. An application note is drawn as an
+arrow if another actor recorded its cause, and otherwise as a note. Batches that carried the request
+are drawn as notes with their wait times.
 
-Nodes have their own clocks. Times are those of the node's clock, but an effect at another node is
-never drawn above its cause.
+Times are shown on each node's own clock, but an effect is never drawn above its cause.
 """
 
 import itertools
@@ -21,7 +20,7 @@ from actors._trace_files.entries import RECORD, Entry
 from actors._views.lines import time_text
 from actors._views.mermaid import Diagram
 
-RECORDS_MAX: Final = 20_000  # of one chain that are kept; further ones are only counted
+RECORDS_MAX: Final = 20_000  # records kept per trace id; the rest are only counted
 TICK_S: Final = 1e-6  # added when a clock that is behind is moved forward
 OUTSIDE: Final = ("", "outside")  # the sender of messages whose cause is not in the chain
 HANDLED: Final = "->>"
@@ -34,13 +33,12 @@ Place = tuple[str, str]  # node and actor
 
 
 def diagram(entries: Iterable[Entry], chain: int, nodes: set[str]) -> Iterator[str]:
-    """Return the lines of the diagram of one trace id.
+    """Return the lines of one trace id's Mermaid diagram.
 
     Args:
-        entries: The entries with that id, and those of the messages that carried its requests.
+        entries: Its entries, and those of the batches that carried it.
         chain: The trace id.
-        nodes: The nodes whose records are complete. If one of them has no record of a message, the
-            message did not arrive there.
+        nodes: Nodes with complete records. A message that they did not record is drawn as lost.
     """
     stream = iter(entries)
     kept = list(itertools.islice(stream, RECORDS_MAX))
@@ -73,7 +71,7 @@ def _clocks_behind(entries: list[Entry]) -> dict[str, float]:
             cause_s, cause_node, _ = taken[record[CAUSE_ID]]
             edges.append((cause_node, cause_s, node, wall_s))
     late_s = dict.fromkeys((node for _, node, _ in entries), 0.0)
-    for _ in late_s:  # a line of causes passes each node once before it comes back to one
+    for _ in late_s:  # one pass per node propagates an offset along any path
         for cause_node, cause_s, node, wall_s in edges:
             missing_s = cause_s + late_s[cause_node] - wall_s - late_s[node]
             if missing_s > 0 and cause_node != node:
@@ -83,16 +81,16 @@ def _clocks_behind(entries: list[Entry]) -> dict[str, float]:
 
 @attrs.define
 class _Drawing:
-    """The messages seen so far, while the records are drawn one after the other."""
+    """The state of a diagram while its records are drawn in order."""
 
     chain: int
     begin_s: float
     entries: list[Entry]
     diagram: Diagram
     arrived: set[int]
-    """Messages that were taken, dropped or dead letters: no arrow is drawn for their `send`."""
+    """Messages that were delivered, dropped or dead letters. Their `send` gets no arrow."""
     received: set[tuple[int, str]]
-    """Cause and node of all records: the causes that each node has seen."""
+    """The (cause id, node) pairs of all records."""
     nodes: set[str]
     places: dict[int, Place] = attrs.field(factory=dict)
     """The actor that handled or noted each message."""
@@ -175,10 +173,7 @@ class _Drawing:
             self.places.setdefault(message_id, place)
 
     def _noted_here(self, place: Place, text: str, record: Record) -> None:
-        """Draw a note.
-
-        If it names a node that has noted nothing, the message was lost on the way.
-        """
+        """Draw a note, or a lost message if the peer that it names has no record of it."""
         node, actor = place
         message_id = record[MESSAGE_ID]
         peer = record[OUTCOME]
@@ -196,7 +191,7 @@ class _Drawing:
 
 
 def _on_node(actor: str, node: str, other: str) -> str:
-    """The path of the same actor of another node."""
+    """Return the path of the corresponding actor on another node."""
     head = f"/{node}/"
     return f"/{other}/{actor.removeprefix(head)}" if actor.startswith(head) else actor
 

@@ -1,4 +1,4 @@
-"""The slowest messages of a trace: the longest waits, handlings and requests."""
+"""Lists the longest mailbox waits, handler runs and application durations in a trace."""
 
 import heapq
 from collections.abc import Iterable, Iterator
@@ -23,14 +23,14 @@ LEFT: Final = frozenset(range(1, len(HEADINGS)))
 
 @attrs.define
 class Slowest:
-    """The longest entries of one sort, as a heap with the shortest on top."""
+    """The longest entries of one category, as a heap with the shortest on top."""
 
     count: int
     found: list[tuple[float, int, Entry]] = attrs.field(factory=list)
     _seen: int = 0
 
     def add(self, length_s: float, entry: Entry) -> None:
-        """Keep the entry if it is one of the longest; of equal ones the first."""
+        """Keep the entry if it is among the longest. Ties favour the earlier entry."""
         self._seen += 1
         item = (length_s, -self._seen, entry)
         if len(self.found) < self.count:
@@ -40,16 +40,16 @@ class Slowest:
 
     @property
     def least_s(self) -> float:
-        """Entries that are not longer than this need not be added."""
+        """The duration that an entry must exceed to be kept."""
         return self.found[0][0] if len(self.found) == self.count else 0.0
 
     def longest_first(self) -> list[tuple[float, Entry]]:
-        """Lengths and entries."""
+        """Return (duration, entry) pairs, longest first."""
         return [(length_s, entry) for length_s, _, entry in sorted(self.found, reverse=True)]
 
 
 def gather(entries: Iterable[Entry], count: int) -> dict[str, Slowest]:
-    """Return the `count` longest entries of each sort in `TITLES`. They may come in any order."""
+    """Return the `count` longest entries per category in `TITLES`. The input may be unsorted."""
     slowest = {sort: Slowest(count) for sort in TITLES}
     waits, handlings, notes = slowest.values()
     wait_s = handling_s = note_s = 0.0
@@ -70,7 +70,7 @@ def gather(entries: Iterable[Entry], count: int) -> dict[str, Slowest]:
 
 
 def tables(slowest: dict[str, Slowest]) -> Iterator[str]:
-    """Yield a table for each sort that has entries."""
+    """Yield a table for each category that has entries."""
     filled = {sort: found for sort, found in slowest.items() if found.found}
     for number, (sort, found) in enumerate(filled.items()):
         if number:
@@ -96,7 +96,7 @@ def _row(length_s: float, entry: Entry) -> tuple[str, ...]:
 
 
 def as_json_lines(slowest: dict[str, Slowest]) -> Iterator[str]:
-    """One object each: `slow` (its sort), `seconds`, and the fields of the record."""
+    """Yield a JSON object per entry: `slow` (its category), `seconds` and the record's fields."""
     for sort, found in slowest.items():
         for length_s, entry in found.longest_first():
             yield f'{{"slow": "{sort}", "seconds": {length_s}, {fields_json(entry)}}}'

@@ -1,4 +1,4 @@
-"""Statistics per actor from a stream of trace records; memory grows with the actors only."""
+"""Computes per-actor statistics from trace records. Memory grows only with the actor count."""
 
 import json
 import math
@@ -10,7 +10,7 @@ import attrs
 from actors._trace_files.entries import Entry
 from actors._views.lines import aligned, printable
 
-ACTORS_MAX: Final = 10_000  # that have a line of their own
+ACTORS_MAX: Final = 10_000  # actors with their own row; the rest share one
 FURTHER: Final = "(further actors)"
 PERCENTILES: Final = (("p50", 0.5), ("p90", 0.9), ("p99", 0.99))
 HEADINGS: Final = (
@@ -29,16 +29,16 @@ _ZERO: Final = -1
 
 @attrs.define
 class TimeHistogram:
-    """Times in seconds, counted in at most 2,400 buckets: percentiles are right to 1 %."""
+    """A histogram of durations in at most 2,400 buckets. Percentiles are accurate to 1 %."""
 
     count: int = 0
     total_s: float = 0.0
     max_s: float = 0.0
     buckets: dict[int, int] = attrs.field(factory=dict)
-    """How many values by bucket; bucket n begins at LEAST_S * GROWTH ** n, -1 is for zeros."""
+    """Counts by bucket. Bucket n starts at LEAST_S * GROWTH ** n, and bucket -1 holds zeros."""
 
     def add(self, value_s: float) -> None:
-        """Count one value; one below zero, of a clock that went back, counts as zero."""
+        """Count one value. A negative one, from a clock that went back, counts as zero."""
         self.count += 1
         if value_s < LEAST_S:
             bucket = _ZERO
@@ -50,7 +50,7 @@ class TimeHistogram:
         self.buckets[bucket] = self.buckets.get(bucket, 0) + 1
 
     def percentile_s(self, share: float) -> float | None:
-        """The value that `share` (0 to 1) of all values do not exceed; None without values."""
+        """Return the quantile `share` (0 to 1); None if the histogram is empty."""
         left = math.ceil(share * self.count)
         for bucket in sorted(self.buckets):
             left -= self.buckets[bucket]
@@ -62,26 +62,26 @@ class TimeHistogram:
 
 @attrs.define
 class ActorSums:
-    """The sums over the records of one actor."""
+    """The aggregated statistics of one actor."""
 
     kinds: dict[str, int] = attrs.field(factory=dict)
-    """How many records of each kind."""
+    """Record counts by kind."""
     waits: TimeHistogram = attrs.field(factory=TimeHistogram)
-    """The time in the queue of each message that was taken out."""
+    """The mailbox wait of each delivered message."""
     takes: TimeHistogram = attrs.field(factory=TimeHistogram)
-    """The time of each handling."""
+    """The duration of each handler run."""
     depth_max: int = 0
-    """The most messages seen in the mailbox."""
+    """The longest observed queue."""
 
 
 def sum_up(entries: Iterable[Entry]) -> dict[str, ActorSums]:
-    """The sums by path, in order of path. The entries may come in any order."""
+    """Return each actor's statistics, sorted by path. The entries may be unsorted."""
     actors: dict[str, ActorSums] = {}
     for _, _, record in entries:
         _, _, kind, path, _, _, _, _, _, queue_len, waited, took, _, _ = record
         sums = actors.get(path)
         if sums is None:
-            # A file may hold any number of sessions that came and went.
+            # A file may contain an unbounded number of short-lived sessions.
             name = path if len(actors) < ACTORS_MAX else FURTHER
             sums = actors.setdefault(name, ActorSums())
         sums.kinds[kind] = sums.kinds.get(kind, 0) + 1
@@ -95,7 +95,7 @@ def sum_up(entries: Iterable[Entry]) -> dict[str, ActorSums]:
 
 
 def table(actors: dict[str, ActorSums]) -> Iterator[str]:
-    """The sums as aligned columns."""
+    """Format the statistics as a table."""
     return aligned([HEADINGS, *(_row(path, sums) for path, sums in actors.items())], LEFT)
 
 
@@ -123,7 +123,7 @@ def _times(times: TimeHistogram) -> tuple[str, ...]:
 
 
 def as_json_lines(actors: dict[str, ActorSums]) -> Iterator[str]:
-    """One object an actor; percentiles are right to 1 %."""
+    """Yield one JSON object per actor."""
     for path, sums in actors.items():
         kinds = sums.kinds
         yield json.dumps(

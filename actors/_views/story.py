@@ -1,7 +1,7 @@
-"""An incident in few lines: the decisions of actors, between the faults and stalls of their time.
+"""Builds the story: a timeline of actors' decisions, injected faults and stalls.
 
-Equal decisions that follow each other closely share a line, whichever nodes have made them. Only
-the last lines are kept, so files can have any size.
+Identical decisions in quick succession share a line, even across nodes. Only the last lines are
+kept, so files can have any size.
 """
 
 import datetime as dt
@@ -31,7 +31,7 @@ _STANDS_STILL: Final = "stands still"
 
 @attrs.define(kw_only=True)
 class Episode:
-    """One line of a story. Its nodes are in the order in which they have first decided so."""
+    """One line of a story. `nodes` is ordered by when each first made the decision."""
 
     since_s: float
     until_s: float
@@ -49,7 +49,7 @@ class Episode:
         return [(self.actor, node, peer) for node in self.nodes for peer in self.peers or [""]]
 
     def add(self, other: "Episode") -> None:
-        """Make another episode a part of this one."""
+        """Merge another episode into this one."""
         self.since_s = min(self.since_s, other.since_s)
         self.until_s = max(self.until_s, other.until_s)
         self.nodes += [each for each in other.nodes if each not in self.nodes]
@@ -66,9 +66,9 @@ class Story:
 
 
 class _Lines:
-    """Joins close episodes that have the same key, and keeps the last `EPISODES_MAX` lines.
+    """Merges nearby episodes that have the same key, and keeps the last `EPISODES_MAX` lines.
 
-    A line takes episodes that begin at most `STORY_GAP_S` after the time that `open_at` returns.
+    A line accepts episodes that begin at most `STORY_GAP_S` after the time that `open_at` returns.
     """
 
     def __init__(
@@ -79,7 +79,7 @@ class _Lines:
         self._key: Final = key
         self._open_at: Final = open_at
         self._by_key: Final[dict[Hashable, int]] = {}
-        """The number of the latest line with each key, counted from the first one of all."""
+        """The number of the latest line with each key, counting dropped lines too."""
         self._by_verdict: Final[dict[tuple[str, str, str], int]] = {}
         """The number of the line with the latest verdict of each actor and node on each peer."""
 
@@ -100,7 +100,7 @@ class _Lines:
             self.forgotten += 1
 
     def _may_join(self, number: int, episode: Episode) -> bool:
-        """Whether an episode is close to a line, and would overtake no verdict by joining it."""
+        """Whether an episode is close to a line, and merging it would not reorder verdicts."""
         line = self.kept[number - self.forgotten]
         if episode.what == _STANDS_STILL:  # a node may note one stall twice
             return episode.since_s <= line.until_s
@@ -115,8 +115,8 @@ def gather(
 ) -> Story:
     """Return the last `count` lines between two times; the entries come in order of time.
 
-    Nodes are joined first, and peers only where the same nodes have begun at the same time. So a
-    line holds for each of its nodes with each of its peers.
+    Episodes are merged across nodes first, and then across peers only if the same nodes began at
+    about the same time. A line is therefore true for every pair of its nodes and peers.
     """
     by_peers = _Lines(_key_of_peers, lambda line: line.until_s)
     for episode in filter(None, map(_episode_of, entries)):
@@ -145,7 +145,7 @@ def ends_of(boots: Sequence[TracedBoot], wanted: Filter) -> Iterator[Entry]:
 
 
 def kept_records(trace: TraceLog) -> list[TraceRecord]:
-    """Return the records of its story that a node has in memory."""
+    """Return the story records that a node has in memory."""
     trace.kept.sift()
     return [TraceRecord(*each) for each in trace.kept.story]
 
@@ -173,7 +173,7 @@ def _key_of_nodes(episode: Episode) -> Hashable:
 
 
 def _episode_of(entry: Entry) -> Episode | None:
-    """Return a record as a line of its own; None if it is no part of a story."""
+    """Convert a record to an episode; None if it does not belong in the story."""
     wall_s, node, raw = entry
     if not is_in_story(raw):
         return None
@@ -192,7 +192,7 @@ def _episode_of(entry: Entry) -> Episode | None:
 
 
 def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
-    """Return a fault as the line of the node that it has hit, or that has sent the message."""
+    """Convert a fault to an episode of the affected node, or of the message's sender."""
     verb, _, fault = record.outcome.partition(": ")
     sender, _, receiver = record.actor.partition(">")
     if receiver:
@@ -205,7 +205,7 @@ def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
 
 
 def table(story: Story) -> Iterator[str]:
-    """Yield the story of trace files for people."""
+    """Yield the story as a text table, with a notice if it is empty or truncated."""
     if not story.episodes:
         yield "no decisions: nothing happened, or the files are from a release before 0.4.0"
         return

@@ -1,7 +1,7 @@
-"""One request as a tree over all nodes: each message hangs below the one that caused it.
+"""Shows one request as a tree across all nodes, with each message below its cause.
 
-Records are gathered by message id. Notes of an application (about requests inside batches) are part
-of the tree: with a message id of their own as messages, without one as leaves of their cause.
+Records are grouped by message id. Application notes about batched requests appear as messages if
+they have their own message id, and otherwise as leaves below their cause.
 """
 
 import json
@@ -14,7 +14,7 @@ from actors._fields import MESSAGE_ID
 from actors._trace_files.entries import RECORD, Entry
 from actors._views.lines import printable, time_text
 
-RECORDS_MAX: Final = 20_000  # of one chain that are kept; further ones are only counted
+RECORDS_MAX: Final = 20_000  # records kept per trace id; the rest are only counted
 
 
 @attrs.define
@@ -53,7 +53,7 @@ class Message:
 
 @attrs.define
 class ChainTree:
-    """The messages of one chain."""
+    """The messages with one trace id."""
 
     chain: int
     messages: dict[int, Message] = attrs.field(factory=dict)
@@ -62,7 +62,7 @@ class ChainTree:
     _notes: int = 0
 
     def add(self, entry: Entry) -> None:
-        """Add a record of the chain."""
+        """Add a record, or only count it once `RECORDS_MAX` is reached."""
         if self._records >= RECORDS_MAX:
             self.left_out += 1
             return
@@ -99,7 +99,7 @@ class ChainTree:
 
 
 def gather(entries: Iterable[Entry], chain: int) -> ChainTree:
-    """The tree of one chain."""
+    """Build the tree for one trace id."""
     tree = ChainTree(chain)
     for entry in entries:
         tree.add(entry)
@@ -107,7 +107,7 @@ def gather(entries: Iterable[Entry], chain: int) -> ChainTree:
 
 
 def text(tree: ChainTree) -> Iterator[str]:
-    """The tree as indented lines; times since its first record."""
+    """Yield the tree as indented lines, with times relative to its first record."""
     begin_s: float | None = None
     for depth, message in tree.walk():
         if begin_s is None:
@@ -137,7 +137,7 @@ def _line(message: Message, begin_s: float) -> str:
 
 
 def as_json_lines(tree: ChainTree) -> Iterator[str]:
-    """One object a message, in the order of the tree, with its depth."""
+    """Yield one JSON object per message, in tree order, with its depth."""
     for depth, message in tree.walk():
         fields: dict[str, Any] = {"depth": depth, **attrs.asdict(message)}
         for name in ("message_id", "cause_id"):

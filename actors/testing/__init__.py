@@ -1,10 +1,10 @@
-"""The test kit: virtual time from a seed, a harness without trio, probes, a stuck detector.
+"""Tools for testing actors.
 
 * `run_virtual` and `@virtual`: run a test under virtual time; the same seed gives the same run.
 * `Harness`: drive one behaviour, step by step, without trio.
-* `Probe`: an actor that keeps its messages, for tests of others.
-* `running`: run a system for the length of a block.
-* `StuckDetector`: for tests on other clocks, cancels once nothing can happen any more.
+* `Probe`: an actor that records the messages that it receives.
+* `running`: run a system inside an `async with` block.
+* `StuckDetector`: detect deadlocks in tests that use another clock.
 """
 
 from actors.testing._fake_context import FakeRef, FakeReply, HarnessError, Told

@@ -1,4 +1,4 @@
-"""The runtime of a behaviour in the harness: a context, refs and replies that only record."""
+"""The fake context, references and replies with which `Harness` records a behaviour's calls."""
 
 import contextlib
 import math
@@ -29,7 +29,7 @@ class HarnessError(AssertionError):
 
 @attrs.frozen
 class Told:
-    """A message that was sent."""
+    """A sent message."""
 
     path: str
     message: Any
@@ -39,7 +39,7 @@ class Told:
 
 @attrs.frozen(eq=False)
 class FakeTask:
-    """A helper that was started; it never runs, and `Harness.finish_task` ends it."""
+    """A recorded helper task. It never runs; `Harness.finish_task` supplies its outcome."""
 
     name: str
     fn: Callable[..., Any]
@@ -48,7 +48,7 @@ class FakeTask:
 
 
 class FakeReply(Reply[Any]):
-    """Keeps the answer to an ask."""
+    """A `Reply` that records its answer."""
 
     __slots__ = ()
 
@@ -57,21 +57,25 @@ class FakeReply(Reply[Any]):
 
     @property
     def value(self) -> Any:
-        """The answer, if there is one."""
+        """The answer, if any."""
         return self._value
 
     @property
     def error(self) -> BaseException | None:
-        """The failure, if there is one."""
+        """The failure, if any."""
         return self._error.error if isinstance(self._error, AskFailed) else self._error
 
 
 class FakeRef(Ref[Any]):
-    """Records the messages sent to it; accepts them all unless `accepts` is False."""
+    """A `Ref` that records the messages sent to it.
+
+    `tell` and `hand_over` reject them if `accepts` is False. `ask` uses `Harness.on_ask`, and
+    `offer` raises `HarnessError`.
+    """
 
     __slots__ = ("_world", "accepts")
 
-    def __init__(self, world: "World", path: str) -> None:  # no super: there is no cell
+    def __init__(self, world: "World", path: str) -> None:  # the base class would need a cell
         self.path = path
         self.accepts = True
         self._world = world
@@ -82,7 +86,7 @@ class FakeRef(Ref[Any]):
             self._world.told.append(Told(self.path, message, chain))
         return self.accepts
 
-    hand_over = tell  # as from any handler
+    hand_over = tell  # inside a handler, `hand_over` is a plain `tell`
 
     def tell_control(self, message: Any, *, cause: int = 0, chain: int = 0) -> bool:  # noqa: ARG002
         """Record a message on the control lane."""
@@ -93,11 +97,11 @@ class FakeRef(Ref[Any]):
         self,
         request: Askable[Any, R],
         *,
-        timeout_s: float = ASK_TIMEOUT_S,  # noqa: ARG002  # time stands still
+        timeout_s: float = ASK_TIMEOUT_S,  # noqa: ARG002  # time never advances here
         cause: int = 0,  # noqa: ARG002
         chain: int = 0,  # noqa: ARG002
     ) -> R:
-        """Answer with what the test has arranged."""
+        """Return or raise the answer that was set up with `Harness.on_ask`."""
         answer = self._world.answers.get(self.path)
         if answer is None:
             raise HarnessError(f"{self.path} was asked {request!r} and has no on_ask")
@@ -110,7 +114,7 @@ class FakeRef(Ref[Any]):
 
     async def offer(
         self,
-        message: Any,  # noqa: ARG002  # refused whatever it is
+        message: Any,  # noqa: ARG002
         *,
         cause: int = 0,  # noqa: ARG002
         chain: int = 0,  # noqa: ARG002
@@ -140,11 +144,11 @@ class World:
         self.trace.attach(self._keep_note)
 
     def absolute(self, path: str) -> str:
-        """A path as lookup takes it."""
+        """Resolve a path relative to the actor's parent, as `Context.lookup` does."""
         return path if path.startswith("/") else f"{self.path.rpartition('/')[0]}/{path}"
 
     def ref(self, path: str) -> FakeRef:
-        """The one reference to a path."""
+        """Return the reference for a path, creating it on first use."""
         full = self.absolute(path)
         if full not in self.refs:
             self.refs[full] = FakeRef(self, full)
@@ -152,7 +156,7 @@ class World:
 
     @contextlib.contextmanager
     def handling(self, message: object, chain: int, reply: FakeReply | None) -> Iterator[None]:
-        """Let a message be the current one during the block."""
+        """Make `message` the current message inside the block."""
         self.active.in_hand = (message, self.trace.new_id(), 0, chain, self.now, reply, 0)
         token = ACTIVE.set(self.active)
         try:
@@ -171,11 +175,11 @@ class World:
 
 
 class FakeContext(Context[M]):
-    """Sends, answers and notes like a real context; calls that need a system are only recorded."""
+    """A context that sends, answers and traces normally, and records calls that need a system."""
 
     __slots__ = ("_world",)
 
-    def __init__(self, world: World) -> None:  # no super: there is no cell
+    def __init__(self, world: World) -> None:  # the base class would need a cell
         self._world = world
         self._active = world.active
         self._trace = world.trace
@@ -191,22 +195,22 @@ class FakeContext(Context[M]):
 
     @property
     def rng(self) -> random.Random:
-        """The generator of the test."""
+        """The harness's random generator."""
         return self._world.rng
 
     def take_reply(self) -> Reply[Any]:
-        """The recording reply."""
+        """Mark the current `FakeReply` as deferred, and return it."""
         slot = self._slot()
         slot.taken = True
         return slot
 
     def set_timer(self, key: Hashable, delay_s: float, message: M) -> None:
-        """Set or replace a timer; a replaced one is the last of its instant."""
+        """Set or replace a timer. Timers with equal due times fire in the order last set."""
         self._world.timers.pop(key, None)
         self._world.timers[key] = (self._world.now + max(0.0, delay_s), message)
 
     def cancel_timer(self, key: Hashable) -> None:
-        """Drop the timer of this key, if there is one."""
+        """Cancel the timer with this key, if there is one."""
         self._world.timers.pop(key, None)
 
     def start_task(
@@ -216,12 +220,12 @@ class FakeContext(Context[M]):
         then: Callable[[Outcome[T]], M] | None = None,
         name: str | None = None,
     ) -> None:
-        """Record; it is not run."""
+        """Record the helper task without running it."""
         label = name or str(getattr(fn, "__name__", "helper"))
         self._world.tasks.append(FakeTask(label, fn, args, then))
 
     def watch(self, ref: Ref[Any], message: M) -> None:
-        """Record the watch; the test delivers the message itself to let it fire."""
+        """Record the watch. To trigger it, the test delivers the message itself."""
         self._world.watches.append((ref.path, message))
 
     def start_child(self, spec: ChildSpec) -> Ref[Any]:
@@ -234,9 +238,9 @@ class FakeContext(Context[M]):
         self._world.children.pop(ref.path.rpartition("/")[2], None)
 
     def stop(self) -> None:
-        """Record."""
+        """Record that the actor asked to stop."""
         self._world.stopped = True
 
     def lookup(self, path: str) -> Ref[Any]:
-        """A recording ref, whatever the path."""
+        """Return a `FakeRef`. Every path exists."""
         return self._world.ref(path)

@@ -1,8 +1,8 @@
-"""Drives a behaviour step by step, without trio: deliver a message, look at what it did.
+"""Runs a behaviour step by step without trio, so that a test can inspect each step's effects.
 
-Everything the behaviour does through its context is recorded (`_fake_context`). Time stands still
-until `advance`. Coroutines run to their end at once: a handler that really waits fails the test,
-and asks are answered immediately with the answer arranged by `on_ask`.
+Everything the behaviour does through its context is recorded (`_fake_context`). Time moves only in
+`advance`. Coroutines run to completion immediately, so a handler that really waits fails the test.
+Asks get the answer that was set up with `on_ask`.
 """
 
 import random
@@ -26,10 +26,10 @@ M = TypeVar("M")
 
 
 class Harness(Generic[M]):
-    """Drives one behaviour.
+    """Runs one behaviour step by step.
 
     Attributes:
-        world: Records of the behaviour's calls: told, timers, tasks, watches, children, notes.
+        world: The recorded `told`, `timers`, `tasks`, `watches`, `children` and `notes`.
     """
 
     def __init__(
@@ -55,11 +55,7 @@ class Harness(Generic[M]):
         self._handle(message, chain, None)
 
     def request(self, message: M, *, chain: int = 0) -> FakeReply:
-        """Handle one ask.
-
-        Raises:
-            NoReply: If the handler neither answered nor took the reply.
-        """
+        """Handle one request. Raises `NoReply` unless it is answered or deferred."""
         reply = FakeReply()
         self._handle(message, chain, reply)
         if reply.open and not reply.taken:
@@ -67,7 +63,7 @@ class Harness(Generic[M]):
         return reply
 
     def settle(self) -> None:
-        """Run `settled`, as after a batch."""
+        """Run `settled`."""
         drive(self.behaviour.settled(self._context), "settled")
 
     def stop(self) -> None:
@@ -75,7 +71,7 @@ class Harness(Generic[M]):
         drive(self.behaviour.stopping(self._context), "stopping")
 
     def advance(self, seconds: float) -> None:
-        """Let time pass; messages of timers that become due are handled in order."""
+        """Advance the time, firing due timers in order."""
         end = self.world.now + seconds
         while (key := self._next_timer(end)) is not None:
             self.world.now = max(self.world.now, self.world.timers[key][0])
@@ -83,21 +79,16 @@ class Harness(Generic[M]):
         self.world.now = end
 
     def fire(self, key: Hashable) -> None:
-        """Handle the message of a timer now.
-
-        Raises:
-            HarnessError: If no such timer is set.
-        """
+        """Fire a timer now. Raises `HarnessError` if it is not set."""
         if key not in self.world.timers:
             raise HarnessError(f"no timer {key!r}; active timers: {list(self.world.timers)}")
         _, message = self.world.timers.pop(key)
         self._handle(message, 0, None)
 
     def finish_task(self, name: str, outcome: Outcome[Any]) -> None:
-        """End the first helper of this name and handle its message, if it has one.
+        """Finish the first helper task with this name, and handle its `then` message, if any.
 
-        Raises:
-            HarnessError: If no such helper runs.
+        Raises `HarnessError` if there is no such task.
         """
         for task in self.world.tasks:
             if task.name == name:
@@ -118,30 +109,30 @@ class Harness(Generic[M]):
 
     @property
     def told(self) -> Sequence[Told]:
-        """All messages sent since `take_told`."""
+        """Messages sent since `take_told`."""
         return self.world.told
 
     @property
     def timers(self) -> dict[Hashable, tuple[float, Any]]:
-        """Due time and message of each timer, by key."""
+        """Each timer's due time and message, by key."""
         return self.world.timers
 
     @property
     def tasks(self) -> Sequence[FakeTask]:
-        """The helpers that run."""
+        """Unfinished helper tasks."""
         return self.world.tasks
 
     def take_told(self) -> list[Told]:
-        """Return all messages sent so far, and forget them."""
+        """Return and clear `told`."""
         told, self.world.told = self.world.told, []
         return told
 
     def ref(self, path: str) -> FakeRef:
-        """Return a recording reference, which `lookup` finds from now on."""
+        """Return the reference that `lookup` gives for `path`."""
         return self.world.ref(path)
 
     def on_ask(self, path: str, answer: Callable[[Any], Any]) -> None:
-        """Answer asks of this actor; an exception that is returned is raised at the asker."""
+        """Answer asks to `path` with `answer(request)`. Return an exception to fail the ask."""
         self.world.answers[self.world.absolute(path)] = answer
 
     # Driving.
@@ -151,17 +142,13 @@ class Harness(Generic[M]):
             drive(self.behaviour.receive(self._context, message))
 
     def _next_timer(self, until: float) -> Hashable | None:
-        """The first timer that is due: in order of time, then of setting."""
+        """Return the key of the earliest timer due by `until`. Ties go to the one set first."""
         due = [(timer[0], key) for key, timer in self.world.timers.items() if timer[0] <= until]
         return min(due, key=lambda entry: entry[0])[1] if due else None
 
 
 def drive(waiting: Awaitable[None] | None, method: str = "receive") -> None:
-    """Run a coroutine to its end.
-
-    Raises:
-        HarnessError: If it waits.
-    """
+    """Run a coroutine to completion. Raises `HarnessError` if it waits."""
     if waiting is None:
         return
     steps = awaitable_of(method, waiting).__await__()

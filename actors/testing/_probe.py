@@ -1,4 +1,4 @@
-"""A probe actor that keeps its messages, and a system for the length of a block."""
+"""An actor that records its messages, and a context manager that runs a system."""
 
 import contextlib
 from collections.abc import AsyncIterator, Callable
@@ -19,24 +19,20 @@ PATIENCE_S: Final = 5.0
 
 
 class Probe(Generic[M]):
-    """Keeps all messages over restarts and answers asks; put `spec(name)` into a tree."""
+    """An actor that records its messages across restarts."""
 
     def __init__(self, answer: Callable[[M], object] | None = None) -> None:
-        """Create a probe.
-
-        Args:
-            answer: Returns the answers to asks; without it asks are kept unanswered.
-        """
+        """`answer` computes the reply to each request. Without it, requests stay pending."""
         self.messages: list[M] = []
         self._answer = answer
         self._news = trio.Event()
 
     def spec(self, name: str, mailbox: MailboxSpec | None = None) -> ChildSpec:
-        """The probe as a child."""
+        """Return the spec to add to a supervisor."""
         return ChildSpec(name, lambda: _ProbeBehaviour(self), mailbox=mailbox or MailboxSpec())
 
     def take(self, ctx: Context[M], message: M) -> None:
-        """Keep a message, as the probe's actor does."""
+        """Record a message, as the probe's actor does."""
         self.messages.append(message)
         if isinstance(message, Request):
             if self._answer is None:
@@ -47,10 +43,10 @@ class Probe(Generic[M]):
         self._news = trio.Event()
 
     async def wait_for(self, matches: Callable[[M], bool], *, timeout_s: float = PATIENCE_S) -> M:
-        """Return the first of all its messages that matches; wait for it if necessary.
+        """Return the first matching message, waiting if necessary.
 
         Raises:
-            AssertionError: If none came in time; shows the messages that did.
+            AssertionError: On timeout, listing the received messages.
         """
         with trio.move_on_after(timeout_s):
             while True:
@@ -61,7 +57,7 @@ class Probe(Generic[M]):
         raise AssertionError(f"no message matched within {timeout_s} s; got {self.messages}")
 
     async def wait_count(self, count: int, *, timeout_s: float = PATIENCE_S) -> list[M]:
-        """All messages, once there are that many. Raises as `wait_for` does."""
+        """Wait for `count` messages, and return all. Raises like `wait_for`."""
         with trio.move_on_after(timeout_s):
             while len(self.messages) < count:
                 await self._news.wait()
@@ -81,9 +77,9 @@ class _ProbeBehaviour(Behaviour[Any]):
 
 @contextlib.asynccontextmanager
 async def running(system: ActorSystem) -> AsyncIterator[ActorSystem]:
-    """Run a system for the length of the block, then perform an ordered stop.
+    """Run a system inside the block, then stop it gracefully.
 
-    A single error, of the block or of the system, is raised as it is, without a group.
+    A single error is raised without an exception group.
     """
     try:
         async with trio.open_nursery() as nursery:

@@ -21,10 +21,10 @@ _FLAG: Final = "_ALLOW_DETERMINISTIC_SCHEDULING"
 
 @contextlib.contextmanager
 def seeded_scheduler(seed: int) -> Iterator[None]:
-    """Make the order of tasks a function of the seed, for runs inside the block.
+    """Seed trio's task order inside the block.
 
     Raises:
-        RuntimeError: If trio has moved the names: runs would not be deterministic.
+        RuntimeError: If trio's scheduler internals have changed.
     """
     try:
         trio_run = importlib.import_module(_RUN_MODULE)
@@ -33,7 +33,7 @@ def seeded_scheduler(seed: int) -> Iterator[None]:
     generator = getattr(trio_run, _GENERATOR, None)
     flag = getattr(trio_run, _FLAG, None)
     if not isinstance(generator, random.Random) or not isinstance(flag, bool):
-        raise RuntimeError(  # noqa: TRY004  # nobody passed a wrong type: trio has changed
+        raise RuntimeError(  # noqa: TRY004  # not a caller's type error: trio has changed
             f"runs are not reproducible with trio {trio.__version__}: its scheduler internals "
             f"have moved ({_RUN_MODULE}.{_GENERATOR} and .{_FLAG}). Install an earlier trio for "
             "simulations and tests under virtual time"

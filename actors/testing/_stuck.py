@@ -1,4 +1,4 @@
-"""Detects that nothing can ever happen again, and lists where each task waits."""
+"""Detects deadlocks, and lists where each task is waiting."""
 
 import math
 from collections.abc import Iterator
@@ -6,16 +6,15 @@ from typing import Final
 
 import trio
 
-IDLE_PASSES: Final = 3  # passes of the loop that are needed to be sure
+IDLE_PASSES: Final = 3  # idle event loop iterations to allow before reporting a deadlock
 TASKS_SHOWN: Final = 200
 
 
 class StuckDetector(trio.abc.Instrument):
-    """Cancels a scope once every task waits and no deadline is left.
+    """Cancels `scope` when all tasks wait without a deadline.
 
-    For tests under MockClock or the real clock, with no real input in flight: a deadlock would hang
-    them for ever. (A task that loops on `wait_all_tasks_blocked` would keep MockClock from ever
-    jumping.) `VirtualClock` detects deadlocks itself.
+    For tests on `MockClock` or the real clock without real I/O. Unlike polling
+    `wait_all_tasks_blocked`, it lets `MockClock` jump. `VirtualClock` detects deadlocks itself.
     """
 
     def __init__(self, scope: trio.CancelScope) -> None:
@@ -25,7 +24,7 @@ class StuckDetector(trio.abc.Instrument):
         self._idle = 0
 
     def before_io_wait(self, timeout: float) -> None:  # noqa: ARG002  # trio's signature
-        """Count the passes in which nothing can run and nothing is due."""
+        """Count consecutive loop iterations with no runnable task and no deadline."""
         now = trio.lowlevel.current_statistics()
         waiting = now.tasks_runnable == 0 and now.seconds_to_next_deadline == math.inf
         self._idle = self._idle + 1 if waiting else 0
@@ -36,7 +35,7 @@ class StuckDetector(trio.abc.Instrument):
 
 
 def describe_tasks() -> str:
-    """List every task by name, with the innermost line it waits at."""
+    """List each task and the line where it waits."""
     root = trio.lowlevel.current_root_task()
     if root is None:
         return "no tasks"

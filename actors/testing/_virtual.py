@@ -1,13 +1,13 @@
-"""Virtual time: a clock that jumps when nothing can run, and runs that follow from a seed.
+"""Virtual time: a clock that jumps forward when no task can run, and seeded, repeatable runs.
 
-trio asks its clock how long to sleep only when no task can run. In that call, the next timer fires,
-or time jumps to the next deadline, and the answer is 0. Timers are plain calls from a heap, so a
+trio asks its clock how long to sleep only when no task can run. This clock then fires the next
+timer or jumps to the next deadline, and returns 0. Timers are plain calls from a heap, so a
 simulated network needs no task per message. If there is neither a timer nor a deadline, that is a
 deadlock. It is reported at once, with the names of the tasks, instead of hanging.
 
-Do not use it with anything real in flight (threads, sockets, files that a task waits for): the
-clock takes such a run for idle. `trio.testing.wait_all_tasks_blocked` does not work here; sleep a
-little instead, which costs nothing.
+Do not wait for real threads, sockets or files, because the clock treats such a run as idle.
+`trio.testing.wait_all_tasks_blocked` does not work here. Sleep briefly instead, which takes no real
+time.
 """
 
 import functools
@@ -31,10 +31,10 @@ P = ParamSpec("P")
 R = TypeVar("R")
 
 HORIZON_S: Final = 3600.0
-INTERRUPTED_S: Final = 60.0  # that a run may take to clean up after Ctrl-C
-IDLE_PASSES: Final = 3  # passes of trio's loop in which nothing can happen, to be sure
+INTERRUPTED_S: Final = 60.0  # virtual time allowed for cleanup after Ctrl-C
+IDLE_PASSES: Final = 3  # consecutive idle event loop iterations that indicate a deadlock
 ABANDON_PASSES: Final = 300
-SPIN_PASSES: Final = 200_000  # passes of trio's loop without time moving: the tasks never wait
+SPIN_PASSES: Final = 200_000  # event loop iterations at one instant that indicate a busy loop
 
 
 class Machine(Protocol):
@@ -42,7 +42,7 @@ class Machine(Protocol):
 
     @property
     def busy_until(self) -> float:
-        """When the work that it has done so far ends. It never goes back."""
+        """The virtual time at which its work so far ends. It never decreases."""
 
 
 _MACHINE: Final[ContextVar[Machine | None]] = ContextVar("machine", default=None)
@@ -51,10 +51,11 @@ _MACHINE: Final[ContextVar[Machine | None]] = ContextVar("machine", default=None
 class InterruptWatch(trio.abc.Instrument):
     """Reports Ctrl-C during the run, unless the program handles it itself.
 
-    It may come while trio starts a task, which then never runs; the final error would not say why.
+    Ctrl-C may arrive while trio starts a task. That task then never runs, and the resulting error
+    would hide the reason.
 
     Args:
-        told: Called on Ctrl-C before trio's handler, between any two steps of the program.
+        told: Called from the signal handler, before trio's own, so it can interrupt any code.
     """
 
     def __init__(self, told: Callable[[], None]) -> None:
@@ -64,12 +65,12 @@ class InterruptWatch(trio.abc.Instrument):
             and signal.getsignal(signal.SIGINT) is signal.default_int_handler
         )
         self._handler: Any = None
-        """The handler of trio."""
+        """trio's SIGINT handler."""
 
     def before_run(self) -> None:
-        """Install the handler around trio's, which is set now."""
+        """Wrap trio's SIGINT handler, which is installed by now."""
         if self._is_for_trio:
-            self._handler = signal.getsignal(signal.SIGINT)  # before the other is there to call it
+            self._handler = signal.getsignal(signal.SIGINT)  # save it first: `_note` calls it
             signal.signal(signal.SIGINT, self._note)
 
     def after_run(self) -> None:
@@ -83,11 +84,11 @@ class InterruptWatch(trio.abc.Instrument):
 
 
 class Deadlock(AssertionError):
-    """Every task waits, no timer is set and no deadline is left."""
+    """All tasks wait, with no timer or deadline left."""
 
 
 class HorizonPassed(AssertionError):
-    """The run did not end within its limit of virtual time."""
+    """The run exceeded `horizon_s` virtual seconds."""
 
 
 class Spinning(AssertionError):
@@ -96,18 +97,18 @@ class Spinning(AssertionError):
 
 @attrs.define(eq=False)
 class TimerHandle:
-    """A timer of the clock."""
+    """A `VirtualClock` timer."""
 
     when: float
     fn: Callable[[], None] | None
 
     def cancel(self) -> None:
-        """Cancel the timer. Does no harm after it has fired."""
+        """Cancel the timer, unless it has fired."""
         self.fn = None
 
 
 class ClockAlarm:
-    """Wakes a task by a timer of the clock, for a tenth of the work of a scope that times out."""
+    """An alarm based on a `VirtualClock` timer, which costs a tenth as much as a cancel scope."""
 
     def __init__(self, clock: "VirtualClock") -> None:
         self.due = math.inf
@@ -116,13 +117,13 @@ class ClockAlarm:
         self._task: trio.lowlevel.Task | None = None
 
     def move(self, due: float) -> None:
-        """Change the time for the task that waits now."""
+        """Change the due time of the current `wait`."""
         self.due = due
         if self._task is not None:
             self._set()
 
     async def wait(self, due: float) -> None:
-        """Return at that time."""
+        """Sleep until `due`."""
         self.due, self._task = due, trio.lowlevel.current_task()
         self._set()
         await trio.lowlevel.wait_task_rescheduled(self._leave)
@@ -144,11 +145,10 @@ class ClockAlarm:
 
 
 class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
-    """A clock that starts at 0 and moves only when nothing can run.
+    """A clock that starts at 0 and advances only when no task can run.
 
     Attributes:
-        jumps: How often time has moved or a timer has fired.
-        interrupted: Whether Ctrl-C was pressed.
+        jumps: Counts time jumps and fired timers.
     """
 
     def __init__(self, *, horizon_s: float = HORIZON_S) -> None:
@@ -166,17 +166,17 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
     # Called by trio.
 
     def start_clock(self) -> None:
-        """The run begins."""
+        """Do nothing; trio requires this method."""
 
     def current_time(self) -> float:
-        """Virtual seconds since the start; in the task of a busy machine, the end of its work."""
+        """Return the virtual time or, on a busy simulated machine, when its work ends."""
         machine = _MACHINE.get()
         if machine is None or machine.busy_until <= self._now:
             return self._now
         return machine.busy_until
 
     def deadline_to_sleep_time(self, deadline: float) -> float:
-        """Fire a timer or move the time, since no task can run; never sleep."""
+        """Fire the next timer or jump to the deadline. Return 0, so that trio never sleeps."""
         while self._heap and self._heap[0][2].fn is None:
             heapq.heappop(self._heap)
         due = self._heap[0][0] if self._heap else math.inf
@@ -184,7 +184,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         if when == math.inf:
             self._count_idle_pass()
         elif when > self._horizon_s:
-            # Past the horizon once, the world is cancelled; its cleanup still needs time to pass.
+            # Cancel the run, then lift the limit, because cleanup may need more virtual time.
             what = f"still running after {self._horizon_s:g} virtual seconds"
             self._fail_once(HorizonPassed(f"{what}:\n{describe_tasks()}"))
             self._horizon_s = math.inf
@@ -198,7 +198,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         return 0.0
 
     def before_io_wait(self, timeout: float) -> None:  # noqa: ARG002  # trio's signature
-        """Count the passes of trio's loop at one time, to detect tasks or timers that spin."""
+        """Count event loop iterations at the same instant, to detect tasks or timers that spin."""
         self._passes += 1
         if self._passes == SPIN_PASSES:
             what = f"still busy at {self._now:.6f} s after {SPIN_PASSES} passes of the event loop"
@@ -207,9 +207,9 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
     # Called by the simulated world.
 
     def call_at(self, when: float, fn: Callable[[], None]) -> TimerHandle:
-        """Call `fn` at a virtual time (in order of time, then of setting).
+        """Call `fn` at a virtual time. Ties run in call order.
 
-        It runs outside of all tasks and must not wait; an exception ends the run.
+        It runs outside any task and must not block. An exception ends the run.
         """
         handle = TimerHandle(when, fn)
         self._count += 1
@@ -217,28 +217,28 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         return handle
 
     def call_later(self, delay_s: float, fn: Callable[[], None]) -> TimerHandle:
-        """Call `fn` after `delay_s` seconds; see `call_at`."""
+        """Like `call_at`, after `delay_s` seconds."""
         return self.call_at(self.current_time() + delay_s, fn)
 
     def follow(self, machine: Machine) -> None:
-        """Let the calling task, and all that it starts, see the time of a machine.
+        """Make the calling task and its descendants use a machine's time.
 
-        Time stands still while a task runs. So a machine does its work at once, and its tasks are
-        ahead of the others until that work would have ended.
+        Virtual time does not advance while a task runs. A machine therefore does its work
+        instantly, and its tasks' time is ahead of the others until that work would have ended.
         """
         _MACHINE.set(machine)
 
     def alarm(self) -> ClockAlarm:
-        """An alarm that needs no cancel scope; see `actors._runtime.alarm`."""
+        """Return an alarm that needs no cancel scope; see `actors._runtime.alarm`."""
         return ClockAlarm(self)
 
     def interrupt(self) -> None:
-        """Note Ctrl-C, and shorten the time that the run has left."""
+        """Record Ctrl-C, and limit the remaining virtual time to `INTERRUPTED_S`."""
         self.interrupted = True
         self._horizon_s = min(self._horizon_s, self._now + INTERRUPTED_S)
 
     def guard(self, scope: trio.CancelScope) -> None:
-        """Cancel this scope if the run has to be given up."""
+        """Set the scope to cancel if the run must be aborted."""
         self._scope = scope
 
     def _fire(self, handle: TimerHandle) -> None:
@@ -246,7 +246,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
         assert fn is not None, "a cancelled timer was at the top of the heap"
         try:
             fn()
-        except Exception as error:  # noqa: BLE001  # raised by run_virtual; here is no task to do so
+        except Exception as error:  # noqa: BLE001  # no task is running; `run_virtual` raises it
             self._fail_once(error)
 
     def _fail_once(self, failure: Exception) -> None:
@@ -256,9 +256,9 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
                 self._scope.cancel(f"virtual run aborted: {type(failure).__name__}")
 
     def _count_idle_pass(self) -> None:
-        """Report a deadlock if there is no timer and no deadline for several passes.
+        """Report a deadlock if there is no timer and no deadline for several loop iterations.
 
-        One pass is no proof: trio itself may still have a wake-up in flight.
+        One iteration is not enough, because trio itself may have a pending wake-up.
         """
         self._idle += 1
         if self._idle == IDLE_PASSES:
@@ -267,7 +267,7 @@ class VirtualClock(trio.abc.Clock, trio.abc.Instrument):
             )
         elif self._idle > ABANDON_PASSES:
             assert self.failure is not None, "passes were counted without a verdict"
-            raise self.failure  # tasks that cannot be cancelled: the run cannot end normally
+            raise self.failure  # some tasks ignore cancellation, so abort trio's loop
 
 
 def run_virtual(
@@ -276,17 +276,11 @@ def run_virtual(
     seed: int = 0,
     horizon_s: float = HORIZON_S,
 ) -> R:
-    """Run a function under virtual time; the same seed gives the same run.
+    """Run a function in virtual time, reproducibly for each seed.
 
-    This seeds trio's scheduler and switches the garbage collector off, since its timing differs
-    between processes. All other random choices must come from generators derived from the seed.
-
-    Raises:
-        Deadlock: Nothing can happen any more.
-        HorizonPassed: It was still running after `horizon_s` virtual seconds.
-        Spinning: Tasks run and time does not move.
-        KeyboardInterrupt: Ctrl-C. It is never in a group, whichever task it reached, and whatever
-            else failed because of it.
+    This seeds trio's scheduler and disables the garbage collector, whose timing varies. Derive all
+    other randomness from the seed. Raises `Deadlock`, `HorizonPassed` or `Spinning` if the run is
+    stuck. Ctrl-C always raises a bare `KeyboardInterrupt`, whatever else it made fail.
     """
     clock = VirtualClock(horizon_s=horizon_s)
     interrupts = InterruptWatch(clock.interrupt)
@@ -313,7 +307,7 @@ def run_virtual(
 
 
 def _is_interrupt(error: BaseException) -> bool:
-    """Whether it is a group with a KeyboardInterrupt in it."""
+    """Whether `error` is an exception group that contains a `KeyboardInterrupt`."""
     return isinstance(error, BaseExceptionGroup) and error.subgroup(KeyboardInterrupt) is not None
 
 
@@ -337,7 +331,7 @@ async def _guarded(
 def virtual(
     *, seed: int = 0, horizon_s: float = HORIZON_S
 ) -> Callable[[Callable[P, Awaitable[None]]], Callable[P, None]]:
-    """Turn an async test into a plain one that runs under virtual time from this seed."""
+    """Decorate an async test to run with `run_virtual`."""
 
     def decorate(test: Callable[P, Awaitable[None]]) -> Callable[P, None]:
         @functools.wraps(test)
