@@ -21,6 +21,13 @@ RENAMED = {
         "losses-that-are-no-violation": "permitted-losses",
     },
     "docs/guarantees": {"what-the-table-does-not-promise": "caveats"},
+    "docs/internals/actors": {
+        "record-your-own-program": "your-own-actors",
+        **{f"fakeref-{each}": "fakeref" for each in ("ask", "hand-over", "offer", "tell")},
+        "fakeref-tell-control": "fakeref",
+        "fakereply-fail": "fakereply",
+        "fakereply-send": "fakereply",
+    },
     "docs/is-it-for-me": {
         "beside-redis-and-etcd": "compared-with-redis-and-etcd",
         "questions-before-you-adopt-it": "common-questions",
