@@ -1,9 +1,9 @@
-"""Settings of Sphinx for the manual. In the top folder, this builds it.
+"""Sphinx settings for the manual. To build it, run this in the top folder.
 
     sphinx-build -W -c docs/site . build/manual
 
-Sphinx and not MkDocs, whose theme Material has reached its end of life: MyST reads links and
-headings as GitHub does, so the same files serve both, and the search needs no server.
+MyST reads links and headings as GitHub does, so the same files serve both, and Sphinx's search
+needs no server. MkDocs was ruled out because its Material theme has reached its end of life.
 """
 
 import sys
@@ -15,7 +15,7 @@ sys.path.insert(0, str(Path(__file__).parent))
 
 project = "HyperCache"
 release = cluster.__version__
-extensions = ["myst_parser", "navigation", "old_anchors"]
+extensions = ["myst_parser", "landing", "navigation", "old_anchors"]
 
 root_doc = "docs/README"
 source_suffix = {".md": "markdown"}
@@ -30,8 +30,9 @@ smartquotes = False  # they would turn the beginning of a flag into a dash
 
 html_theme = "furo"
 html_title = project
-html_extra_path = ["index.html"]
-html_static_path = ["style.css"]
+templates_path = ["."]
+html_additional_pages = {"index": "index.html"}
+html_static_path = ["style.css", "../images/console.png"]
 html_css_files = ["style.css"]
 html_copy_source = False
 html_show_search_summary = False  # excerpts need a server

@@ -20,6 +20,7 @@ from docs.site.reference import stale_pages
 from tests.test_public_api import LISTED
 
 ROOT = Path(__file__).parents[2]
+LANDING = (ROOT / "docs/site/index.html").read_text()
 ONLY_LINKS = ("-b", "dummy")
 
 
@@ -61,6 +62,22 @@ def test_a_renamed_section_keeps_its_released_anchor(tmp_path):
     assert re.search(r'id="next-steps">\s*<span id="where-to-go-next">', page)
     assert code != 0, "the page lacks its other renamed section"
     assert "#simulate-more-failures" in warnings
+
+
+def test_the_links_of_the_landing_page_lead_to_pages():
+    """Sphinx does not check links in templates."""
+    pages = re.findall(r"pathto\('(.*?)'\)", LANDING)
+    assert pages
+    assert [page for page in pages if not (ROOT / f"{page}.md").exists()] == []
+
+
+@pytest.mark.slow
+def test_the_example_of_the_landing_page_prints_what_it_shows(hypercache_address, capsys):
+    example = LANDING.partition('{% call code("python") %}')[2].partition("{% endcall %}")[0]
+    exec(example.replace("127.0.0.1:7946", hypercache_address), {})
+    shown = re.findall(r"print.*  # (.*)", example)
+    assert shown
+    assert capsys.readouterr().out.splitlines() == shown
 
 
 @pytest.mark.process
@@ -110,4 +127,6 @@ def test_the_site_loads_nothing_from_elsewhere(tmp_path):
     loads = re.compile(r"""(?:<link [^>]*href=|\bsrc=|url\(|@import )["']?(?:https?:)?//""")
     files = [path for path in tmp_path.rglob("*") if path.suffix in (".html", ".css")]
     assert [path for path in files if loads.search(path.read_text())] == []
-    assert (tmp_path / "index.html").exists()
+    landing = (tmp_path / "index.html").read_text()
+    assert 'src="_static/console.png"' in landing
+    assert (tmp_path / "_static/console.png").exists()
