@@ -204,7 +204,7 @@ def _show_handlers(args: argparse.Namespace) -> int:
 
 
 def _show_key(args: argparse.Namespace) -> int:
-    """Show the history of some keys, and say why it may be incomplete."""
+    """Show the history of the requested keys, and say why it may be incomplete."""
     errors: list[str] = []
     warnings: list[str] = []
     with ExitStack() as stack:
@@ -249,7 +249,7 @@ def _conclude(
 
 
 def _non_empty(streams: list[Iterator[Entry]]) -> list[Iterator[Entry]]:
-    """Return the streams that have any entry."""
+    """Return the streams that are not empty."""
     begun = ((next(stream, None), stream) for stream in streams)
     return [itertools.chain([first], stream) for first, stream in begun if first is not None]
 
@@ -300,7 +300,7 @@ def _tell(message: str) -> None:
 def main(argv: list[str] | None = None) -> int:
     """Print the requested view and return the exit status."""
     for stream in (sys.stdout, sys.stderr):
-        if isinstance(stream, io.TextIOWrapper):  # the code page of Windows lacks most characters
+        if isinstance(stream, io.TextIOWrapper):  # Windows code pages lack most characters
             stream.reconfigure(encoding="utf-8", errors="backslashreplace")
     args = parse(argv)
     try:

@@ -28,7 +28,7 @@ KEY_KIND: Final = "key"
 """The record kind that `_key_log` writes."""
 HOLD_NOTES: Final = frozenset({"Stall", "Silence", "Busy", "Watched"})
 REASON: Final = "Reason"
-"""The type of a note whose outcome says why its call or request has failed."""
+"""The type of a note whose outcome says why its call or request failed."""
 LEAVES_OUT: Final = "leaves out failed calls, as there are too many"
 """The type of a decision that counts the failed calls that were not recorded individually."""
 STORY_KINDS: Final = frozenset({"decision", "fault", "restart"})

@@ -114,7 +114,7 @@ def _where_time_went(call: CallStructure) -> str:
 
 
 def _part_text(part: tuple[tuple[str, str], ...], took_s: float, lost_frames: set[_Blame]) -> str:
-    """Describe one part of a call's time, given as pairs of whom it waited for, and why."""
+    """Describe one part of a call's duration, given as (what it waited for, why) pairs."""
     names_by_reason: dict[str, list[str]] = defaultdict(list)
     for name, why in part:
         names_by_reason[why].append(name)
@@ -270,7 +270,7 @@ class _CriticalPath:
         self.moments = {at_s for each in call.events for at_s in (each.begin_s, each.end_s)}
 
     def at_work(self, work: PlaceWork, at_s: float, seen: set[PlaceWork]) -> list[_Blame]:
-        """Return whom a place waited for at a moment, and why. Adds the work to `seen`."""
+        """Return what a place was waiting for at `at_s`, and why. Add `work` to `seen`."""
         leg = next((each for each in self._legs[work] if _covers(each, at_s)), None)
         if leg is None or work in seen:
             return []
@@ -284,7 +284,7 @@ class _CriticalPath:
     def _in_leg(
         self, work: PlaceWork, leg: _Leg, at_s: float, seen: set[PlaceWork]
     ) -> list[_Blame]:
-        """Return whom a place waited for at one moment of a leg, and why."""
+        """Return what a place was waiting for at `at_s` within a leg, and why."""
         if not leg.wait and self._is_blocked(work.place, at_s, leg.end_s):
             return [_Blame(work.place, "its own program was blocked or busy")]
         if why := self._why_held_up(work.place, at_s, leg.end_s):
@@ -321,7 +321,7 @@ class _CriticalPath:
         return any(each.record.type == "Stall" and each.record.chain_id for each in holds)
 
     def _on_the_way(self, exchange: PeerExchange, at_s: float, leg: _Leg) -> _Blame:
-        """Explain a moment of an exchange in which the peer did not work on it."""
+        """Explain a moment at which the peer was not working on the exchange's request."""
         peer = exchange.peer
         until_s = leg.end_s
         for fault in exchange.faults:
@@ -419,7 +419,7 @@ def _contended_until(work: PlaceWork) -> float:
 
 
 def _why_no_request(work: PlaceWork, at_s: float) -> str:
-    """Explain a moment in which a place waited for no peer."""
+    """Explain a moment at which a place was not waiting for any peer."""
     is_client = any(each.record.actor == work.place for each in work.events)
     if is_client:
         if all(at_s < each.sends[0].end_s for each in work.exchanges.values()):

@@ -54,7 +54,7 @@ _CLIENT: Final = ""
 
 @attrs.define(eq=False)
 class HandlerStep:
-    """The work of one reader or handler, or a step of the caller, or a fault.
+    """One row of the view: a reader or handler run, the call's start or end, or a fault.
 
     Attributes:
         at_s: When it began, on the wall clock.
@@ -193,7 +193,7 @@ class _Search:
         self._reading: Entry | None = None
         """The `read` hop without a subject that precedes the next message."""
         self._hops: list[Entry] = []
-        """The included hops that name the next message."""
+        """The matching hops that describe the next message."""
         self._has_caller = False
 
     def read(self, entries: Iterable[Entry]) -> None:
@@ -239,7 +239,7 @@ class _Search:
         """Add the handler that made a record, and its reader if that had no subject."""
         _, node, record = entry
         if record[SEQ] < delivery[RECORD][SEQ]:
-            return  # a sampled file gets the records of a slow call later
+            return  # in a sampled file, a slow call's records are written late
         message_id = delivery[RECORD][MESSAGE_ID]
         reading = self._unclaimed.pop(message_id, None)
         if reading and message_id not in self._messages:
@@ -269,7 +269,7 @@ class _Search:
         self._add(HandlerStep(end_s, place, actor, record[TYPE], about=about))
 
     def _on_message(self, entry: Entry) -> None:
-        """Track the message that each actor handles, and add or update its step if it belongs."""
+        """Track the message that each actor handles, and add or update its step if it matches."""
         _, node, record = entry
         kind = record[KIND]
         if kind == "send" and self._reading:

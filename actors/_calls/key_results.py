@@ -102,7 +102,7 @@ def explain_misses(rows: Sequence[KeyHistoryRow], *, is_complete: bool) -> None:
 
 
 def _why_gone(write: KeyHistoryRow, at_s: float) -> str:
-    """Return why a write leaves no value at a time; empty if it should leave one."""
+    """Return why the key has no value at `at_s` after this write; empty if it should have one."""
     if write.result != "stored":
         return write.result
     return "expired" if write.ttl_s and write.at_s + write.ttl_s <= at_s else ""

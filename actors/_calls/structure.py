@@ -162,7 +162,7 @@ class CallStructure:
         return next((each.outcome for each in keys if each.chain_id == self.chain), "")
 
     def _sort_in(self, event: CallEvent) -> None:
-        """File an event under the faults, the answers, or the work of its place.
+        """Assign an event to the faults, the answers, or its place's work.
 
         A note's meaning depends on which of its ids are 0:
 
@@ -186,7 +186,7 @@ class CallStructure:
         if is_note and not record.message_id:
             key = record.cause_id or key
         if end and (end.kind, end.actor, end.chain_id) == ("call", record.actor, key):
-            key = 0  # the first request of a call may have its id, and run at the same node
+            key = 0  # a call's first request may share its id and run on the same node
         work = self.works.setdefault((key, event.place), PlaceWork(event.place))
         if record.kind == "attempt" or (is_note and record.message_id not in {0, record.chain_id}):
             work.add_send(event, record.outcome or event.place)
@@ -201,7 +201,7 @@ class CallStructure:
         self._seen.add(work)
         for key, exchange in work.exchanges.items():
             self.exchanges.append(exchange)
-            ends = work.place, "clients"  # the faults of a real node do not tell clients apart
+            ends = work.place, "clients"  # a real node's faults do not distinguish clients
             ways = [f"{end}>{exchange.peer}" for end in ends]
             ways += [f"{exchange.peer}>{end}" for end in ends]
             exchange.answers = self._answers[exchange.id, work.place, exchange.peer]
@@ -218,7 +218,7 @@ class CallStructure:
         unrecorded: dict[str, float] = {}
         for first in self.exchanges:
             sender_s = shifts.setdefault(first.sends[0].clock, 0.0)
-            # A late report moves all times of its client, and so those of all nodes alike.
+            # A delayed client report shifts the times of all nodes by the same amount.
             usual_s = sender_s if 0 < sender_s < REPORT_LATE_S else 0.0
             if not _times_at_peer(first):
                 unrecorded[first.peer] = usual_s

@@ -59,7 +59,7 @@ class RecordBlock:
         return list(filter(None, self._chains[rows]))
 
     def attempts_for(self, requests: Container[int]) -> Iterator[Record]:
-        """Return the attempts that have sent these requests."""
+        """Return the attempts that sent these requests."""
         links = map(self._links.__getitem__, self._attempts)
         return map(self.__getitem__, compress(self._attempts, map(requests.__contains__, links)))
 

@@ -155,7 +155,7 @@ class Cell(Recipient):
             self.gate = None
 
     def note_delay(self, seconds: float) -> None:
-        """Remember a stall that ends now, unless it was short or spent asking another actor."""
+        """Record a stall that has just ended, unless it was short or spent asking another actor."""
         now = self.trace.clock()
         if min(seconds, now - self.answered_at) >= DELAY_S:
             self.delays_at = (*self._recent_delays(), now)

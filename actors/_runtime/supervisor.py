@@ -63,7 +63,7 @@ class Slot:
     """When its next incarnation starts."""
     failure: Exception | None = None
     begun: trio.Event = attrs.field(factory=trio.Event)
-    """Set when it is ready, or has ended before that."""
+    """Set when it is ready, or exits before becoming ready."""
     over: trio.Event = attrs.field(factory=trio.Event)
     gone: trio.Event = attrs.field(factory=trio.Event)
     """Set when it has terminated permanently."""

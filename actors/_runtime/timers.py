@@ -179,7 +179,7 @@ class Timers(TimerTable):
                 was_handled_here = self._fire(due)
 
     def _fire(self, due: Due) -> bool:
-        """Let an idle actor handle its tick here, or else queue it; return whether it was idle."""
+        """Run the tick now if its actor can take it, or else queue it. Return whether it could."""
         owner, (message, cause), trace = due.owner, due.payload, due.owner.trace
         envelope = (message, trace.new_id(), cause, 0, trace.clock(), None, 0)
         handle_now = owner.free()

@@ -19,8 +19,8 @@ from actors._trace_files.compression import Content, compression_of
 from actors._trace_files.writer import FORMAT, VERSION
 
 READ_BYTES: Final = 64 << 10
-RECORD_BYTES_MAX: Final = 64 << 10  # for one object
-ITEMS_MAX: Final = 64  # in one array or map
+RECORD_BYTES_MAX: Final = 64 << 10  # size limit for one msgpack object
+ITEMS_MAX: Final = 64  # item limit for one array or map
 TIME_MAX_S: Final = 1e11  # limit for times, durations and anchors, so that sums are valid dates
 
 # `at`, `waited` and `took` may be int or float. Types must match exactly, so bool is rejected.

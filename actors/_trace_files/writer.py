@@ -38,7 +38,7 @@ FILE_BYTES_MAX: Final = 4 << 30
 FILE_MODE: Final = 0o600  # traced keys may be secrets, such as session ids
 FLUSH_TIMEOUT_S: Final = 2.0  # limits the final flush, since a pipe's reader may be stuck
 
-DROPPED: Final = "records dropped"  # the type of a note whose outcome is their number
+DROPPED: Final = "records dropped"  # the type of a note whose outcome counts the dropped records
 
 _FORMAT_WITHIN: Final = 64  # `FORMAT` occurs within this many bytes of a trace's start
 _LOG = logging.getLogger("actors")
@@ -98,14 +98,14 @@ class TraceWriter:
         self._threads = threads
         self._wake = trio.Event()
         self._is_woken = False
-        self._packed = b""  # a slice being written; a cancel may come before its thread starts
+        self._packed = b""  # the pending slice, kept in case cancellation precedes its write
         self._writing = threading.Lock()  # the final flush waits for an abandoned write
         self._packer = msgpack.Packer()
 
     def sink(self, record: Record) -> None:
         """Buffer a record for writing, without blocking."""
         if self._sample is None and len(self._buffer) < self._buffer_max:
-            self._buffer.append(record)  # the usual case, without another call
+            self._buffer.append(record)  # fast path: avoids the call to `_add`
         elif self._sample is None or self._sample.takes(record):
             self._add(record)
         if not self._is_woken:  # even for an unsampled record, which may end a slow call
@@ -277,7 +277,7 @@ class TraceWriter:
         self._begin_next_file(mode)
 
     def _begin_next_file(self, mode: int) -> None:
-        """Continue in a new file. Unless it exists already, it gets these permissions."""
+        """Continue in a new file, which is created with `mode` if it does not exist."""
         self.path.touch(mode)
         self._part += 1
         with self._file:

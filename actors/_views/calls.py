@@ -207,7 +207,7 @@ def failed_messages(entries: Iterable[Entry], count: int) -> list[Entry]:
 
 
 def missing_failures(source: Source) -> Iterator[str]:
-    """Yield a sentence for each limit that has kept failed calls out of the traces."""
+    """Yield a warning for each limit that kept failed calls out of the traces."""
     calls = 0
     records = 0
     for _, _, record in source():

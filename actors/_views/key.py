@@ -55,7 +55,7 @@ def key_history(
     source: Source, nodes: set[str], keys: Sequence[bytes], since_s: float, until_s: float,
     warnings: list[str],
 ) -> list[KeyHistoryRow]:  # fmt: skip
-    """Return the latest events of some keys in order of time.
+    """Return the latest events of these keys in order of time.
 
     The source has the files of `nodes`, and must include hops. `warnings` lists the known gaps, and
     further ones are added. Events before `since_s` are read too, because they explain misses.
@@ -181,7 +181,8 @@ class _LinkedCalls:
         ]
 
     def _kind_of_delete(self, event: KeyHistoryRow) -> str:
-        """Tell `clear` from `delete`. A long call reports only its first and last requests."""
+        """Distinguish `clear` from `delete`. A long call reports only its first and last requests.
+        """
         clears = self._clears.get(event.caller, ())
         if any(event.chain in self._requests.get(end[RECORD][CHAIN_ID], ()) for end in clears):
             return "cleared"

@@ -96,7 +96,7 @@ def fields_json(entry: Entry) -> str:
 
 @functools.lru_cache(maxsize=WORDS_KEPT)
 def word(value: str) -> str:
-    """Return a text as a JSON string."""
+    """Encode a string as JSON."""
     return json.dumps(value)
 
 

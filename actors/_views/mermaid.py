@@ -24,7 +24,7 @@ _RISKY: Final = re.compile(r"[^A-Za-z0-9 _./+,()=-]")
 
 
 def coded(text: str) -> str:
-    """Escape a text so that it is shown as it is anywhere in a diagram; long texts are cut."""
+    """Escape text for use anywhere in a diagram, truncating it to `TEXT_MAX` characters."""
     if len(text) > TEXT_MAX:
         text = text[: TEXT_MAX - 3] + "..."
     return _RISKY.sub(lambda match: f"#{ord(match[0])};", printable(text))

@@ -28,7 +28,7 @@ def parse(argv: list[str] | None = None) -> argparse.Namespace:
 
 
 def _files_named(parser: argparse.ArgumentParser, name: str) -> list[str]:
-    """Expand a folder to its traces, and a pattern to its matches, which Windows shells do not."""
+    """Expand a folder to its traces, or a glob pattern (which Windows shells leave as is)."""
     if os.path.isdir(name):  # noqa: PTH112 - `Path` raises for names that cannot be looked up
         traces = [*Path(name).glob("*.trace"), *Path(name).glob("*.trace[.-]*")]
         if not traces:

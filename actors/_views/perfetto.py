@@ -53,7 +53,7 @@ class Slice:
     args: str
     end_ns: int | None = None
     floor_ns: int = 0
-    """The earliest time at which it may end: after the ends of flows in it."""
+    """The time of its latest flow endpoint. The slice must end after that."""
 
     def inside(self, at_ns: int) -> int:
         """Return `at_ns`, or the nearest time inside the slice if that is outside of it."""

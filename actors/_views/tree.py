@@ -19,7 +19,7 @@ RECORDS_MAX: Final = 20_000  # records kept per trace id; the rest are only coun
 
 @attrs.define
 class Message:
-    """The facts about one message, from records of any node."""
+    """One message, assembled from the records of all nodes."""
 
     message_id: int
     cause_id: int = 0

@@ -135,7 +135,7 @@ class Harness(Generic[M]):
         """Answer asks to `path` with `answer(request)`. Return an exception to fail the ask."""
         self.world.answers[self.world.absolute(path)] = answer
 
-    # Driving.
+    # Internals.
 
     def _handle(self, message: Any, chain: int, reply: FakeReply | None) -> None:
         with self.world.handling(message, chain, reply):

@@ -293,7 +293,7 @@ def run_virtual(
             )
     except KeyboardInterrupt:
         raise
-    except BaseException as error:  # raised again, with the seed
+    except BaseException as error:  # re-raised with a note of the seed
         if clock.interrupted or _is_interrupt(error):
             raise KeyboardInterrupt from error
         failure = error
