@@ -82,7 +82,7 @@ class PlaceConditions:
                 return self.stalled(each)
         return ""
 
-    def has_run(self, place: str, begin_s: float, end_s: float) -> bool:
+    def was_responsive(self, place: str, begin_s: float, end_s: float) -> bool:
         """Whether no stall or busy period at a place can explain a wait, even with clock skew."""
         around = begin_s - AROUND_S, end_s + AROUND_S
         notes = self._during(place, "Stall", *around) + self._during(place, "Busy", *around)

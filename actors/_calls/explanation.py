@@ -29,7 +29,9 @@ NEXT_ROUND_S: Final = 0.02  # likewise for a new round, which no timer would sta
 QUICK_S: Final = 0.01  # shorter times get no "cause unknown", and are omitted next to an error
 SHARE_MIN: Final = 0.1
 PARTS_MAX: Final = 3
-WAY_MIN_S: Final = 0.1  # shorter trips are not blamed on the network: a client could miss a stall
+NETWORK_MIN_S: Final = (
+    0.1  # shorter trips are not blamed on the network: a client could miss a stall
+)
 UNKNOWN: Final = "(cause unknown)"
 INSIDE: Final = "inside that node"
 ROUND_TRIP: Final = "the round trip from"
@@ -83,9 +85,9 @@ def explain(call: CallStructure) -> str:
     if end is None:
         return "the end of this call is not in the trace"
     if call.reason and end.record.took < QUICK_S:
-        return call.reason + _meanwhile(call, end, "")
+        return call.reason + _concurrent_faults(call, end, "")
     line = _where_time_went(call)
-    line += _meanwhile(call, end, line) + _stalls_around(call, end, line)
+    line += _concurrent_faults(call, end, line) + _stalls_around(call, end, line)
     return f"{call.reason}. It {line}" if call.reason else line
 
 
@@ -140,7 +142,10 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
         event for event in call.holds if event.record.type == "Stall" and not event.record.chain_id
     ]
     for stall in sorted(stalls, key=lambda each: -each.record.took):
-        if stall.record.took < max(WAY_MIN_S, end.record.took / 2) or f"{stall.place}: it " in line:
+        if (
+            stall.record.took < max(NETWORK_MIN_S, end.record.took / 2)
+            or f"{stall.place}: it " in line
+        ):
             continue
         text = f"{stall.place} stalled for {milliseconds(stall.record.took)} or more"
         if (
@@ -154,7 +159,7 @@ def _stalls_around(call: CallStructure, end: CallEvent, line: str) -> str:
     return ""
 
 
-def _meanwhile(call: CallStructure, end: CallEvent, line: str) -> str:
+def _concurrent_faults(call: CallStructure, end: CallEvent, line: str) -> str:
     """List the faults active when a call failed, since nodes do not contact unreachable owners."""
     if end.record.outcome not in {"timeout", "unavailable"}:
         return ""
@@ -365,8 +370,8 @@ class _CriticalPath:
             return _Blame(peer, INSIDE)
         if all(each.record.type == "lost" for each in exchange.answers):
             return _Blame(peer, _why_unknown(exchange))
-        is_clear = all(self._conditions.has_run(each, *span) for each in (first.place, peer))
-        if is_clear and not delay and leg.end_s - leg.begin_s >= WAY_MIN_S:
+        is_clear = all(self._conditions.was_responsive(each, *span) for each in (first.place, peer))
+        if is_clear and not delay and leg.end_s - leg.begin_s >= NETWORK_MIN_S:
             return _Blame(f"the network between {first.place} and {peer}")
         return _Blame(peer, f"{ROUND_TRIP} {first.place}")
 

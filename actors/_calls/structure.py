@@ -123,7 +123,7 @@ class CallStructure:
         self._faults: dict[int, list[CallEvent]] = defaultdict(list)
         self.exchanges: list[PeerExchange] = []
         for event in events:
-            self._sort_in(event)
+            self._classify(event)
         self._seen: set[PlaceWork] = set()
         for work in sorted(
             self.works.values(), key=lambda each: (self.end not in each.events, not each.exchanges)
@@ -161,7 +161,7 @@ class CallStructure:
         keys = (each.record for each in self.events if each.record.type == "Key")
         return next((each.outcome for each in keys if each.chain_id == self.chain), "")
 
-    def _sort_in(self, event: CallEvent) -> None:
+    def _classify(self, event: CallEvent) -> None:
         """Assign an event to the faults, the answers, or its place's work.
 
         A note's meaning depends on which of its ids are 0:

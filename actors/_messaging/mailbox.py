@@ -218,7 +218,7 @@ class Mailbox:
         finally:
             self._offers -= 1
 
-    def pass_room_on(self) -> None:
+    def wake_next_sender(self) -> None:
         """Wake the next waiting sender: removing one heavy message may make room for several."""
         if self._offers and self.length < self.capacity:
             self._room.unpark()

@@ -61,8 +61,8 @@ class Ref(Generic[M_contra]):
         inside a handler, it is a plain `tell`.
         """
         recipient, active = self._recipient, ACTIVE.get()
-        is_at_work = active.in_hand is not None and active.blocks is not None
-        if is_at_work or (handle_now := recipient.free()) is None:
+        is_in_handler = active.in_hand is not None and active.blocks is not None
+        if is_in_handler or (handle_now := recipient.free()) is None:
             return recipient.post(message, cause, chain)
         trace, weigh = recipient.trace, recipient.weigh
         weight = 0 if weigh is None else weigh(message)
@@ -125,7 +125,7 @@ class Ref(Generic[M_contra]):
             if mailbox.closed:
                 raise ActorStopped(self.path)
             await mailbox.wait_for_room()
-        mailbox.pass_room_on()
+        mailbox.wake_next_sender()
 
 
 @attrs.frozen(eq=False)
@@ -237,13 +237,13 @@ class Recipient(Waiter):
             return False
         if self._overflow is Overflow.DROP_OLD and not self.mailbox.squeezed:
             for old in self.mailbox.put_newest(envelope):
-                self._turn_away(old)
+                self._drop(old)
             self.record("send", envelope)
             return True
-        self._turn_away(envelope)
+        self._drop(envelope)
         return False
 
-    def _turn_away(self, envelope: Envelope) -> None:
+    def _drop(self, envelope: Envelope) -> None:
         if self._overflow is Overflow.REJECT:
             self.refused += 1
         else:
@@ -314,12 +314,12 @@ class Recipient(Waiter):
         """Deliver `message` to this actor when `target` terminates, or now if it already has."""
         watcher = _Watcher(self, self.incarnation, message, cause, chain)
         if target.mailbox.closed:
-            target.tell_end(watcher)
+            target.notify_watcher(watcher)
         else:
             self.watching[target] = None
             target._watchers.append(watcher)  # noqa: SLF001  # same class
 
-    def watch_nobody(self) -> None:
+    def cancel_watches(self) -> None:
         """Cancel all watches, when the incarnation that set them ends."""
         for target in self.watching:
             target._watchers = [each for each in target._watchers if each.by is not self]  # noqa: SLF001
@@ -333,9 +333,9 @@ class Recipient(Waiter):
         watchers, self._watchers = self._watchers, []
         for watcher in watchers:
             watcher.by.watching.pop(self, None)
-            self.tell_end(watcher)
+            self.notify_watcher(watcher)
 
-    def tell_end(self, watcher: _Watcher) -> None:
+    def notify_watcher(self, watcher: _Watcher) -> None:
         """Notify a watcher that this actor has terminated."""
         by, cause, chain = watcher.by, watcher.cause, watcher.chain
         self.note("watch", cause=cause, chain=chain, outcome=by.path)

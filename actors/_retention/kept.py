@@ -44,7 +44,7 @@ PERIODS: Final = ((60.0, 11, 64 << 10), (3600.0, 24, 32 << 10))
 GROUPS: Final = ("call", "request", "wait", "hold")
 FAILED_BYTES: Final = 256 << 10
 LONG_STALL_S: Final = 0.1
-BESIDE_STALL: Final = 4  # a long stall is kept with the calls of this many records on each side
+STALL_CONTEXT: Final = 4  # a long stall is kept with the calls of this many records on each side
 
 
 class KeptCalls:
@@ -161,7 +161,7 @@ class KeptCalls:
                     found.append((record, took_s, [chain]))
             elif is_hold(record) and not chain:
                 is_long = record[TYPE] == "Stall" and took_s >= LONG_STALL_S
-                beside = slice(max(0, row - BESIDE_STALL), row + BESIDE_STALL + 1)
+                beside = slice(max(0, row - STALL_CONTEXT), row + STALL_CONTEXT + 1)
                 found.append((record, took_s, block.chains_in(beside) if is_long else []))
             elif record[KIND] in {"wait", "fault"} and (record[CAUSE_ID] or chain not in calls):
                 found.append((record, took_s, [subject_of(record)]))

@@ -92,7 +92,7 @@ class Incarnation:
             except Exception as error:  # noqa: BLE001  # stored for the supervisor
                 self.crash(error)
             except BaseException:
-                self._lose_in_hand(DeadReason.CANCELLED)
+                self._dead_letter_current(DeadReason.CANCELLED)
                 raise
             finally:
                 self._nursery.cancel_scope.cancel("the incarnation of its actor is over")
@@ -123,8 +123,8 @@ class Incarnation:
         else:
             outcome = "killed" if self._scope.cancelled_caught else "normal"
         cell.system.timers.cancel_all(cell)
-        cell.watch_nobody()
-        self._end_kept_asks()
+        cell.cancel_watches()
+        self._fail_deferred_asks()
         cell.note("stop", outcome=outcome)
 
     def crash(self, error: Exception) -> None:
@@ -135,15 +135,15 @@ class Incarnation:
             self._cell.crashed(error)
             self._nursery.cancel_scope.cancel(f"{self._cell.path} crashed")
         if ACTIVE.get() is self._active:
-            self._lose_in_hand(DeadReason.CRASHED)
-        self._end_kept_asks()
+            self._dead_letter_current(DeadReason.CRASHED)
+        self._fail_deferred_asks()
 
-    def _lose_in_hand(self, reason: DeadReason) -> None:
+    def _dead_letter_current(self, reason: DeadReason) -> None:
         envelope, self._active.in_hand = self._active.in_hand, None
         if envelope is not None:
             self._cell.dead_letter(envelope, reason, self.failure)
 
-    def _end_kept_asks(self) -> None:
+    def _fail_deferred_asks(self) -> None:
         """Fail the deferred asks now, so that their askers need not wait for a timeout."""
         for reply in tuple(self._cell.kept.values()):
             reply.stop(self.failure)
@@ -328,9 +328,11 @@ class Incarnation:
         self.helpers += 1
         starter = ACTIVE.get()
         active = Active(in_hand=starter.in_hand, cause=starter.cause)
-        self._nursery.start_soon(self._help, active, fn, then, name=f"{self._cell.path}#{name}")
+        self._nursery.start_soon(
+            self._run_helper, active, fn, then, name=f"{self._cell.path}#{name}"
+        )
 
-    async def _help(
+    async def _run_helper(
         self,
         active: Active,
         fn: Callable[[], Awaitable[T]],

@@ -142,13 +142,13 @@ class TimerTable:
 class Timers(TimerTable):
     """The timers of one system; times are those of the trio clock."""
 
-    def __init__(self, tell_late: Callable[[float], None]) -> None:
+    def __init__(self, report_lag: Callable[[float], None]) -> None:
         """Create the timers.
 
-        `tell_late` is called at each wake-up with the delay past its due time, in seconds.
+        `report_lag` is called at each wake-up with the delay past its due time, in seconds.
         """
         super().__init__()
-        self._tell_late = tell_late
+        self._report_lag = report_lag
         self._alarm: Alarm | None = None
 
     def set(self, owner: Recipient, key: Hashable, due: float, payload: Payload) -> None:
@@ -171,7 +171,7 @@ class Timers(TimerTable):
             # next_due() is a lower bound: a postponed timer may cause a needless wake-up.
             await alarm.wait(self.next_due())
             now = trio.current_time()
-            self._tell_late(now - alarm.due)
+            self._report_lag(now - alarm.due)
             was_handled_here = False
             for due in self.pop_due(now):
                 if was_handled_here:

@@ -31,11 +31,11 @@ class FollowedFile:
         behind: Whether the last round left data unread.
     """
 
-    def __init__(self, name: str, wanted: Filter, complain: Callable[[str], None]) -> None:
+    def __init__(self, name: str, wanted: Filter, warn: Callable[[str], None]) -> None:
         self.name = name
         self.behind = False
         self._wanted = wanted
-        self._complain = complain
+        self._warn = warn
         self._file: IO[bytes] | None = None
         self._head = b""
         self._decoder = Decoder(name)
@@ -52,8 +52,8 @@ class FollowedFile:
         """Return the matching entries written since the last call."""
         self.behind = False
         try:
-            if self._file is not None and self._begun_anew():
-                rest = self._read_on() if self._is_renamed() else []
+            if self._file is not None and self._was_replaced():
+                rest = self._read_more() if self._is_renamed() else []
                 if rest or self.behind:  # finish a rotated file before its successor is opened
                     self.behind = True
                     return rest
@@ -61,14 +61,14 @@ class FollowedFile:
             if self._file is None:
                 self._open()
             self._missing = False
-            return [] if self._broken else self._read_on()
+            return [] if self._broken else self._read_more()
         except FileNotFoundError:
             if not self._missing:
-                self._complain(f"{self.name}: does not exist yet; waiting for it")
+                self._warn(f"{self.name}: does not exist yet; waiting for it")
             self._missing = True
         except OSError as error:
             if not self._broken:
-                self._complain(f"{self.name}: {error.strerror}")
+                self._warn(f"{self.name}: {error.strerror}")
             self._broken = True
         return []
 
@@ -78,7 +78,7 @@ class FollowedFile:
         self._decoder = Decoder(self.name)
         self._broken = False
 
-    def _begun_anew(self) -> bool:
+    def _was_replaced(self) -> bool:
         """Whether the file was replaced or overwritten.
 
         The header has the boot id of the node, so even a new file that has already grown as long as
@@ -97,7 +97,7 @@ class FollowedFile:
         is_same = os.path.samestat(os.fstat(self._file.fileno()), Path(self.name).stat())
         return not (is_same or self._broken)
 
-    def _read_on(self) -> list[Entry]:
+    def _read_more(self) -> list[Entry]:
         assert self._file is not None
         entries: list[Entry] = []
         try:
@@ -109,7 +109,7 @@ class FollowedFile:
                 self._decoder.feed(chunk)
                 entries += self._decoded()
         except TraceFormatError as error:
-            self._complain(str(error))
+            self._warn(str(error))
             self._broken = True
             return entries
         self.behind = True
@@ -128,7 +128,7 @@ def follow(
     names: list[str],
     wanted: Filter,
     wait: Callable[[float], None],
-    complain: Callable[[str], None],
+    warn: Callable[[str], None],
 ) -> Iterator[list[Entry]]:
     """Yield the new entries of all files, one list per round, forever.
 
@@ -136,9 +136,9 @@ def follow(
         names: The files.
         wanted: Selects the entries to show.
         wait: Called between rounds, with the seconds to wait.
-        complain: Called once for each file that is missing or bad.
+        warn: Called once for each file that is missing or bad.
     """
-    files = [FollowedFile(name, wanted, complain) for name in names]
+    files = [FollowedFile(name, wanted, warn) for name in names]
     try:
         yield _catch_up(files)
         while True:

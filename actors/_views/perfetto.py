@@ -113,7 +113,7 @@ class Converter:
             case "send":
                 pass
             case "deliver":
-                self._taken_out(track, at_ns, record)
+                self._delivered(track, at_ns, record)
             case "handle":
                 self._handled(track, at_ns, record)
             case _:
@@ -136,7 +136,7 @@ class Converter:
         self._tracks[node, actor] = track
         return track
 
-    def _taken_out(self, track: Track, at_ns: int, record: Record) -> None:
+    def _delivered(self, track: Track, at_ns: int, record: Record) -> None:
         self._close(track, at_ns)
         begin = self._begin(track, at_ns, record)
         sent_ns = at_ns - round(record[WAITED] * 1e9)

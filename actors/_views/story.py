@@ -26,7 +26,7 @@ NAMES_MAX: Final = 5
 NODES_GAP_S: Final = 0.5  # nodes that start or end further apart get separate lines
 HEADINGS: Final = ("since", "for s", "nodes", "actor", "decision")
 
-_STANDS_STILL: Final = "stands still"
+_STALLED: Final = "stands still"
 
 
 @attrs.define(kw_only=True)
@@ -102,7 +102,7 @@ class _Lines:
     def _may_join(self, number: int, episode: Episode) -> bool:
         """Whether an episode is close to a line, and merging it would not reorder verdicts."""
         line = self.kept[number - self.forgotten]
-        if episode.what == _STANDS_STILL:  # a node may note one stall twice
+        if episode.what == _STALLED:  # a node may note one stall twice
             return episode.since_s <= line.until_s
         is_node_event = not (episode.actor or episode.amount)
         if episode.since_s > self._open_at(line) + (NODES_GAP_S if is_node_event else STORY_GAP_S):
@@ -163,7 +163,7 @@ def gather_kept(entries: Iterable[Entry], count: int) -> Story:
 
 
 def _key_of_peers(episode: Episode) -> Hashable:
-    if episode.what == _STANDS_STILL:  # each node keeps the length of its own stall
+    if episode.what == _STALLED:  # each node keeps the length of its own stall
         return _key_of_nodes(episode)
     return episode.actor, episode.what, tuple(episode.peers)
 
@@ -188,7 +188,7 @@ def _episode_of(entry: Entry) -> Episode | None:
         return attrs.evolve(episode, what="restarts this actor", amount=1)
     if record.kind == Kind.FAULT:
         return _of_fault(record, episode)
-    return attrs.evolve(episode, since_s=at_s - record.took, what=_STANDS_STILL)
+    return attrs.evolve(episode, since_s=at_s - record.took, what=_STALLED)
 
 
 def _of_fault(record: TraceRecord, episode: Episode) -> Episode:
