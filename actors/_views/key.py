@@ -181,7 +181,7 @@ class _LinkedCalls:
         ]
 
     def _kind_of_delete(self, event: KeyHistoryRow) -> str:
-        """Distinguish `clear` from `delete`. A long call reports only its first and last requests."""
+        """Distinguish `clear` from `delete`. Long calls report only first and last requests."""
         clears = self._clears.get(event.caller, ())
         if any(event.chain in self._requests.get(end[RECORD][CHAIN_ID], ()) for end in clears):
             return "cleared"
