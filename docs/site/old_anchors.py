@@ -9,10 +9,22 @@ from docutils import nodes
 from sphinx.application import Sphinx
 from sphinx.util import logging
 
+MOVED_MEASUREMENTS = (
+    "the-cost-of-polling", "staleness-under-faults", "memory-of-small-collections",
+    "applications-of-redis", "larger-data", "latency-and-throughput", "atomic-operations",
+    "cached-functions", "near-cache", "options", "failures", "one-hot-key", "overload",
+    "ring-changes", "placement", "memory", "memory-under-a-steady-load", "eviction", "disk",
+    "cluster-size", "up-to-256-nodes-simulated",
+)  # fmt: skip
 RENAMED = {
     "CONTRIBUTING": {"beside-an-earlier-commit": "compare-with-an-earlier-commit"},
     "SECURITY": {"what-counts": "scope"},
     "docs/alerts/HyperCache*": {"do": "resolution"},
+    "docs/benchmarks": {
+        "beside-redis-etcd-and-pysyncobj": "compared-with-redis-etcd-and-pysyncobj",
+        "from-a-thousand-to-a-million-keys": "ordered-databases",
+        **dict.fromkeys(MOVED_MEASUREMENTS, "other-measurements"),
+    },
     "docs/cached-functions": {"what-a-function-may-return": "return-values"},
     "docs/chaos/illnesses": {"what-a-cell-plays": "how-a-cell-runs"},
     "docs/chaos/reports": {
