@@ -1,25 +1,23 @@
-"""The steps of a repair session, as a generator: given the answers so far, what to ask next.
+"""The steps of a repair session, as a generator that decides what to request next.
 
-It narrows down the differences by the Merkle trees that both nodes keep anyway (as in Dynamo,
-DeCandia et al., SOSP 2007, section 4.7; here they have a fixed shape, and every write updates
-them):
+It locates differences with the Merkle trees of both nodes, as in Dynamo (DeCandia et al., SOSP
+2007, section 4.7). Here the trees have a fixed shape, and every write updates them:
 
-    level 0  the sum of the roots of all partitions that both own; if it differs, every root
-    level 1  16 sums of each partition that differs
-    level 2  16 sums of each of those that differ: leaves
+    level 0  the sum of the roots of all shared partitions; if it differs, every root
+    level 1  16 sums for each partition that differs
+    level 2  16 leaf sums for each level 1 sum that differs
     level 3  (key hash, version) of each record in a leaf that differs
 
-Then it pauses for longer than a write takes, and repeats level 3. It repairs the keys of which a
-node still lacks what was there the first time (`differences`): records that are newer at the peer
-are fetched and merged, and records that are newer here are pushed. Everything is limited; the next
-session continues with the rest.
+It then pauses for longer than a write takes, and repeats level 3. It repairs the keys for which a
+node still lacks the newest version of the first pass (see `differences`): it pulls records that are
+newer at the peer, and pushes those that are newer here. Work beyond `Limits` is left to the next
+session.
 
-The generator yields lists of parts (`DigestQuery`) and gets them back answered, or it yields a
-number of seconds to pause.
+The generator yields either a list of queries, which it gets back completed, or a pause in seconds.
+`repair_session` sends the queries and validates the replies.
 
-Pauses of 0 s divide the work on answers into slices, so that other tasks can run. Between
-two yields it looks at `PAIRS_AT_ONCE` pairs, and those of one more leaf, or at the sums of
-`PARTS_AT_ONCE` answers. `repair_session` sends and repeats the parts, and checks the answers.
+Pauses of 0 s split the processing into slices, so that other tasks can run. One slice covers
+`PAIRS_AT_ONCE` pairs plus those of one more leaf, or the sums in `PARTS_AT_ONCE` replies.
 """
 
 from collections import deque
@@ -65,14 +63,13 @@ from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAVES, root_sum,
 from cluster.core.values import hash_of
 
 SECOND_LOOK_S: Final = 1.0
-"""Time before differences are looked at again: longer than a write takes, with one resend."""
+"""Pause between the two passes. It is longer than a write takes, including one resend."""
 AT_ONCE: Final = 4
-"""Questions for records whose answers are held in memory at the same time."""
+"""Maximum number of concurrent record requests, which limits the memory for their replies."""
 PARTS_AT_ONCE: Final = 4
-"""Questions about sums or pairs whose answers are held in memory at the same time: 8,192 sums, 0.5
-ms of work."""
+"""The same for digest requests. Their replies hold up to 8,192 sums, or 0.5 ms of work."""
 PAIRS_AT_ONCE: Final = 250
-"""Pairs to look at without a pause, 2 to 3 us each if they differ."""
+"""Pairs to compare in one slice. Each differing pair takes 2 to 3 microseconds."""
 _END_OF_SLICE: Final = 0.0
 """A pause of 0 s, which only ends the slice."""
 
@@ -86,7 +83,7 @@ _Flow: TypeAlias = Generator[Step, _Answered, None]
 
 @attrs.frozen
 class Limits:
-    """The most that one session does; the next session continues with the rest."""
+    """Limits on the work of one session. The next session handles the rest."""
 
     partitions: int = 1024
     leaves: int = 4096
@@ -99,26 +96,24 @@ class SessionResult:
     """The result of a session.
 
     Attributes:
-        outcome: `clean`: no difference; `settled`: the differences have disappeared, or were writes
-            under way; `repaired`: all were repaired; `partial`: only some were, the next session
-            continues; `full`: one of the two nodes has no memory for the records that it lacks. All
-            others ended the session early: `refused`, `invalid`, `timeout`, `lost`, `restarted`,
-            `stopped`.
-        reason: why it ended early, or left something out, in words.
+        outcome: `clean` (no differences), `settled` (they disappeared or were writes in flight),
+            `repaired` (all were repaired), `partial` (some remain for the next session) or `full`
+            (a node has no memory for its missing records). A session that ends early is `refused`,
+            `invalid`, `timeout`, `lost`, `restarted` or `stopped`.
+        reason: a message that explains an early end or a failed repair.
         at_ms: wall clock before the comparison began.
         equal: partitions whose replicas are equal except for the leaves of `except_leaves`.
-        except_leaves: partition * 256 + leaf.
-        lacking_leaves: leaves in which one of the two nodes lacks a register past its age limit
-            (`retired_registers`).
-        root: the sum of the roots that both nodes had, if all shared partitions were equal; else
-            None.
+        except_leaves: the leaves that differed, each as partition * 256 + leaf.
+        lacking_leaves: leaves in which only one node holds a purgeable register record; see
+            `retired_register_gc`.
+        root: the common root sum if all shared partitions were equal, otherwise None.
         their_interval_ms: the peer's `DigestReply.interval_ms`.
         purges_early: whether both nodes purge tombstones early.
-        divergent: number of keys of which one of the two nodes was behind.
+        divergent: number of keys for which either node was stale.
         pulled: number of the peer's records that were new here.
-        pushed: number of records that the peer has taken.
+        pushed: number of records that the peer acknowledged.
         bytes_in, bytes_out: approximate size of digests, keys and records.
-        refused: number of answers that did not fit their question.
+        refused: number of invalid replies.
     """
 
     at_ms: int
@@ -161,8 +156,8 @@ class Comparison:
         Args:
             result: the result to fill in.
             geometry: the partitions that both nodes own, ascending, and how keys map to them.
-            new_id: makes numbers that are unique in this node.
-            ages: ages from which on a record may have been purged.
+            new_id: returns ids that are unique within this node.
+            ages: the ages at which records may have been purged.
             first: partitions to repair first if there are too many differences for one session.
             limits: limits of the session.
         """
@@ -178,7 +173,7 @@ class Comparison:
         """Whether this node, or the peer, has no memory for the records that it lacks."""
         self._has_found_differences = False
         self._looked = 0
-        """Pairs looked at since the last pause of 0 s."""
+        """Pairs compared in the current slice."""
 
     @property
     def outcome(self) -> str:
@@ -192,7 +187,7 @@ class Comparison:
         return "settled" if self._has_found_differences else "clean"
 
     def run(self) -> _Flow:
-        """Yield the steps of the comparison; see the module."""
+        """Yield the steps of the comparison; see the module docstring."""
         dirty, looked_at = yield from self._roots()
         result = self._result
         excluded = frozenset(dirty[self._limits.partitions :])
@@ -217,8 +212,8 @@ class Comparison:
         """Compare the roots of all shared partitions.
 
         Returns:
-            The partitions that differ, marked ones first; and all partitions that can be reported
-            as equal, since neither node is recovering them or names them as `hinted`.
+            The partitions that differ, marked ones first, and those that may be reported as equal.
+            The latter exclude partitions that either node is recovering or lists as `hinted`.
         """
         shared = self._geometry.shared
         request = DigestRequest(self._new_id(), ROOT_LEVEL, items=[])
@@ -249,7 +244,7 @@ class Comparison:
         self._result.their_interval_ms = theirs.interval_ms
         self._ages = self._ages.agreed(peer_purges_early=theirs.purges_early)
         self._result.purges_early = self._ages.purges_early
-        # Differences that need no repair stay, and may use up a session. So each starts elsewhere.
+        # Vary the start, or differences that need no repair could use up every session's limits.
         start = hash_of(b"%d" % self._result.at_ms) % max(1, len(dirty))
         turned = [*dirty[start:], *dirty[:start]]
         return sorted(turned, key=lambda each: each not in self._first), looked_at
@@ -257,12 +252,12 @@ class Comparison:
     def _compare_sums(
         self, level: int, items: Sequence[int]
     ) -> Generator[Step, _Answered, tuple[list[int], list[int]]]:
-        """Compare the sums of some items.
+        """Compare the child sums of these items of a tree level.
 
         Returns:
-            The items of the next level that differ, and the items that were not looked at.
+            The items of the next level that differ, and the items skipped because of the limit.
         """
-        most = self._limits.leaves  # each of these has at least one leaf that differs
+        most = self._limits.leaves  # each differing item contains a differing leaf
         found: list[int] = []
         todo = deque(chunks_of(level, items))
         while todo and len(found) < most:
@@ -283,9 +278,9 @@ class Comparison:
     def _differences(
         self, leaves: Sequence[int], found: DifferencesFound
     ) -> Generator[Step, _Answered, list[int]]:
-        """Compare the versions in these leaves, and return the leaves that were not looked at."""
+        """Compare the versions in these leaves. Return the leaves skipped because of the limit."""
         if len(leaves) > PAIRS_AT_ONCE:
-            yield _END_OF_SLICE  # finding these leaves has taken its time
+            yield _END_OF_SLICE  # finding these leaves has used up the slice
         todo = deque(leaf_chunks(leaves))
         while todo and not found.is_full:
             rests: list[list[int]] = []
@@ -305,7 +300,7 @@ class Comparison:
         return [leaf for chunk in todo for leaf in chunk]
 
     def _is_pause_due(self, pairs: int) -> bool:
-        """Count pairs that are about to be looked at; returns whether to pause before them."""
+        """Count the pairs to compare next, and return whether to start a new slice first."""
         self._looked += pairs
         if self._looked <= PAIRS_AT_ONCE:
             return False
@@ -313,12 +308,12 @@ class Comparison:
         return True
 
     def _portion(self, level: int, todo: deque[list[int]]) -> list[DigestQuery]:
-        """Return the next questions about digests."""
+        """Take the next chunks from `todo`, and return their digest queries."""
         some = [todo.popleft() for _ in range(min(PARTS_AT_ONCE, len(todo)))]
         return [self._question(DigestRequest(self._new_id(), level, items)) for items in some]
 
     def _repair(self, first: DifferencesFound) -> _Flow:
-        """Compare the differing leaves again, and repair the keys that are still behind."""
+        """Compare the differing leaves again, and repair the keys that are still stale."""
         second = DifferencesFound(among=first.apart)
         yield from self._differences(list(first.leaves), second)
         apart = second.apart
@@ -340,7 +335,7 @@ class Comparison:
         before = self._result.bytes_in
         chunks = hash_chunks(key_hashes, apart)
         todo: deque[list[int]] = deque()
-        # On a slow link, several large answers could outlast the session before one is merged.
+        # Start with one request: on a slow link, several large replies could time out the session.
         at_once = 1
         while not self.full_here and (some := self._next(todo, chunks, at_once)):
             if self._result.bytes_in - before > self._limits.bytes:
@@ -374,7 +369,7 @@ class Comparison:
     def _next(
         self, todo: deque[list[int]], chunks: Iterable[list[int]], count: int
     ) -> list[list[int]]:
-        """Return the next portions; key hashes that an answer did not cover come first."""
+        """Return up to `count` chunks, starting with key hashes that earlier replies omitted."""
         todo.extend(islice(chunks, max(0, count - len(todo))))
         return [todo.popleft() for _ in range(min(count, len(todo)))]
 
@@ -392,7 +387,7 @@ class Comparison:
     def _covered(
         self, part: DigestQuery, answer: Answer | None, todo: deque[list[int]]
     ) -> tuple[list[bytes], list[bytes]]:
-        """Return the keys and records of an answer; queue the keys that it did not cover."""
+        """Return a reply's keys and records, and requeue the key hashes that it did not cover."""
         assert isinstance(answer, RecordsReply), "checked when it came"
         assert isinstance(part.request, RecordsRequest), "answered by records"
         rest = part.request.key_hashes[answer.covered :]
@@ -405,7 +400,7 @@ class Comparison:
 
 
 def _both(part: DigestQuery) -> tuple[DigestReply, DigestReply, list[int], list[int]]:
-    """Return both answers, the items that both cover, and the items to ask for again."""
+    """Return both replies, the items that both cover, and the items to request again."""
     own, theirs, request = part.own, part.theirs, part.request
     assert isinstance(own, DigestReply), "checked when it came"
     assert isinstance(theirs, DigestReply), "checked when it came"
@@ -415,7 +410,7 @@ def _both(part: DigestQuery) -> tuple[DigestReply, DigestReply, list[int], list[
 
 
 def _pairs_by_item(answer: DigestReply) -> list[Pairs]:
-    """Split the pairs of an answer by item."""
+    """Split the pairs of a reply by leaf."""
     runs: list[Pairs] = []
     at = 0
     for count in answer.counts:

@@ -1,17 +1,15 @@
-"""Finds the differences between the replicas of two owners, and decides which of them to repair.
+"""Finds the differences between two owners' replicas, and decides which of them to repair.
 
-Digests show where replicas differ; (key hash, version) pairs show how. Two kinds of differences
-need no repair:
+Digests show which leaves differ, and (key hash, version) pairs show which keys do. Two kinds of
+differences need no repair:
 
-* **Writes under way.** A write reaches one owner before the other. So replicas are compared twice,
-  some time apart. A node is repaired only if it still lacks, the second time, a version that the
-  other node held the *first* time. If the other node has got a newer version meanwhile, that one is
-  under way, too.
-* **Records past their age limit.** A tombstone above its age, or a record whose expiry is past by
-  more than clocks may differ, may be missing at one of the two nodes: it was purged there on proof
-  that no owner holds anything older. The other node still holds it, and nothing has to be restored.
-  For registers the difference is reported all the same: a retired register is removed only when no
-  owner holds the record any more (`retired_registers`).
+* **Writes in flight.** A write reaches one owner before the other, so replicas are compared in two
+  passes. A node is repaired only if, in the second pass, it still lacks the newest version of the
+  *first* pass. Any later version may itself be in flight.
+* **Purgeable records.** One node may lack an old tombstone, or a record that expired longer ago
+  than the maximum clock offset. It purged that record on proof that no owner holds anything older,
+  so nothing needs restoring. For registers the difference is still reported, because a retired
+  register is removed only when no owner holds its record (see `retired_register_gc`).
 
 A comparison only adds missing records. It never removes any.
 """
@@ -30,8 +28,8 @@ ABSENT: Final = b""
 """The version of a key that a node does not hold; lower than every other version."""
 
 EARLY_REPAIR_MS: Final = EARLY_AGE_MS + MESSAGE_LIFETIME_MS - 5_000
-"""Age up to which owners that purge early send each other missing tombstones: until shortly before
-the first of them can have its proof."""
+"""Maximum age of the tombstones that are repaired between owners that purge early. It ends shortly
+before either owner can have the proof that allows a purge."""
 
 _TOMBSTONE_VERSION_BYTES: Final = STAMP_BYTES + 1
 _EXPIRING_VERSION_BYTES: Final = _TOMBSTONE_VERSION_BYTES + EXPIRY_BYTES
@@ -41,18 +39,17 @@ Pairs: TypeAlias = Sequence[tuple[int, bytes]]
 
 @attrs.frozen
 class PurgeAges:
-    """The ages, in milliseconds, from which on a record may have been purged."""
+    """The ages at which records may have been purged, in milliseconds."""
 
     tombstone_ms: int
-    """Age of a tombstone that may have been purged."""
+    """The age of a tombstone, counted from its stamp."""
     offset_ms: int
-    """Time after its expiry from which on a record may have been purged: as far as clocks may
-    differ."""
+    """The time since a record's expiry. It equals the maximum clock offset."""
     purges_early: bool = False
     """Whether this node purges tombstones early if the other owners do; see `tombstone_gc`."""
 
     def agreed(self, *, peer_purges_early: bool) -> "PurgeAges":
-        """The ages for a comparison with another owner."""
+        """Return the ages for a comparison. Early purging applies only if both owners use it."""
         if self.purges_early and peer_purges_early:
             return attrs.evolve(self, tombstone_ms=EARLY_REPAIR_MS)
         return attrs.evolve(self, purges_early=False)
@@ -70,7 +67,7 @@ class PurgeAges:
 
 @attrs.frozen
 class DifferingKey:
-    """A key of which two nodes hold different versions; `ABSENT` if a node holds none."""
+    """A key with different versions on two nodes. A missing record has the version `ABSENT`."""
 
     leaf: int
     own: bytes
@@ -93,11 +90,11 @@ def is_version(version: bytes) -> bool:
 
 
 def differing(own: bytes, theirs: bytes) -> list[int]:
-    """Return the positions at which two equally long rows of sums differ."""
+    """Return the positions at which two packed arrays of sums differ."""
     assert len(own) == len(theirs), "checked when they came"
     if own == theirs:
         return []
-    columns = zip(array("Q", own), array("Q", theirs), strict=True)  # equal in any byte order
+    columns = zip(array("Q", own), array("Q", theirs), strict=True)  # byte order is irrelevant
     return [at for at, (mine, other) in enumerate(columns) if mine != other]
 
 
@@ -107,8 +104,8 @@ def compare_pairs(
     """Compare the versions of one leaf.
 
     Returns:
-        The keys that differ, by key hash, ascending. Records past their age limit that only one
-        node holds are left out. Also whether one of these left out is a register.
+        The differing keys in hash order, omitting purgeable records that only one node holds, and
+        whether any omitted record is a register.
     """
     held, offered = dict(own), dict(theirs)
     found: dict[int, DifferingKey] = {}
@@ -130,11 +127,11 @@ class DifferencesFound:
     """The differences found so far.
 
     Attributes:
-        most: number of keys after which to stop, at the end of a portion; None for no limit.
-        among: the only keys to look at, by key hash; None for all.
+        most: the number of keys at which `is_full` becomes true; None for no limit.
+        among: the only keys to collect, by key hash; None for all.
         apart: the keys that differ, by key hash, grouped by leaf.
         leaves: the leaves of these keys.
-        lacking: leaves in which one of the two nodes lacks a register past its age limit.
+        lacking: leaves in which only one node holds a purgeable register record.
     """
 
     most: int | None = None
@@ -145,7 +142,7 @@ class DifferencesFound:
 
     @property
     def is_full(self) -> bool:
-        """Whether to stop looking."""
+        """Whether the key limit is reached."""
         return self.most is not None and len(self.apart) >= self.most
 
     def add(self, leaf: int, differs: dict[int, DifferingKey], is_lacking: bool) -> None:
@@ -163,15 +160,15 @@ class DifferencesFound:
 def still_behind(
     first: Mapping[int, DifferingKey], second: Mapping[int, DifferingKey], among: Iterable[int]
 ) -> tuple[list[int], list[int]]:
-    """Find the keys of which a node still lacks the newest version of the first comparison.
+    """Find the keys for which a node still lacks the newest version of the first pass.
 
     Args:
-        first: the differences of the first comparison, by key hash.
-        second: those of the second one, some time later.
-        among: the key hashes to look at, in this order.
+        first: the differences of the first pass, by key hash.
+        second: those of the second pass.
+        among: the key hashes to examine, in this order.
 
     Returns:
-        The key hashes of which this node is behind, and those of which the other node is.
+        The key hashes to pull from the peer, and those to push to it.
     """
     pull: list[int] = []
     push: list[int] = []

@@ -1,7 +1,7 @@
-"""Parts of a repair session: questions, checks of the answers, and tasks.
+"""The queries and actions of a repair session, and the validation of replies.
 
-A part is one question with its answers, or one task with its result. Answers come from outside this
-module. Each has to fit its question, in every length and number, before the session uses it.
+A query is either a request with its replies, or a repair with its result. A session uses a reply
+only after `check_answer` has verified that its lengths and numbers match the request.
 """
 
 from collections.abc import Callable, Iterable, Iterator, Mapping, Sequence
@@ -30,12 +30,11 @@ from cluster.core.storage.merkle import DIGEST_BYTES, FAN_OUT, LEAF_BITS, LEAVES
 from cluster.core.values import CoreError, bytes_for_bits, hash_of
 
 LEAF_PARTITIONS_MAX: Final = 8
-"""Most partitions in which the leaves of one question lie: to answer, each has to be read as a
-whole."""
+"""Maximum number of partitions in one leaf or record request. The responder scans each in full."""
 
 
 class InvalidAnswerError(CoreError):
-    """Raised for an answer that does not fit its question."""
+    """Raised for a reply that does not match its request."""
 
 
 class OtherRingError(CoreError):
@@ -44,14 +43,14 @@ class OtherRingError(CoreError):
 
 @attrs.frozen
 class AskOwn:
-    """Ask this node's replicator; `RepairSession.on_own` takes the answer."""
+    """Send a request to the local replicator, and pass the reply to `RepairSession.on_own`."""
 
     request: Question
 
 
 @attrs.frozen
 class AskPeer:
-    """Ask the peer; `RepairSession.on_peer` takes the answer."""
+    """Send a request to the peer, and pass the reply to `RepairSession.on_peer`."""
 
     request: Question
 
@@ -78,7 +77,7 @@ Action: TypeAlias = AskOwn | AskPeer | MergeHere | PushThere
 
 @attrs.define
 class DigestQuery:
-    """A question to the peer, to this node's replicator, or to both; or a `repair`."""
+    """Either a request to the peer, the local replicator or both, or a `repair` action."""
 
     exchange_id: int
     request: Question | None = None
@@ -90,7 +89,7 @@ class DigestQuery:
     is_done: bool = False
 
     def actions(self) -> list[Action]:
-        """Return the actions for this part, the peer's first, since its answer takes longer."""
+        """Return this query's actions. The peer is asked first, since its reply takes longer."""
         wanted: list[Action] = []
         if self.request is not None and self.ask_peer:
             wanted.append(AskPeer(self.request))
@@ -102,7 +101,7 @@ class DigestQuery:
 
     @property
     def done(self) -> bool:
-        """Whether all answers, or the result of the task, have arrived."""
+        """Whether all replies have arrived, or the repair has ended."""
         if self.repair is not None:
             return self.is_done
         if self.ask_own and self.own is None:
@@ -112,7 +111,7 @@ class DigestQuery:
 
 @attrs.frozen
 class Geometry:
-    """The facts that answers are checked against: the shared partitions, and the keys in them."""
+    """The partitions that two nodes share, and how keys map to partitions."""
 
     shared: Sequence[int]
     shift: int
@@ -122,27 +121,27 @@ class Geometry:
 
 
 def chunks_of(level: int, items: Sequence[int]) -> list[list[int]]:
-    """Split items of level 1 or 2 into portions for one question each."""
+    """Split items of level 1 or 2 into chunks that each fit one request."""
     size = ITEMS_MAX[level]
     return [list(items[at : at + size]) for at in range(0, len(items), size)]
 
 
 def leaf_chunks(leaves: Iterable[int]) -> Iterator[list[int]]:
-    """Split leaves, ascending by partition, into portions for one question each."""
+    """Split leaves, grouped by partition, into chunks that each fit one request."""
     return _portions(leaves, lambda leaf: leaf // LEAVES, ITEMS_MAX[KEY_LEVEL])
 
 
 def hash_chunks(
     key_hashes: Iterable[int], apart: Mapping[int, DifferingKey]
 ) -> Iterator[list[int]]:
-    """Split key hashes, grouped by partition, into portions for one question each."""
+    """Split key hashes, grouped by partition, into chunks that each fit one request."""
     return _portions(key_hashes, lambda key_hash: apart[key_hash].leaf // LEAVES, RECORDS_MAX)
 
 
 def _portions(
     items: Iterable[int], partition_of: Callable[[int], int], most: int
 ) -> Iterator[list[int]]:
-    """Yield runs of at most `most` items, in at most `LEAF_PARTITIONS_MAX` partitions each."""
+    """Yield chunks of at most `most` items, in at most `LEAF_PARTITIONS_MAX` partitions each."""
     portion: list[int] = []
     partitions: set[int] = set()
     for item in items:
@@ -157,7 +156,7 @@ def _portions(
 
 
 def check_answer(question: Question, answer: Answer, geometry: Geometry) -> None:
-    """Check that an answer fits its question.
+    """Check that a reply matches its request.
 
     Raises:
         InvalidAnswerError: it does not; the message says why.
@@ -179,7 +178,7 @@ def _check_digests(question: DigestRequest, answer: DigestReply, geometry: Geome
         return
     if not items or items != question.items[: len(items)]:
         raise InvalidAnswerError("the items answered are not the first of those asked for")
-    if level != KEY_LEVEL:  # that one has pairs in place of sums
+    if level != KEY_LEVEL:  # the key level has pairs instead of sums
         if len(answer.sums) != DIGEST_BYTES * FAN_OUT * len(items):
             raise InvalidAnswerError(f"{len(answer.sums)} bytes of sums for {len(items)} items")
         return
@@ -219,10 +218,9 @@ def _check_records(question: RecordsRequest, answer: RecordsReply) -> None:
 
 
 def is_plausible(told: Compared, shared: frozenset[int], wall_ms: int, offset_max_ms: int) -> bool:
-    """Whether the result of a comparison that a peer has begun, and now reports, is plausible.
+    """Return whether a peer's report of a comparison is plausible.
 
-    It has to be about partitions that both nodes own, and no later than now, as far as clocks may
-    differ.
+    It may name only shared partitions, and its time may be ahead by at most the clock offset.
 
     Args:
         told: the peer's report.

@@ -1,11 +1,10 @@
-"""A repair session: one comparison of two owners' replicas, and the repair of what differs.
+"""A repair session: one comparison of two owners' replicas, and the repair of the differences.
 
-`comparison` decides what to ask next. This module sends the questions, a few at a time, and repeats
-them until they are answered. It checks each answer against its question. The session continues for
-as long as all questions are answered. It ends early at its deadline, if the peer becomes
-unreachable or answers in another boot, or if an answer does not fit. There is nothing to undo then,
-since a session only merges records. At its end it knows which partitions were equal, and except for
-which leaves: that is the proof that tombstones may be purged.
+`comparison` decides what to request next. This module sends those requests a few at a time, resends
+them until they are answered, and validates the replies. A session ends early if it times out, if
+the peer becomes unreachable or restarts, or if a reply is a refusal or invalid. It only merges
+records, so there is nothing to undo. A completed session reports which partitions were equal, and
+which of their leaves were not. That is the proof needed to purge tombstones.
 
 The caller performs the returned actions and reports their results. This module does no I/O and
 reads no clock.
@@ -36,13 +35,13 @@ from cluster.core.progress import ResendTimer
 from cluster.core.values import BootId, NodeId
 
 RESEND_S: Final = 1.0
-"""Time after which an unanswered question is sent to the peer again."""
+"""Time after which an unanswered request is resent."""
 SESSION_S: Final = 30.0
-"""The longest time that a session takes."""
+"""Timeout of a whole session."""
 YIELD_S: Final = 0.3
-"""If both nodes begin at once, one waits this much longer, to notice a transfer of the other."""
+"""Extra pause for one node of a pair. If both start at once, it notices the other's transfer."""
 WINDOW: Final = 4
-"""Most questions under way at the same time."""
+"""Maximum number of queries in flight."""
 DIGESTS_BYTES: Final = 2 << 20
 RECORDS_BYTES: Final = 7_000_000
 """Transfer sizes for which progress postpones the timer. Records have an unknown size, so they get
@@ -50,10 +49,7 @@ about half of `SESSION_S` on the slowest supported link."""
 
 
 class RepairSession:
-    """One repair session with one peer. Times are seconds on the node's clock.
-
-    Wall times are in milliseconds.
-    """
+    """One repair session with one peer. Times are seconds on the node's clock."""
 
     def __init__(
         self,
@@ -73,18 +69,18 @@ class RepairSession:
 
         Args:
             peer: the peer to compare with.
-            boot: its boot; an answer from another boot ends the session.
+            boot: its boot id; a reply from another boot ends the session.
             geometry: the partitions that both nodes own, ascending, and how keys map to them.
-            new_id: makes numbers that are unique in this node.
+            new_id: returns ids that are unique within this node.
             now: seconds on the node's clock.
             wall_ms: this node's wall clock.
-            ages: ages from which on a record may have been purged.
+            ages: the ages at which records may have been purged.
             first: partitions to repair first if there are too many differences for one session.
             limits: limits of the session; None for the default.
-            yields: whether this node is the one that waits for `YIELD_S`.
+            yields: whether this node pauses `YIELD_S` longer before the second pass.
         """
         self.id: Final = new_id()
-        """Its id in traces."""
+        """The session's id in traces."""
         self.peer: Final = peer
         self.boot: Final = boot
         self.result: Final = SessionResult(wall_ms)
@@ -107,7 +103,7 @@ class RepairSession:
         """When the pause ends, or else when the unanswered requests are resent."""
         self._yield_s: Final = YIELD_S if yields else 0.0
 
-    # ------------------------------------------------------------------ the shell's side
+    # ------------------------------------------------------------------ called by the actor
 
     @property
     def has_ended(self) -> bool:
@@ -126,7 +122,7 @@ class RepairSession:
         return self._advance(None)
 
     def tick(self, now: float) -> list[Action]:
-        """Resend unanswered questions, end a pause, or end the session at its deadline."""
+        """Resend unanswered requests, end a pause, or time out the session."""
         self._now = now
         if self.has_ended:
             return []
@@ -150,14 +146,13 @@ class RepairSession:
         self._timer.note_progress(now)
 
     def on_own(self, answer: Answer) -> list[Action]:
-        """Take an answer of this node's replicator."""
+        """Handle a reply from the local replicator."""
         return self._on_answer(answer, own=True)
 
     def on_peer(self, answer: Answer, now: float) -> list[Action]:
-        """Take an answer of the peer.
+        """Handle a reply from the peer.
 
-        An answer to no open question is ignored, unless it is from another boot: that ends the
-        session.
+        A reply from another boot ends the session. Otherwise, unexpected replies are ignored.
         """
         self._now = now
         if not self.has_ended and answer.boot != self.boot:
@@ -165,12 +160,12 @@ class RepairSession:
         return self._on_answer(answer, own=False)
 
     def on_merged(self, exchange_id: int, news: int) -> list[Action]:
-        """Note that fetched records were merged, and how many of them were new here."""
+        """Record that pulled records were merged; `news` of them were new to this node."""
         self.result.pulled += news
         return self._action_done(exchange_id)
 
     def on_pushed(self, exchange_id: int, keys: int, bytes_out: int, reason: str) -> list[Action]:
-        """Note that a push has ended; `reason` says why it failed, and is empty if it succeeded."""
+        """Record the end of a push. `reason` is its error, or empty if it succeeded."""
         if not self.has_ended and exchange_id in self._open:
             self.result.bytes_out += bytes_out
             if reason:
@@ -181,7 +176,7 @@ class RepairSession:
         return self._action_done(exchange_id)
 
     def on_full(self, exchange_id: int, reason: str, *, here: bool) -> list[Action]:
-        """Stop sending records to this node (`here`), or to the peer: it has no memory left."""
+        """Stop repairing this node (if `here`) or the peer, because it is out of memory."""
         if not self.has_ended and exchange_id in self._open:
             self._comparison.full_here |= here
             self._comparison.full_there |= not here
@@ -189,7 +184,7 @@ class RepairSession:
         return self._action_done(exchange_id)
 
     def end(self, outcome: str, reason: str = "") -> None:
-        """End the session early."""
+        """End the session with this outcome, unless it has already ended."""
         if not self.has_ended:
             self._flow.close()
             self.result.outcome, self.result.reason = outcome, reason
@@ -197,15 +192,15 @@ class RepairSession:
             self._open.clear()
             self._waiting.clear()
 
-    # ------------------------------------------------------------------ parts
+    # ------------------------------------------------------------------ queries
 
     def _on_answer(self, answer: Answer, *, own: bool) -> list[Action]:
-        """Check and keep an answer of this node or the peer. A bad one ends the session."""
+        """Validate and store a local or remote reply. A refusal or invalid one ends the session."""
         part = self._open.get(answer.exchange_id)
         if self.has_ended or part is None or part.request is None:
             return []
         if (part.own if own else part.theirs) is not None:
-            return []  # the answer to a resent question
+            return []  # a duplicate, caused by a resend
         if answer.refused:
             who = "the replicator of this node" if own else self.peer
             codes = {code.value: code.name for code in FailureCode}
@@ -242,13 +237,13 @@ class RepairSession:
         return self._advance(self._step)
 
     def _send(self) -> list[Action]:
-        """Open waiting parts until `WINDOW` are under way; returns their actions."""
+        """Start queued queries until `WINDOW` are in flight, and return their actions."""
         actions: list[Action] = []
         while self._waiting and len(self._open) < WINDOW:
             part = self._waiting.popleft()
             self._open[part.exchange_id] = part
             actions += part.actions()
-        self._restart_timer()  # the remaining answers may have been queued behind the last one
+        self._restart_timer()  # the remaining replies may have been queued behind the last one
         return actions
 
     def _unanswered(self) -> list[Question]:
@@ -262,7 +257,7 @@ class RepairSession:
         self._timer.allow(self._now, RECORDS_BYTES if wants_records else DIGESTS_BYTES)
 
     def _advance(self, done: list[DigestQuery] | None) -> list[Action]:
-        """Give the comparison its answered parts (None at the start), and begin its next step."""
+        """Pass the finished queries (None at first) to the comparison, and start its next step."""
         try:
             step = next(self._flow) if done is None else self._flow.send(done)
         except StopIteration:

@@ -1,37 +1,31 @@
-"""Decides when to compare replicas with which peer.
+"""Decides when to compare replicas with each peer.
 
-`interval_s` is the longest gap between two comparisons of a pair. In each pair the node with the
-lower id begins, after three quarters of that gap. The node with the higher id begins only if no
-comparison has reached it for the whole gap. So each pair compares once, and if either node fails to
-begin, the other one does.
+`interval_s` is the normal maximum gap between two comparisons of a pair. The node with the lower id
+starts one after three quarters of that time. The other node starts one only if none has happened by
+the end of the interval. So a pair compares once per interval, even if one node fails to start.
 
-Some events make a comparison due sooner, down to a sixteenth of the gap: a peer becomes reachable,
-differences were found, a session failed or left something out, or partitions are marked because a
-write to the peer is known to be missing. After that the gap doubles with every comparison that
-finds nothing to repair. It also doubles if there is no memory for the missing records, since
-comparing sooner would not free any.
+The gap shrinks, down to a sixteenth of the interval, when a peer becomes reachable, when a session
+repairs records or fails, or when partitions are marked because the peer missed a write. It doubles
+again with each comparison that repairs nothing. It also doubles if a node has no memory for the
+missing records, since comparing sooner would not help. Marks stay until a comparison completes.
 
-Marks are kept, as partition numbers, until a later comparison begins.
+A comparison is postponed in three cases:
 
-If this node has hints for a peer, it replays these first, as far as the longest gap allows. Doing
-both at once would send the same records twice, just when the peer is furthest behind.
+* Hints for the peer are waiting, for up to one interval. Comparing during their replay would send
+  the same records twice, just when the peer is furthest behind.
+* This node receives more data than it holds (a *burst*), for up to `BURST_GAPS` intervals. Digests
+  cost most then, and most differing records would be overwritten before their repair.
+* A large message to or from the peer is in transit, with the same limit. A comparison would find
+  its records missing and send them again.
 
-While more is being written to this node than it holds, comparisons are postponed, up to
-`BURST_GAPS` times the longest gap. Digests cost most then, and most records that differ are
-overwritten before they are repaired. The same limit applies while a large message to or from the
-peer is in transit: a comparison would find its records missing, and send them again.
+Equal replicas stay equal until one of them changes. So once a comparison has found all roots equal,
+each node only *checks* its own sum of those roots, for all such peers at once. An unchanged sum
+counts as a comparison. A node whose sum has changed starts the next one, whatever its id. Each
+check skips the peer with the oldest session, so that no pair relies on checks forever. The number
+of sessions of an idle node is thus independent of the cluster size.
 
-Replicas that were equal stay so until one of them changes. So after a comparison that found all
-roots equal, each of the two nodes only checks its own sum of them, for all such peers at once.
-While the sum is the same, a check counts as a comparison. A node whose sum has changed begins the
-next comparison in time, whichever id it has. Each check leaves out the peer whose last session is
-the oldest, so that nothing depends on the other node's checks for ever. An idle node thus takes
-part in as many sessions in a cluster of any size.
-
-Only a few sessions run at the same time. Further ones wait, and the one that has been due longest
-begins first.
-
-This module does no I/O and reads no clock.
+At most `SESSIONS_MAX` sessions run at once, and the most overdue peer goes first. This module does
+no I/O and reads no clock.
 """
 
 import math
@@ -47,22 +41,22 @@ from cluster.core.progress import STALL_S
 from cluster.core.values import BootId, NodeId
 
 SESSIONS_MAX: Final = 2
-"""Most peers to compare with at the same time."""
+"""Maximum number of concurrent sessions that this node starts."""
 SHORTEST: Final = 1 / 16
-"""Shortest gap, as a part of the longest."""
+"""The shortest gap, as a fraction of the interval."""
 LOWER_STARTS: Final = 0.75
-"""The part of the longest gap after which the node with the lower id of a pair begins."""
+"""The fraction of the interval after which the node with the lower id starts a comparison."""
 HIGHER_STARTS: Final = 0.85
-"""The same for the node with the higher id, if the other one may not know of a change. That leaves
-time for a session of the other one to end first, and for the repair to end within the gap."""
+"""The same for the node with the higher id, while its peer may rely on checks and so miss a change.
+The peer's session can still finish first, and the repair still fits into the interval."""
 CHECK_EVERY: Final = 0.5
-"""Time between two checks of the own sums, as a part of the longest gap."""
+"""Time between two checks of the local root sums, as a fraction of the interval."""
 CHECK_PEERS_MIN: Final = 3
 """With fewer peers, checks would cost as much as the comparisons that they save."""
 SPREAD: Final = 0.1
-"""The part by which gaps are shortened at random, so that not all comparisons begin together."""
+"""Jitter: gaps are shortened by up to this fraction, so that comparisons do not start together."""
 BURST_GAPS: Final = 3
-"""How many times longer a gap may be during a burst of writes."""
+"""The factor by which a write burst or a large transfer may stretch the longest gap."""
 
 
 @attrs.define
@@ -73,11 +67,11 @@ class _ComparedPeer:
     gap_s: float
     due_at: float
     compared_at: float
-    """When the last comparison ended, or a check has counted as one."""
+    """The time of the last completed comparison, or of a check that replaced one."""
     session_at: float
-    """When the last comparison ended."""
+    """The time of the last completed comparison, not counting checks."""
     root: int | None = None
-    """The sum of the roots that both had then; None if they differed, or may differ by now."""
+    """The root sum that both nodes had at that time; None if they differed or may differ now."""
     marked: dict[int, None] = attrs.field(factory=dict)
     in_session: bool = False
     forced: bool = False
@@ -90,7 +84,7 @@ class RepairSchedule:
     """When to compare with each peer. Times are seconds on the node's clock.
 
     Attributes:
-        in_burst: whether more is being written to this node than it holds.
+        in_burst: whether this node receives more data than it holds.
         marks: number of partitions marked so far.
     """
 
@@ -107,11 +101,10 @@ class RepairSchedule:
 
         Args:
             node_id: this node.
-            interval_s: the longest gap between two comparisons of a pair.
-            rng: spreads the comparisons in time.
-            hinted: whether hints for a peer wait to be replayed.
-            patient: whether a peer that is back gets hints, from any node, so that its comparison
-                can wait.
+            interval_s: the normal maximum gap between two comparisons of a pair.
+            rng: the source of jitter.
+            hinted: returns whether this node has hints for a peer.
+            patient: whether hints are enabled, so that a returning peer needs no early comparison.
         """
         self._node_id: Final = node_id
         self._interval_s: Final = interval_s
@@ -123,24 +116,23 @@ class RepairSchedule:
         self._late_at = -math.inf
         """When this node last noticed that it had been paused."""
         self._was_full = False
-        """Whether all sessions were in use after the last `begin`, so that others had to wait."""
+        """Whether the last `begin` reached `SESSIONS_MAX`, which explains overdue comparisons."""
         self._checked_at = -math.inf
         self._peers: dict[NodeId, _ComparedPeer] = {}
         self._marks_of_unreachable: dict[NodeId, dict[int, None]] = {}
-        """Marks of unreachable peers."""
         self.in_burst = False
         self.marks = 0
 
     # ------------------------------------------------------------------ peers
 
     def peer_up(self, node: NodeId, boot: BootId, now: float) -> None:
-        """Note that a peer is reachable. Compare with it soon, as it may have missed writes."""
+        """Add a reachable peer and schedule its first comparison, early if it has marks."""
         marked = self._marks_of_unreachable.pop(node, {})
         soon_s = self._shortest_s if marked else self._first_pause_s(node)
         self._peers[node] = _ComparedPeer(boot, soon_s, now + soon_s, now, now, marked=marked)
 
     def peer_down(self, node: NodeId) -> None:
-        """Note that a peer is unreachable; its marks are kept."""
+        """Remove an unreachable peer, but keep its marks."""
         peer = self._peers.pop(node, None)
         if peer is not None and peer.marked:
             self._marks_of_unreachable[node] = peer.marked
@@ -151,9 +143,9 @@ class RepairSchedule:
             peer.progress_at = now
 
     def keep(self, members: Iterable[NodeId]) -> None:
-        """Note a new ring. Unreachable nodes that are not in `members` lose their marks."""
+        """Handle a new ring: drop all root sums, and the marks of unreachable non-members."""
         for peer in self._peers.values():
-            peer.root = None  # the two may share other partitions now
+            peer.root = None  # the shared partitions may have changed
         for node in self._marks_of_unreachable.keys() - set(members):
             del self._marks_of_unreachable[node]
 
@@ -163,7 +155,7 @@ class RepairSchedule:
             self.peer_down(node)
 
     def boot_of(self, node: NodeId) -> BootId | None:
-        """Return the boot in which a peer is reachable; None if it is unreachable."""
+        """Return a peer's boot id, or None if it is unreachable."""
         peer = self._peers.get(node)
         return None if peer is None else peer.boot
 
@@ -171,10 +163,10 @@ class RepairSchedule:
         """Return the reachable peers."""
         return list(self._peers)
 
-    # ------------------------------------------------------------------ what makes it sooner
+    # ------------------------------------------------------------------ early comparisons
 
     def mark(self, node: NodeId, partitions: Iterable[int], now: float) -> None:
-        """Note that a peer lacks writes in these partitions."""
+        """Mark partitions in which a peer may lack writes, and compare with it soon."""
         peer = self._peers.get(node)
         marked = self._marks_of_unreachable.setdefault(node, {}) if peer is None else peer.marked
         before = len(marked)
@@ -184,7 +176,7 @@ class RepairSchedule:
             peer.due_at = min(peer.due_at, now + self._shortest_s)
 
     def force(self, node: NodeId, now: float) -> bool:
-        """Make the comparison with a peer due now; False if the peer is unreachable."""
+        """Make a peer's comparison due now. Return False if the peer is unreachable."""
         peer = self._peers.get(node)
         if peer is not None:
             peer.due_at = min(peer.due_at, now)
@@ -215,7 +207,7 @@ class RepairSchedule:
     def ended(
         self, node: NodeId, marked: Iterable[int], now: float, outcome: str, root: int | None = None
     ) -> None:
-        """Note that a session that this node began has ended.
+        """Record the end of a session that this node started, and schedule the next one.
 
         Args:
             node: the peer.
@@ -223,7 +215,7 @@ class RepairSchedule:
                 failed.
             now: seconds on the node's clock.
             outcome: how the session ended, such as `clean`; see `comparison.SessionResult`.
-            root: the sum of the roots, if all were equal and the peer checks its own as often.
+            root: the root sum, if all roots were equal and the peer uses the same interval.
         """
         peer = self._peers.get(node)
         compared = outcome in COMPARED
@@ -246,7 +238,7 @@ class RepairSchedule:
         self._set_due(node, peer, now)
 
     def compared_by_peer(self, node: NodeId, now: float, root: int | None = None) -> None:
-        """Note that a peer has reported a comparison with this node, which the peer began."""
+        """Record a comparison that the peer started and completed."""
         peer = self._peers.get(node)
         if peer is not None and not peer.in_session:
             peer.compared_at = now
@@ -258,7 +250,7 @@ class RepairSchedule:
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `begin` next; None without peers, or while all sessions are in use."""
+        """When to call `begin` next; None if no peer is idle or `SESSIONS_MAX` is reached."""
         waiting = [peer.due_at for peer in self._peers.values() if not peer.in_session]
         if not waiting or len(self._peers) - len(waiting) >= SESSIONS_MAX:
             return None
@@ -279,7 +271,7 @@ class RepairSchedule:
         return max(min(times), self._checked_at) + CHECK_EVERY * self._interval_s
 
     def begin_check(self, now: float) -> list[NodeId]:
-        """Return the peers whose sums of roots are to be checked now; none if no check is due."""
+        """Return the peers whose root sums are due for a check."""
         check_at = self.check_at
         if check_at is None or now < check_at:
             return []
@@ -289,7 +281,7 @@ class RepairSchedule:
         return [node for node in equal if node != oldest]
 
     def checked(self, nodes: Iterable[NodeId], sums: Mapping[NodeId, int]) -> None:
-        """Postpone the comparisons with those peers of `begin_check` whose sums are the same."""
+        """Postpone the comparisons with the checked peers whose root sums are unchanged."""
         for node in nodes:
             peer = self._peers[node]
             if sums.get(node) != peer.root:
@@ -301,10 +293,9 @@ class RepairSchedule:
     # ------------------------------------------------------------------ gaps
 
     def _notice_pause(self, now: float) -> None:
-        """If this node was paused, postpone all comparisons: other nodes replay hints to it now.
+        """Postpone unforced comparisons after a pause of this node, since peers now replay hints.
 
-        This happens at most once in two intervals, so that a node that is always late still
-        compares.
+        This happens at most once in two intervals, so a node that is always late still compares.
         """
         wake_at = self.wake_at
         late = not self._was_full and wake_at is not None and now - wake_at > self._shortest_s
@@ -315,10 +306,7 @@ class RepairSchedule:
                     peer.compared_at, peer.due_at = now, now + self._longest_s(node)
 
     def _postpone(self, node: NodeId, peer: _ComparedPeer, now: float) -> bool:
-        """Postpone a comparison for hints, a burst or a transfer; returns whether it was.
-
-        Replayed hints, or most writes of a burst, make the comparison unnecessary.
-        """
+        """Postpone a comparison for hints, a burst or a transfer. Return True if postponed."""
         latest = peer.compared_at + self._interval_s
         puts_off = self._hinted(node)
         if (self.in_burst and not peer.marked) or now < peer.progress_at + STALL_S:
@@ -334,12 +322,12 @@ class RepairSchedule:
         return self._interval_s * (LOWER_STARTS if starts else 1.0)
 
     def _first_pause_s(self, node: NodeId) -> float:
-        """Return the time until the first comparison, which the lower id of a pair begins."""
+        """Return the delay of the first comparison. Without hints, the lower id starts early."""
         starts = self._node_id < node and not self._patient
         return self._shortest_s if starts else self._longest_s(node)
 
     def _set_due(self, node: NodeId, peer: _ComparedPeer, now: float) -> None:
-        """Set when the next comparison with a peer is due; the lower id of a pair comes first."""
+        """Schedule the next comparison with a peer. The node with the lower id goes first."""
         if peer.marked:
             peer.due_at = now + self._shortest_s
             return

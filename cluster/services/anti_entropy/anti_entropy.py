@@ -1,17 +1,16 @@
 """Anti-entropy: compares this node's replicas with those of other owners, and repairs differences.
 
-A shell around `core.anti_entropy.schedule` (when, and with which peer) and
-`core.anti_entropy.repair_session` (how). It asks the local replicator and the replicators of peers
-for digests. The local one merges records that were newer at the peer, and delivers records that
-were newer here. Both nodes then learn which partitions were equal: this proof allows them to purge
-tombstones.
+`core.anti_entropy.schedule` decides when to compare with each peer, and
+`core.anti_entropy.repair_session` runs one comparison, called a *session*. This actor requests
+digests from the local and remote replicators. The local one merges records that are newer at the
+peer, and delivers those that are newer here. Both nodes then learn which partitions were equal,
+which allows them to purge tombstones.
 
-A *session* is one comparison with one peer. A *mark* asks for an early comparison of a partition in
-which a peer may have missed a write. A *root* is the digest of a whole partition. Once two nodes
-were equal, each only *checks* the sum of the roots that they share; while that stays the same,
-their next session is postponed.
+A *mark* requests an early comparison of a partition in which a peer may have missed a write. A
+*root* is the digest of a whole partition. Once two nodes were found equal, each only *checks* the
+sum of their shared roots, and postpones the next session while that sum is unchanged.
 
-A crash of this actor loses only marks: peers are then compared soon, and completely.
+A crash of this actor loses only marks. The next comparison covers all partitions anyway.
 """
 
 from collections.abc import Sequence
@@ -60,24 +59,24 @@ from cluster.services.node_context import NodeContext
 from cluster.services.timer import Timer
 
 CHECK_TIMEOUT_S: Final = 1.0
-"""How long the replicator may take to report the sums of its roots; sessions wait meanwhile."""
+"""Timeout for getting root sums from the replicator. Sessions are blocked during that wait."""
 
 BUGGIFIED_LIMITS: Final = Limits(partitions=16, leaves=16, keys=8, bytes=1024)
 
 
 @attrs.frozen
 class AntiEntropyOptions:
-    """How replicas are compared; the interval is in seconds."""
+    """The settings of the anti-entropy actor."""
 
     interval_s: float
     ages: PurgeAges
     marks_missed: bool
-    """Whether to mark the partition of a write that a peer missed: this node keeps no hints."""
+    """Whether to mark the partitions of writes that a peer missed. Used when hints are disabled."""
 
 
 @attrs.frozen
 class _Wake:
-    """A session or an answer is due."""
+    """The timer message: a session, a check or a reply to `SyncNow` is due."""
 
 
 @attrs.define(eq=False)
@@ -86,9 +85,9 @@ class _UnderWay:
     marked: list[int]
     """The partitions that were marked when the session began."""
     syncs: list[ForcedSync]
-    """The forced comparisons that the session serves: they were requested before it began."""
+    """The sync requests that arrived before the session began, and so get its result."""
     their_ms: int = 0
-    """The peer's clock in its last answer."""
+    """The peer's clock in its latest reply."""
 
 
 AntiEntropyMessage: TypeAlias = ToAntiEntropy | _Wake | SumsDue
@@ -96,7 +95,7 @@ _Context: TypeAlias = Context[AntiEntropyMessage]
 
 
 class AntiEntropy(Behaviour[AntiEntropyMessage]):
-    """The actor that compares replicas with other owners, and repairs them; see the module."""
+    """The actor that compares replicas with other owners and repairs them."""
 
     def __init__(self, node: NodeContext, options: AntiEntropyOptions) -> None:
         self._node: Final = node
@@ -107,7 +106,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             node.node_id,
             options.interval_s,
             environment.random("anti-entropy"),
-            lambda peer: peer in self._hints.nodes,  # whether hints wait for that peer
+            lambda peer: peer in self._hints.nodes,
             patient=not options.marks_missed,
         )
         self._metrics: Final = AntiEntropyMetrics(
@@ -122,13 +121,13 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs: Final = ForcedSyncs()
         self._decisions: Final = DecisionSums(node.trace)
         self._in_doubt: Final[set[str]] = set()
-        """Members that were lost, or whose replicas differed, since they were last found equal."""
+        """Members that were unreachable, or had a session that was not clean, since last equal."""
         self._limits = Limits()
         if environment.buggify("repair_does_little"):
             self._limits = BUGGIFIED_LIMITS
 
     async def started(self, ctx: _Context) -> None:
-        """Ask which peers are reachable, for the ring, and for the peers that have hints."""
+        """Request the current peers, ring and hint status from the other actors."""
         refs = self._node.refs
         self._peers.catch_up(ctx, refs)
         self._ring.catch_up(ctx, refs)
@@ -136,7 +135,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             refs.hint_queue.tell_control(Republish(ctx.ref))
 
     async def receive(self, ctx: _Context, message: AntiEntropyMessage) -> None:
-        """Pass a message to the schedule or to a session, which may have to ask the replicator."""
+        """Pass a message to the schedule or a session. This may wait for the local replicator."""
         match message:
             case DigestHeard():
                 await self._on_heard(ctx, message)
@@ -176,7 +175,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 assert_never(message)
 
     async def settled(self, ctx: _Context) -> None:
-        """Do the check and begin the sessions that are due, answer forced ones, set the timer."""
+        """Run the checks and sessions that are due, answer sync requests, and set the timer."""
         if to_check := self._schedule.begin_check(ctx.now()):
             sums = await self._root_sums(to_check)
             self._schedule.checked(to_check, sums)
@@ -187,16 +186,15 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._timer.set(ctx, self._wake_at())
 
     async def stopping(self, ctx: _Context) -> None:
-        """Record the last decisions."""
+        """Write the pending decisions to the trace."""
         self._decisions.flush(ctx)
 
     # ------------------------------------------------------------------ time
 
     async def _tick(self, ctx: _Context) -> None:
-        """Wake the sessions that are due: to go on after a pause, to resend, or to time out.
+        """Let the sessions that are due resume after a pause, resend or time out.
 
-        It runs on the timer only, so that no session gets a second slice of work in the turn of a
-        message.
+        Only the timer calls this, so that one message never triggers two slices of work.
         """
         now = ctx.now()
         for node, under_way in list(self._under_way.items()):
@@ -204,16 +202,16 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
                 await self._carry_out(ctx, node, under_way.session.tick(now))
 
     async def _root_sums(self, nodes: Sequence[str]) -> dict[str, int]:
-        """Return the sums of the roots that are shared with peers, as far as they are known."""
+        """Return the local sum of the roots shared with each peer, where it is available."""
         shared = {node: each.shared for node in nodes if (each := self._geometry(node))}
         try:
             replicator = self._node.refs.replicator
             return await replicator.ask(GetRootSums(shared), timeout_s=CHECK_TIMEOUT_S)
         except AskError:
-            return {}  # these peers are compared then, and their sessions report what is wrong
+            return {}  # these peers get full sessions instead, which report the problem
 
     def _wake_at(self) -> float | None:
-        """When a session, the schedule or a forced comparison has work next; None: never."""
+        """Return when a session, the schedule or a sync request is next due, if ever."""
         times = [each.session.wake_at for each in self._under_way.values()]
         others = self._syncs.wake_at, self._schedule.wake_at, self._schedule.check_at
         times += [each for each in others if each]
@@ -222,7 +220,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ sessions
 
     async def _begin(self, ctx: _Context, node: str, marked: list[int]) -> None:
-        """Begin a session with a peer; it compares the `marked` partitions first."""
+        """Start a session with a peer. It repairs the `marked` partitions first."""
         geometry = self._geometry(node)
         boot = self._schedule.boot_of(node)
         if geometry is None or not geometry.shared or boot is None:
@@ -255,7 +253,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._ended(ctx, node)
 
     async def _on_heard(self, ctx: _Context, heard: DigestHeard) -> None:
-        """Take a peer's answer, or its report of a comparison."""
+        """Handle a peer's reply, or its report of a comparison."""
         if isinstance(heard.message, Compared):
             self._on_compared(ctx, heard)
             return
@@ -273,12 +271,12 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             await self._carry_out(ctx, node, actions=[])  # the session may have ended
 
     def _ended(self, ctx: _Context, node: str) -> None:
-        """Count a session, report its result, and plan the next one."""
+        """Count and report a finished session, and schedule the next one."""
         under_way = self._under_way.pop(node)
         result = under_way.session.result
         self._metrics.ended(result)
         self._record(ctx, node, under_way)
-        # Checks of the root sum may replace sessions only if the peer checks its own as often.
+        # Checks of the root sum may replace sessions only if the peer uses the same interval.
         has_same_interval = result.their_interval_ms == round(self._options.interval_s * MS_PER_S)
         root = result.root if has_same_interval else None
         self._schedule.ended(node, under_way.marked, ctx.now(), result.outcome, root)
@@ -316,7 +314,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._send(node, attrs.evolve(report, flushes=session.own_flushes))
 
     def _log_result(self, node: str, result: SessionResult) -> None:
-        """Log a session that had records to repair, or has ended early."""
+        """Log a session that had records to repair or ended early."""
         if result.outcome in {"repaired", "partial", "full"}:  # full: a node is out of memory
             moved = f"{result.pulled} records from it, {result.pushed} to it"
             if result.reason:
@@ -341,7 +339,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._node.spans.work("MerkleSync", now - result.took_s, now, attributes)
 
     def _record(self, ctx: _Context, node: str, under_way: _UnderWay) -> None:
-        """Trace the result of a session, unless it is routine: equal replicas, as expected."""
+        """Trace a session's result, unless it only confirms replicas that were not in doubt."""
         result = under_way.session.result
         add = self._decisions.add
         if result.outcome in {"clean", "settled"}:  # no differences, or they went away
@@ -358,7 +356,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             add(ctx, f"ends comparisons early ({result.outcome}) with", node, amount=1)
 
     def _on_compared(self, ctx: _Context, heard: DigestHeard) -> None:
-        """Take a peer's report of the partitions that its session has found equal."""
+        """Handle a peer's report of the partitions that its session found equal."""
         sender = heard.sender
         report = heard.message
         assert isinstance(report, Compared), "all else is an answer"
@@ -368,7 +366,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         if not is_plausible(report, shared, wall_ms, self._options.ages.offset_ms):
             self._metrics.refused.value += 1
             return
-        # A sum of roots over other partitions, as in another ring, is of no use here.
+        # The root sum is usable only if it covers exactly the partitions shared in this ring.
         root = report.root if shared == frozenset(report.partitions) else None
         self._schedule.compared_by_peer(sender, ctx.now(), root)
         at_ms = min(report.at_ms, wall_ms)  # the peer's clock may be ahead
@@ -418,7 +416,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._report(SyncRow(node, UNREACHABLE), self._syncs.waiting_for(node))
 
     def _on_ring(self, ctx: _Context, view: RingView) -> None:
-        """Stop all sessions if the owners have changed: they compare other partitions now."""
+        """Adopt a ring. If the owners changed, stop all sessions, as their partitions are stale."""
         before = self._ring.view
         self._ring.use(view)
         if before is not None and before.digest == view.digest:
@@ -430,7 +428,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._in_doubt.intersection_update(each.id for each in view.everyone())
 
     def _geometry(self, node: str) -> Geometry | None:
-        """Return the partitions that this node and a peer both own; None without a ring."""
+        """Return the partitions shared with a peer, or None if there is no ring yet."""
         view = self._ring.view
         if view is None:
             return None
@@ -450,10 +448,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
             self._mark(ctx, message.node_id, (*message.partitions, *partitions))
 
     def _on_uncertain(self, ctx: _Context, message: UncertainWrites) -> None:
-        """Mark the partitions for every peer.
-
-        Any owner may lack the writes, most likely one that is unreachable.
-        """
+        """Mark the partitions for all members, reachable or not: any owner may lack the writes."""
         members = () if self._ring.view is None else self._ring.view.everyone()
         for member in members:
             if member.id != self._node.node_id:
@@ -474,7 +469,7 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
     # ------------------------------------------------------------------ forced comparisons
 
     def _on_sync(self, ctx: _Context, message: SyncNow) -> None:
-        """Force a comparison with every reachable peer; the answer waits for the results."""
+        """Force a comparison with every reachable member, and reply once the results are in."""
         now = ctx.now()
         view = self._ring.view
         members = [] if view is None else [each.id for each in view.everyone()]
@@ -490,9 +485,9 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
         self._syncs.add(ctx.answer_later(message), now + message.wait_s, reached, away)
 
     def _report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:
-        """Report a result to its requesters.
+        """Pass a result to these sync requests.
 
-        If others requested the comparison after it had begun, begin another one for them.
+        Requests that arrived after the session began need a fresh one, so force that for them.
         """
         self._syncs.report(row, syncs)
         if self._syncs.waiting_for(row.node):
@@ -500,5 +495,5 @@ class AntiEntropy(Behaviour[AntiEntropyMessage]):
 
 
 def _sent_at_ms(heard: DigestHeard) -> int:
-    """Return the wall clock in the peer's latest reading of its hybrid clock."""
+    """Return the wall clock part of the hybrid clock reading in a peer's frame."""
     return heard.clock >> COUNTER_BITS

@@ -1,4 +1,4 @@
-"""Comparisons on request: the requests that wait for them, and their results so far."""
+"""Tracks `SyncNow` requests, which wait for a comparison with each peer."""
 
 from collections.abc import Iterable, Sequence
 from typing import Final
@@ -11,12 +11,12 @@ from cluster.services.messages.anti_entropy import SyncRow
 UNREACHABLE: Final = "unreachable"
 UNDER_WAY: Final = "under way"
 SYNCS_MAX: Final = 64
-"""Requests that wait at once; beyond it, the oldest is answered with its results so far."""
+"""Maximum number of pending requests. Beyond it, the oldest is answered with partial results."""
 
 
 @attrs.define(eq=False)
 class ForcedSync:
-    """One request: the peers that are still to be compared, and the results for the others."""
+    """A pending request, with the peers that it still waits for and the results so far."""
 
     reply: Reply[list[SyncRow]]
     until: float
@@ -25,7 +25,7 @@ class ForcedSync:
 
 
 class ForcedSyncs:
-    """The requests that wait for an answer. Times are seconds on the node's clock."""
+    """The pending requests. Times are seconds on the node's clock."""
 
     def __init__(self) -> None:
         self._syncs: list[ForcedSync] = []
@@ -44,20 +44,20 @@ class ForcedSyncs:
         return [each for each in self._syncs if node in each.waiting]
 
     def report(self, row: SyncRow, syncs: Sequence[ForcedSync]) -> None:
-        """Add the result of a comparison to the requests that waited for it before it began."""
+        """Add a comparison's result to those of `syncs` that still wait for its peer."""
         for sync in syncs:
             if row.node in sync.waiting:
                 del sync.waiting[row.node]
                 sync.rows[row.node] = row
 
     def answer_due(self, now: float) -> None:
-        """Answer the requests that have all results, or have waited long enough."""
+        """Answer the requests that are complete or have timed out."""
         for sync in [each for each in self._syncs if each.until <= now or not each.waiting]:
             self._answer(sync)
 
     @property
     def wake_at(self) -> float | None:
-        """When to call `answer_due` next; None: no request waits."""
+        """When to call `answer_due` next; None if no request is pending."""
         return min((each.until for each in self._syncs), default=None)
 
     def _answer(self, sync: ForcedSync) -> None:

@@ -1,7 +1,7 @@
-"""Metrics of comparing replicas: outcomes of repair sessions, repaired records, marked partitions.
+"""Anti-entropy metrics: session outcomes, repaired records and marked partitions.
 
-A comparison that finds no difference changes only the counter of clean comparisons. So any other
-counter that changes in an idle cluster is worth a look.
+A comparison that finds no difference increases only the counter of clean comparisons. If any other
+counter increases in an idle cluster, something is wrong.
 """
 
 from collections.abc import Callable
@@ -27,7 +27,7 @@ _OF_RESULTS: Final = {
     "bytes_in": (*_BYTES, "in"),
     "bytes_out": (*_BYTES, "out"),
 }
-"""Metrics of comparisons that found differences, by attributes of `SessionResult`."""
+"""The counters for sessions that were not clean, keyed by `SessionResult` attribute."""
 
 
 class AntiEntropyMetrics:

@@ -1,7 +1,7 @@
-"""Carries out the actions of repair sessions: questions, merges and deliveries.
+"""Performs the requests, merges and deliveries of repair sessions for the anti-entropy actor.
 
-A part of the shell of `anti_entropy`. A session ends if the local replicator does not answer, or if
-the peer sends something that is not a record; a later session continues the repair.
+A session ends if the local replicator does not reply, or if the peer sends an invalid record. A
+later session continues the repair.
 """
 
 from collections.abc import Callable
@@ -32,13 +32,12 @@ from cluster.services.messages.replicator import (
 from cluster.services.node_context import NodeContext
 
 OWN_TIMEOUT_S: Final = 10.0
-"""How long the local replicator may take to answer: under load, it needs some seconds to build
-digests of many records."""
+"""Timeout for the local replicator. Under load, digests of many records can take seconds."""
 DELIVER_TIMEOUT_S: Final = 5.0
 
 
 class RepairActions:
-    """Carries out the actions of sessions."""
+    """Performs the actions that sessions return."""
 
     def __init__(
         self,
@@ -46,23 +45,23 @@ class RepairActions:
         send: Callable[[str, Question], None],
         on_refused: Callable[[], None],
     ) -> None:
-        """Start without deliveries.
+        """Store the node and the callbacks.
 
         Args:
             node: the node whose replicator is asked.
             send: sends a message to a peer's replicator.
-            on_refused: called when records of a peer were refused.
+            on_refused: called when a peer has sent an invalid record.
         """
         self._node: Final = node
         self._send: Final = send
         self._on_refused: Final = on_refused
         self._pushes: dict[int, str] = {}
-        """The peer of each delivery under way, by token."""
+        """The peer of each delivery in flight, by token."""
 
     async def do(
         self, ctx: Context[Delivered], session: RepairSession, actions: list[Action]
     ) -> None:
-        """Carry out actions until the session waits for an answer or has ended."""
+        """Perform these actions and their follow-ups, until the session has to wait or ends."""
         while actions and not session.has_ended:
             action, *actions = actions
             if isinstance(action, AskPeer):
@@ -88,11 +87,11 @@ class RepairActions:
         await self.do(ctx, session, actions)
 
     def whose(self, token: int) -> str:
-        """Forget an ended delivery, and return its receiver; empty if it is unknown here."""
+        """Remove a finished delivery and return its peer, or an empty string if it is unknown."""
         return self._pushes.pop(token, "")
 
     async def _ask_own(self, session: RepairSession, action: AskOwn) -> list[Action]:
-        """Ask the local replicator a session's question. Returns the next actions."""
+        """Send a session's request to the local replicator, and return the next actions."""
         asked = DigestQuestion(session.peer, action.request, session.ring)
         if hops := self._node.trace.hops:
             hops.lead(session.id, action.request.exchange_id)
@@ -105,7 +104,7 @@ class RepairActions:
         return session.on_own(answer)
 
     async def _merge(self, session: RepairSession, action: MergeHere) -> list[Action]:
-        """Have the local replicator merge records of the peer. Returns the next actions."""
+        """Have the local replicator merge the peer's records, and return the next actions."""
         merge = MergeRecords(action.keys, action.records, session.ring)
         if hops := self._node.trace.hops:
             for write in write_ids(action.records):
@@ -139,7 +138,7 @@ class RepairActions:
             token=token,
             node_id=session.peer,
             keys=action.keys,
-            records=None,  # the replicator sends those that it has by then
+            records=None,  # the replicator sends its current records
             origin=Origin.REPAIR,
             timeout_s=DELIVER_TIMEOUT_S,
             ring=session.ring,
